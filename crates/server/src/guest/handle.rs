@@ -1,4 +1,14 @@
-//! `Guest`: a server, and the rights of one of its clients.
+//! `Guest`: one client of a server, together with its rights.
+//!
+//! Every port turns an authenticated client into a guest, and reaches the store only through it. The program
+//! that runs the server has a guest with all rights, the *owner*. This file has the type and three groups of
+//! methods:
+//!
+//! - the ways to the keys, such as [`Guest::keyspace`] and [`Guest::view`];
+//! - facts about the server, such as [`Guest::status`], reduced to what the token may see;
+//! - the `may_` methods, with which a protocol checks a whole command before it runs any part of it.
+//!
+//! A token has *scopes* (read, write, admin), and may be limited to one namespace or to a prefix of the keys.
 //!
 //! Invariant: the `may_` methods read no key of the request, so a refusal reveals nothing about it.
 
@@ -20,11 +30,14 @@ use crate::host::Host;
 /// An admitted client. Its calls are answered as far as its token permits.
 #[derive(Clone)]
 pub struct Guest {
+    /// The state that all clients of the server share, including the backend.
     pub(crate) service: Arc<Service>,
+    /// The rights of the client: full access, or those of a token.
     pub(crate) access: Access,
     /// The connection of the client; `None` inside the process.
     pub(crate) account: Option<Arc<Account>>,
-    /// Whether the caller itself repeats the writes that a lock turns away.
+    /// Whether the caller itself waits for a long lock, and then repeats its write. The server then fails
+    /// such a write at once instead of holding it back.
     pub(crate) waits_for_locks: bool,
     /// Whether this is the program that runs the server.
     pub(crate) is_owner: bool,
@@ -37,7 +50,7 @@ impl std::fmt::Debug for Guest {
 }
 
 impl Guest {
-    /// A client that may do everything.
+    /// The guest of the program that runs the server. It may do everything.
     #[doc(hidden)]
     pub fn owner(host: Arc<Host>, backend: Arc<dyn Backend>) -> Self {
         Self {
@@ -49,7 +62,7 @@ impl Guest {
         }
     }
 
-    /// The client of a connection, which counts as authenticated from now on.
+    /// The guest for a client that has authenticated. This also marks its connection as authenticated.
     pub(crate) fn admitted(service: &Arc<Service>, access: Access, account: &Arc<Account>) -> Self {
         account.authenticate(access.id());
         Self {
@@ -74,12 +87,13 @@ impl Guest {
         Ok(self.service.host.accounts.list())
     }
 
+    /// A copy of this guest with other rights.
     pub(super) fn with_access(&self, access: Access) -> Self {
         Self { service: Arc::clone(&self.service), access, account: self.account.clone(), ..*self }
     }
 
-    /// Adapts the client to a protocol that has a [waiting room](crate::writes::WaitingRoom) of its own. A long lock
-    /// then fails its writes at once.
+    /// Adapts the client to a protocol that has a [waiting room](crate::writes::WaitingRoom) of its own. A
+    /// long lock then fails its writes at once.
     #[doc(hidden)]
     #[must_use]
     pub fn waiting_for_locks(self) -> Self {
@@ -91,8 +105,8 @@ impl Guest {
         self.access.id()
     }
 
-    /// The keys of the cluster, as far as the token permits. Each read and each commit is checked and counted like
-    /// the same call over the wire.
+    /// The keys of the cluster, as far as the token permits. Each read and each commit is checked and counted
+    /// like the same call over the wire.
     pub fn keyspace(&self) -> Arc<dyn Keyspace> {
         self.keyspace_of("")
     }
@@ -102,8 +116,8 @@ impl Guest {
         Arc::new(GuestKeyspace::of(Arc::new(self.clone()), namespace))
     }
 
-    /// The current view of the main keyspace, also for a token that covers only a [namespace](View::namespace).
-    /// Each read of the view is checked.
+    /// The current view of the main keyspace, also for a token that covers only a
+    /// [namespace](View::namespace). Each read of the view is checked.
     ///
     /// # Errors
     ///
@@ -113,14 +127,15 @@ impl Guest {
         GuestKeyspace::of(Arc::new(self.clone()), "").open_view(pentad_keyspace::At::Now(consistency)).await
     }
 
-    /// The cheapest consistency for a view that has all writes acknowledged before this call. It suits the reads
-    /// that prepare a write: a cluster of one then still takes its fast path for lone writes.
+    /// The cheapest consistency for a view that has all writes acknowledged before this call. Use it for the
+    /// reads that prepare a write, so that a cluster of one node can still take its fast path for a lone
+    /// write.
     pub fn consistency_for_update(&self) -> Consistency {
         if self.service.backend.is_current() { Consistency::Eventual } else { Consistency::Linearizable }
     }
 
-    /// The time of the cluster in nanoseconds since 1970-01-01 UTC. The [time of a view](View::time) stands still
-    /// while nothing is written and no key expires.
+    /// The time of the cluster in nanoseconds since 1970-01-01 UTC. The [time of a view](View::time) stands
+    /// still while nothing is written and no key expires.
     ///
     /// # Errors
     ///
@@ -136,7 +151,7 @@ impl Guest {
     }
 
     /// The prefix, possibly empty, of the keys of a namespace that the token may read; `None` if it may read
-    /// none. The node does not count that as a refusal.
+    /// none. The node does not count a `None` as a refusal.
     ///
     /// # Errors
     ///
@@ -156,9 +171,10 @@ impl Guest {
         self.access.check(&wire::call::Kind::from(call.clone()))?;
         self.access.count()?;
         let source = self.source("", crate::reads::consistency_of(call.consistency())).await?;
-        let directory = source.keyspace.implementation().and_then(|it| it.downcast_ref());
-        Ok(pentad_local_backend::Directory::store(directory.ok_or_else(crate::error::no_cluster)?)
-            .read_only_handle())
+        // Only a keyspace in a local directory has a store of the engine behind it.
+        let directory = source.keyspace.implementation().and_then(|keyspace| keyspace.downcast_ref());
+        let directory = directory.ok_or_else(crate::error::no_cluster)?;
+        Ok(pentad_local_backend::Directory::store(directory).read_only_handle())
     }
 
     /// Checks whether the token permits a call.
@@ -170,9 +186,9 @@ impl Guest {
         self.access.check(&wire::call::Kind::from(call.clone()))
     }
 
-    /// A copy of this client for a protocol that reads metadata of keys before it writes them, for example to count
-    /// the keys that a delete finds. The scope write then suffices for describing a key, and for conditions
-    /// on its existence and its version. Values stay closed.
+    /// A copy of this client for a protocol that reads metadata of keys before it writes them, for example to
+    /// count the keys that a delete finds. The scope write then suffices for describing a key, and for
+    /// conditions on its existence and its version. Reading a value still needs the scope read.
     ///
     /// The protocol first checks each request with [`Guest::permits`] of the ordinary client.
     #[must_use]
@@ -204,6 +220,7 @@ impl Guest {
         self.service.backend.node_and_term()
     }
 
+    /// The members of the cluster, with every field of this version of the protocol.
     #[doc(hidden)]
     pub async fn complete_members(&self) -> Result<wire::MembersResponse, Failure> {
         let backend = Arc::clone(&self.service.backend);
@@ -218,15 +235,15 @@ impl Guest {
         self.service.backend.is_full()
     }
 
-    /// The size of a bounded store. A client that does not cover all keys learns only whether the store evicts.
+    /// The size of a bounded store. A client that does not cover all keys learns only whether the store
+    /// evicts.
     #[doc(hidden)]
     pub fn size(&self) -> Option<SizeReport> {
         let size = self.service.backend.size()?;
-        Some(if self.covers_all_keys() {
-            size
-        } else {
-            SizeReport { evicts: size.evicts, ..SizeReport::default() }
-        })
+        if self.covers_all_keys() {
+            return Some(size);
+        }
+        Some(SizeReport { evicts: size.evicts, ..SizeReport::default() })
     }
 
     /// The figures of the store, whatever the token covers.
@@ -265,6 +282,7 @@ impl Guest {
         self.may(Action::Update, namespace, ranges)
     }
 
+    /// Fails unless the token permits `action` on all `ranges` of a namespace.
     fn may(
         &self,
         action: Action,
@@ -275,6 +293,8 @@ impl Guest {
             return Ok(());
         }
         let ranges = Vec::from_iter(ranges);
+        // The closure lists the *effects* that the token must permit. The first effect requires the scope for
+        // `action`, even if there are no ranges.
         Ok(self.access.check(&|visitor: Visitor<'_>| {
             visitor(Effect::on_store(action));
             for range in &ranges {

@@ -1,6 +1,14 @@
-//! `HeldTurns`: the turns that one stream of calls has or waits for.
+//! `HeldTurns`: remembers the turns of one stream of calls, and releases them when the stream ends.
 //!
-//! Invariant: the end of the stream releases them, also if another member has the queue.
+//! A *turn* lets a transaction write some keys while other writers wait. The turn of an exclusive transaction
+//! is a *lock* on whole namespaces. A client asks for a turn with a random *ticket*, which keeps its position
+//! in the queue. A granted turn has an *id*. Either number can release the turn, so this file calls both its
+//! *name*.
+//!
+//! The stream passes each request for a turn to [`HeldTurns::answer`]. That method also reports the client's
+//! locks to the account of its connection, where operators can see them.
+//!
+//! Invariant: the end of the stream releases its turns, even if the queue of turns is on another member.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,10 +21,12 @@ use tokio::time::Instant;
 use super::handle::Guest;
 use crate::backend::CALL_MAX;
 
-/// A turn delays nobody this long after its last request. A client need not release it, or may do so on another stream.
+/// The stream forgets a turn this long after its last request, when the turn delays nobody any more. This is
+/// needed because a client may never release a turn, or may do so on another stream.
 const AGE_MAX: Duration = Duration::from_secs(30);
-/// The most turns that a stream remembers. Further turns last for their length.
+/// The most turns that a stream remembers. Further turns are not released with the stream, but run out.
 const TURNS_MAX: usize = 8_192;
+/// The most releases that run concurrently after the end of a stream.
 const RELEASES_AT_ONCE: usize = 64;
 
 pub(crate) struct HeldTurns {
@@ -24,9 +34,11 @@ pub(crate) struct HeldTurns {
     names: Mutex<Names>,
 }
 
+/// The names of the turns that the stream has, or waits for.
 struct Names {
     /// The ticket of each waiting turn and the id of each granted one, with the time of its last use.
     used_at: HashMap<u64, Instant>,
+    /// When the names older than `AGE_MAX` were last removed.
     swept_at: Instant,
 }
 
@@ -42,24 +54,30 @@ impl HeldTurns {
     pub(crate) async fn answer(self: Arc<Self>, call: Call) -> Reply {
         let Some(call::Kind::Turn(request)) = &call.kind else { return self.guest.answer(call).await };
         let TurnRequest { ticket, release, renew, .. } = *request;
-        let others = request.others.iter().map(|other| &other.namespace);
-        // The namespaces that an exclusive transaction asks to lock.
-        let locked = request
-            .exclusive
-            .then(|| Vec::from_iter([&request.namespace].into_iter().chain(others).cloned()));
+        let locked_namespaces = locked_namespaces(request);
+        // The name is noted before the call, because the stream may end while the call waits.
         self.names().replace(None, ticket.or(renew));
+
         let reply = self.guest.answer(call).await;
-        if let Some(reply::Kind::Turn(TurnResponse { id, is_waiting: false, is_held, .. })) = reply.kind {
-            self.names().replace(release.or(ticket), id);
-            let account = self.guest.account();
-            let failed_renewal = if is_held == Some(false) { renew } else { None };
-            if let Some(ended) = release.or(failed_renewal) {
-                account.remove_lock(ended);
-            } else if let Some(renewed) = renew {
-                account.confirm_lock(renewed);
-            } else if let (Some(id), Some(namespaces), Some(true)) = (id, locked, is_held) {
-                account.add_lock(id, namespaces);
-            }
+        let Some(reply::Kind::Turn(TurnResponse { id, is_waiting: false, is_held, .. })) = reply.kind else {
+            return reply;
+        };
+
+        // A released turn needs no name, and the id of a granted turn takes the place of its ticket.
+        self.names().replace(release.or(ticket), id);
+
+        // Tell the account whether a lock has ended, goes on, or has begun.
+        let account = self.guest.account();
+        let failed_renewal = if is_held == Some(false) { renew } else { None };
+        if let Some(ended) = release.or(failed_renewal) {
+            account.remove_lock(ended);
+        } else if let Some(renewed) = renew {
+            account.confirm_lock(renewed);
+        } else if is_held == Some(true)
+            && let Some(id) = id
+            && let Some(namespaces) = locked_namespaces
+        {
+            account.add_lock(id, namespaces);
         }
         reply
     }
@@ -69,8 +87,18 @@ impl HeldTurns {
     }
 }
 
+/// The namespaces that an exclusive transaction asks to lock; `None` if the request is not exclusive.
+fn locked_namespaces(request: &TurnRequest) -> Option<Vec<String>> {
+    if !request.exclusive {
+        return None;
+    }
+    let others = request.others.iter().map(|other| &other.namespace);
+    Some(Vec::from_iter([&request.namespace].into_iter().chain(others).cloned()))
+}
+
 impl Names {
-    /// Forgets the name `old`, and records a use of the name `new`. From time to time this also forgets unused names.
+    /// Forgets the name `old`, and records a use of the name `new`. From time to time this also forgets
+    /// unused names.
     fn replace(&mut self, old: Option<u64>, new: Option<u64>) {
         let now = Instant::now();
         if now - self.swept_at > AGE_MAX {
@@ -89,6 +117,7 @@ impl Names {
 }
 
 impl Drop for HeldTurns {
+    /// Releases the remembered turns in a task of the server.
     fn drop(&mut self) {
         let names = std::mem::take(&mut self.names().used_at);
         let service = &self.guest.service;

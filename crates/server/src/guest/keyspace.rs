@@ -1,7 +1,20 @@
-//! `GuestKeyspace`: the keyspace of a server, with the rights of one client.
+//! `GuestKeyspace`: one namespace of a server as a `Keyspace`, with the rights of one client (a *guest*).
 //!
-//! Invariant: the backend decides the writes. A read waits until the backend satisfies its consistency, and then reads
-//! the store in place.
+//! The ports for other protocols, such as Redis and etcd, and the program that runs the server use the store
+//! through this type.
+//!
+//! A read takes three steps:
+//!
+//! 1. An `admit_` method of the guest checks the token. All but `admit_namespace` also count the read against
+//!    the token's rate limit.
+//! 2. `source` waits until this server's copy of the store satisfies the consistency of the read.
+//! 3. The read runs on that copy. An eventual read is enough by then. `measured` records it in the metrics.
+//!
+//! A write goes straight to the store if the backend has a *local writer*, that is, if the store is a plain
+//! directory in this process. Otherwise it becomes a message of the wire protocol, which a Raft log can store
+//! and a server can forward.
+//!
+//! Invariant: the backend decides all writes, and a read needs no message.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -31,16 +44,19 @@ use crate::telemetry::CallKind;
 #[derive(Clone, Debug)]
 pub(crate) struct GuestKeyspace {
     pub(super) guest: Arc<Guest>,
+    /// The namespace; empty for the main keyspace.
     pub(super) name: String,
     /// Keeps the server of an embedding program running.
     _server: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl GuestKeyspace {
+    /// The main keyspace. It holds `server`, if there is one, for as long as it lives.
     pub(crate) fn new(guest: Guest, server: Option<Arc<dyn Any + Send + Sync>>) -> Self {
         Self { guest: Arc::new(guest), name: String::new(), _server: server }
     }
 
+    /// The namespace `name`, which need not exist.
     pub(crate) fn of(guest: Arc<Guest>, name: &str) -> Self {
         Self { guest, name: name.to_owned(), _server: None }
     }
@@ -51,6 +67,13 @@ impl GuestKeyspace {
         self.guest.measured(CallKind::View, view).await
     }
 
+    /// A handle of the namespace `name` with the same guest.
+    fn sibling(&self, name: &str) -> Arc<dyn Keyspace> {
+        Arc::new(Self { name: name.to_owned(), ..self.clone() })
+    }
+
+    /// This server's copy of the namespace, once its eventual reads satisfy `consistency`. It checks no
+    /// token.
     async fn source(&self, consistency: Consistency) -> Result<Arc<dyn Keyspace>, Failure> {
         Ok(self.guest.source(&self.name, consistency).await?.keyspace)
     }
@@ -72,10 +95,8 @@ impl Keyspace for GuestKeyspace {
     }
 
     fn capabilities(&self) -> Capabilities {
-        calls::capabilities(
-            self.guest.service.host.limits.interface,
-            !self.guest.service.backend.has_history(),
-        )
+        let serves_bucket = !self.guest.service.backend.has_history();
+        calls::capabilities(self.guest.service.host.limits.interface, serves_bucket)
     }
 
     async fn view(&self, at: At) -> Result<Arc<dyn View>> {
@@ -85,27 +106,28 @@ impl Keyspace for GuestKeyspace {
 
     async fn get(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Bytes>> {
         let lookup = self.guest.admit_value(&self.name, lookup)?;
-        self.guest
-            .measured(CallKind::Get, async {
-                self.source(consistency).await?.get(lookup, Consistency::Eventual).await
-            })
-            .await
+        let value = async { self.source(consistency).await?.get(lookup, Consistency::Eventual).await };
+        self.guest.measured(CallKind::Get, value).await
     }
 
     async fn get_many(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
         let lookups = self.guest.admit_values(&self.name, lookups)?;
         let values = async {
             let source = self.source(consistency).await?;
+            // `read_many` keeps a client of the network within the memory budget, and checks that after every
+            // `LOCAL_STEP` values. A shorter read, or a caller in this process, does without it.
             if self.guest.account.is_none() || lookups.len() <= LOCAL_STEP {
                 return source.get_many(&lookups, Consistency::Eventual).await;
             }
-            self.guest.read_many(&*source.view(At::Now(Consistency::Eventual)).await?, &lookups).await
+            let view = source.view(At::Now(Consistency::Eventual)).await?;
+            self.guest.read_many(&*view, &lookups).await
         };
         self.guest.measured(CallKind::GetMulti, values).await
     }
 
     async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
         self.guest.admit_namespace(&self.name)?;
+        // The view checks the lookup against the token, and translates the offset in the result.
         let info = async {
             GuestView::open(&self.guest, &self.name, At::Now(consistency), None).await?.info(lookup).await
         };
@@ -116,13 +138,17 @@ impl Keyspace for GuestKeyspace {
         self.guest.admit_range(&self.name, &scan.range)?;
         let rows = async { self.source(consistency).await?.scan(scan, Consistency::Eventual).await };
         let (sequence, rows) = self.guest.measured(CallKind::Range, rows).await?;
-        Ok((sequence, self.guest.checked(yielding(rows, |_| 0), ROWS_PER_CHECK)))
+        // A long scan lets other tasks run. A row contains no further rows that would count for that.
+        let rows = yielding(rows, |_| 0);
+        Ok((sequence, self.guest.while_token_is_valid(rows, ROWS_PER_CHECK)))
     }
 
     async fn last_value(&self) -> Result<Option<Bytes>> {
         self.guest.admit_range(&self.name, &KeyRange::ALL)?;
         let keyspace = self.source(Consistency::Linearizable).await?;
         let view = keyspace.view(At::Now(Consistency::Eventual)).await?;
+        // This read may visit all keys. `visit` estimates them on the view, and moves a long read to a
+        // thread.
         let read = async move { keyspace.last_value().await };
         self.guest.service.scan_threads.visit(&*view, KeyRange::ALL, read).await
     }
@@ -156,13 +182,16 @@ impl Keyspace for GuestKeyspace {
     }
 
     async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>> {
-        Ok(Box::new(GuestWatch::open(&self.guest, &self.name, request, KeyRange::ALL).await?.with_progress()))
+        let watch = GuestWatch::open(&self.guest, &self.name, request, KeyRange::ALL).await?;
+        Ok(Box::new(watch.with_progress()))
     }
 
     async fn commits(&self, from: u64) -> Result<Items<Commit>> {
         self.guest.admit_range(&self.name, &KeyRange::ALL)?;
         let commits = self.source(Consistency::Linearizable).await?.commits(from).await?;
-        Ok(self.guest.checked(yielding(commits, |commit| commit.changes.len()), 1))
+        let commits = yielding(commits, |commit| commit.changes.len());
+        let commits_per_check = 1;
+        Ok(self.guest.while_token_is_valid(commits, commits_per_check))
     }
 
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
@@ -184,6 +213,7 @@ impl Keyspace for GuestKeyspace {
     }
 
     async fn stored_bytes(&self) -> Result<u64> {
+        // This figure covers the whole store, so a token for one namespace or one prefix must not see it.
         self.guest.access.check(&Effect::new(Action::Name, "", Target::AllNamespaces))?;
         self.guest.access.count()?;
         self.guest.source("", Consistency::Linearizable).await?.keyspace.stored_bytes().await
@@ -196,7 +226,7 @@ impl Keyspace for GuestKeyspace {
         if !self.guest.has_namespace(name, Consistency::Linearizable).await? {
             self.guest.make_namespace(name).await?;
         }
-        Ok(Some(Arc::new(Self { name: name.to_owned(), ..self.clone() })))
+        Ok(Some(self.sibling(name)))
     }
 
     async fn find_namespace(
@@ -205,7 +235,7 @@ impl Keyspace for GuestKeyspace {
         consistency: Consistency,
     ) -> Result<Option<Arc<dyn Keyspace>>> {
         let exists = self.guest.has_namespace(name, consistency).await?;
-        Ok(exists.then(|| Arc::new(Self { name: name.to_owned(), ..self.clone() }) as _))
+        Ok(exists.then(|| self.sibling(name)))
     }
 
     async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces> {
@@ -231,6 +261,7 @@ impl Keyspace for GuestKeyspace {
                 None => backend.backup().await?,
             };
             Ok(LentFiles {
+                // The server takes the files back if the backup stalls, or at its shutdown.
                 files: Arc::new(RevocableFiles::new(files, closing)),
                 owner: backend.identity().cluster_id,
                 former_owners: backend.former_ids()?,
@@ -239,10 +270,12 @@ impl Keyspace for GuestKeyspace {
         pentad_keyspace::wait(lending).ok_or_else(crate::error::stopped)?
     }
 
+    /// Only a store with a local writer can take the drafts of a transaction as they are.
     fn direct(&self) -> Option<&dyn DirectKeyspace> {
         self.guest.service.backend.local_writer().map(|_| self as _)
     }
 
+    /// The store belongs to the server, so a guest does not close it.
     fn close(&self) -> Result<()> {
         Ok(())
     }

@@ -1,7 +1,13 @@
-//! The writes and turns of a guest whose store is in this process. They go to the store without a message.
+//! The writes and turns of a *guest* (a client with the rights of its token) whose store is in this process.
+//! They go to the store's `LocalWriter` as they are, without a message of the wire protocol.
 //!
-//! Invariants: they pass the checks of the same calls over the wire, and have the same time limit and errors. A commit
-//! is durable. Their turns are those of the store.
+//! The keyspace of a guest calls these methods. A write takes three steps: check the token, count the call
+//! (`admit_write`), and wait for the commit on the threads of the server (`run_write`).
+//!
+//! A *turn* lets a transaction write some keys while other writers wait.
+//!
+//! Invariants: these calls pass the same checks as over the wire, and have the same time limit and errors. A
+//! commit is durable. A turn is a turn of the store itself.
 
 use std::sync::Arc;
 
@@ -24,54 +30,69 @@ impl Guest {
         name: &str,
         mut batch: Batch,
     ) -> Result<Outcome> {
+        // The writer commits to the main keyspace, so the batch has to select its namespace first.
         if !name.is_empty() {
             batch.steps.insert(0, Step::InNamespace(name.to_owned()));
         }
         self.access.narrow_and_check(&mut batch)?;
         self.admit_write()?;
-        // The server's threads do not know the transaction of this one.
+        // The calling thread may be inside a transaction that has a turn. The commit can run on a thread of
+        // the server, which does not know that turn, so the batch has to carry it.
         batch.turn = batch.turn.or_else(turn_of_thread);
+        // A caller that waits for locks itself wants a long lock to fail the commit at once.
         batch.is_impatient = self.waits_for_locks;
+        // With `is_ensured`, a failed condition is an error. This function makes that error itself at the
+        // end, because `run_write` turns errors into a `Failure`, which has no such kind.
         let is_ensured = std::mem::take(&mut batch.is_ensured);
         let writer = Arc::clone(writer);
-        let (mut outcome, last_sequence) =
-            self.run_write(CallKind::Write, async move { writer.commit_batch(batch).await }.boxed()).await?;
+        let commit = async move { writer.commit_batch(batch).await }.boxed();
+        let (mut outcome, last_sequence) = self.run_write(CallKind::Write, commit).await?;
+        // The tail is the offset of the log's end, which reveals how much others have written. A limited
+        // token gets an offset that depends only on the sequence.
         if outcome.tail > 0 && !self.access.covers_all_keys() {
             outcome.tail = offset_of_commits(last_sequence);
         }
         outcome.ensured(is_ensured)
     }
 
-    /// Counts a call that the token permits, and refuses it during a shutdown.
+    /// Counts a write against the rate limit of the token, and refuses it during a shutdown. The caller has
+    /// checked that the token permits the write.
     pub(super) fn admit_write(&self) -> Result<(), Failure> {
         self.access.count()?;
         if self.service.host.is_closing() { Err(stopped()) } else { Ok(()) }
     }
 
-    /// Waits for a commit on the threads of the server, and counts it in the metrics. The commit is boxed, because
-    /// each future around it would copy it.
+    /// Waits for a commit on the threads of the server for at most `CALL_MAX`, and counts it in the metrics.
+    /// The commit is boxed, because each future around it would copy it.
     pub(super) async fn run_write<T: Send + 'static>(
         &self,
         kind: CallKind,
         commit: BoxFuture<'static, Result<T>>,
     ) -> Result<T> {
         let limited = async { tokio::time::timeout(CALL_MAX, commit).await };
-        // The outer error counts as a failure in the metrics. A conflict does not, so it travels as the inner error.
+        // This future returns a `Result<Result<T>>`. The metrics count the outer error as a failure. A
+        // conflict is no failure, so it travels as the inner error.
         let result = async {
-            let failure = match self.service.host.run(limited).await {
-                Some(Ok(Ok(outcome))) => return Ok(Ok(outcome)),
-                // The wire protocol has no such failure, and the transaction must know it to run again.
-                Some(Ok(Err(error))) if error.kind() == ErrorKind::Conflict => return Ok(Err(error)),
-                Some(Ok(Err(error))) => self.access.restrict_failure(failure_of(error)),
-                Some(Err(_)) => timed_out(true),
-                None => Failure { outcome_unknown: true, ..stopped() },
+            let Some(in_time) = self.service.host.run(limited).await else {
+                return Err(Error::from(Failure { outcome_unknown: true, ..stopped() }));
             };
-            Err(Error::from(failure))
+            let Ok(committed) = in_time else {
+                let outcome_unknown = true;
+                return Err(Error::from(timed_out(outcome_unknown)));
+            };
+            match committed {
+                Ok(outcome) => Ok(Ok(outcome)),
+                // A conflict must not become a `Failure`, which has no such kind. The transaction has to
+                // recognise the conflict in order to run again.
+                Err(error) if error.kind() == ErrorKind::Conflict => Ok(Err(error)),
+                Err(error) => Err(Error::from(self.access.restrict_failure(failure_of(error)))),
+            }
         };
         self.measured(kind, result).await?
     }
 
-    /// Takes a turn in the store, for no longer than a remote client can.
+    /// Takes a turn in the store, which lasts no longer than the turn of a remote client. The flag in the
+    /// result says whether the turn is a lock.
     pub(super) async fn claim_locally(
         &self,
         writer: &Arc<dyn LocalWriter>,
@@ -85,13 +106,15 @@ impl Guest {
             }
         }
         self.admit_write()?;
-        let served = Claim::new(keys, claim.length().min(Claim::SERVED_LENGTH_MAX), claim.is_lock())
-            .with_lease(claim.lease().cloned());
-        let granted = async { Ok(Arc::clone(writer).claim(&served).await) };
-        let granted = self.measured(CallKind::Turn, granted);
-        self.service.own_turns.claim_with(&self.service.host.runtime, claim, CALL_MAX, granted).await
+        let length = claim.length().min(Claim::SERVED_LENGTH_MAX);
+        let shortened = Claim::new(keys, length, claim.is_lock()).with_lease(claim.lease().cloned());
+        let request = async { Ok(Arc::clone(writer).claim(&shortened).await) };
+        let measured_request = self.measured(CallKind::Turn, request);
+        // The transactions of this process queue in `own_turns`. Only the first on its keys asks the store.
+        self.service.own_turns.claim_with(&self.service.host.runtime, claim, CALL_MAX, measured_request).await
     }
 
+    /// Begins the upload of a long value. Its key is not known yet, so this checks only the scope write.
     pub(super) fn upload_locally(&self, writer: &dyn LocalWriter) -> Result<Box<dyn Upload>> {
         self.access.check(&Effect::on_store(Action::Write))?;
         self.admit_write()?;

@@ -1,7 +1,17 @@
-//! Limits what a limited token adds to a bounded store beside its entries: namespaces, and unfinished uploads.
+//! Limits what a limited token adds to a bounded store beside its entries: namespaces, and unfinished
+//! uploads.
 //!
-//! Invariant: the server that knows the token decides before it passes the write on, so no replica decides anything.
-//! It does not see the running calls of other nodes, which can each take the same room once.
+//! A *bounded* store has a maximum size, its *bound*. A *limited* token covers only one namespace or one
+//! prefix. An *upload* sends a long value in pieces, or a long write in parts, before one commit uses it.
+//! Both quotas grow with the bound, and count for the whole store. A write is checked in three steps:
+//!
+//! 1. Add its amount to a counter of the running calls on this server, as a `Reservation`.
+//! 2. Read how much of the quota the store has used.
+//! 3. Refuse the write if both together exceed the quota.
+//!
+//! Invariant: the server that knows the token decides before it passes the write on, so no replica decides
+//! anything. That server does not see the running calls of other nodes. So each node may grant the same free
+//! part of a quota once.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,30 +21,33 @@ use pentad_keyspace::Consistency;
 use pentad_keyspace::files::SIZE_REFUSAL;
 use pentad_keyspace::tables::CATALOG;
 use pentad_protocol::decode_part;
-use pentad_protocol::wire::complete::{Write, operation::Kind, stage::Step};
+use pentad_protocol::wire::complete::{Stage, Write, operation::Kind, stage::Step};
 
 use super::handle::Guest;
 use crate::backend::Read;
 use crate::error::{Failure, FailureKind, Result, failure_of};
 
-/// Each of these parts of the bound permits one namespace.
+/// The quota permits one namespace for each this many bytes of the bound.
 const BYTES_PER_NAMESPACE: u64 = 4 << 10;
-/// The quotas of a small store.
+/// The lowest quotas, which apply to a store with a small bound.
 const NAMESPACES_MIN: u64 = 1_000;
 const UPLOAD_BYTES_MIN: u64 = 16 << 20;
 
 /// The part of a quota that a running call takes, until this is dropped.
 pub(super) struct Reservation<'a> {
+    /// The sum of the amounts of all running calls on this server.
     total: &'a AtomicU64,
     amount: u64,
-    /// The sum of this amount and those of the earlier calls that were still running.
-    with_earlier: u64,
+    /// The value of `total` just after this amount was added.
+    total_at_start: u64,
 }
 
 impl<'a> Reservation<'a> {
-    /// Reserve before reading the store, so that a call that ends meanwhile is counted at least once.
+    /// Adds `amount` to `total`. Call this before reading the usage of the store. Another call that ends in
+    /// between is then counted at least once: in `total`, or in the store.
     fn new(total: &'a AtomicU64, amount: u64) -> Self {
-        Self { total, amount, with_earlier: total.fetch_add(amount, Ordering::AcqRel) + amount }
+        let earlier = total.fetch_add(amount, Ordering::AcqRel);
+        Self { total, amount, total_at_start: earlier + amount }
     }
 }
 
@@ -44,7 +57,7 @@ impl Drop for Reservation<'_> {
     }
 }
 
-/// Whether a write needs [`Guest::reserve_quota`].
+/// Whether a write creates a namespace or is a step of an upload, and so needs [`Guest::reserve_quota`].
 pub(super) fn uses_quota(write: &Write) -> bool {
     write.kinds().any(|kind| matches!(kind, Kind::MakeNamespace(_) | Kind::Stage(_)))
 }
@@ -57,10 +70,22 @@ impl Guest {
         limit: Duration,
     ) -> Result<Option<Reservation<'_>>> {
         let Some(bound) = self.bound_for_quotas() else { return Ok(None) };
-        // The backend refuses a step of an upload beside other operations.
+        // The first operation decides, because the backend refuses a step of an upload beside other
+        // operations.
         let Some(Kind::Stage(stage)) = write.kinds().next() else {
             return self.reserve_namespaces(namespaces_of(write), Some(limit)).await;
         };
+        self.reserve_upload(stage, bound, limit).await
+    }
+
+    /// Refuses a step of an upload if the unfinished uploads would exceed their quota. `bound` is the size
+    /// bound.
+    async fn reserve_upload(
+        &self,
+        stage: &Stage,
+        bound: u64,
+        limit: Duration,
+    ) -> Result<Option<Reservation<'_>>> {
         let bytes = match &stage.step {
             Some(Step::Piece(bytes) | Step::Part(bytes)) if !bytes.is_empty() => bytes,
             _ => return Ok(None),
@@ -68,13 +93,15 @@ impl Guest {
         let backend = &self.service.backend;
         let reservation = Reservation::new(&self.service.pending_upload_bytes, bytes.len() as u64);
         backend.refresh(limit).await?;
-        // A swap uploads the expected value too.
+        // The quota is twice the bound, because a compare-and-swap uploads both the expected and the new
+        // value.
         let quota = bound.saturating_mul(2).max(UPLOAD_BYTES_MIN);
-        if backend.upload_bytes().await? + reservation.with_earlier > quota {
+        if backend.upload_bytes().await? + reservation.total_at_start > quota {
             return Err(refusal("unfinished uploads", "Send less, or wait until other uploads have ended"));
         }
         if matches!(stage.step, Some(Step::Part(_))) {
-            // A reservation would end long before the commit of the part.
+            // A part must not create a namespace. It is committed only with the whole write, long after a
+            // reservation for that namespace would have ended.
             let part = decode_part(bytes)?;
             if self.count_new_namespaces(&namespaces_of(&part)).await? > 0 {
                 return Err(Failure::invalid(
@@ -85,8 +112,8 @@ impl Guest {
         Ok(Some(reservation))
     }
 
-    /// Refuses a call that would create more of these namespaces than the quota permits. Keep the result until the
-    /// call has ended. `limit` is the time limit, as in a [`Read`].
+    /// Refuses a call that would create more of these namespaces than the quota permits. Keep the result
+    /// until the call has ended. `limit` is the time limit, as in a [`Read`].
     pub(super) async fn reserve_namespaces(
         &self,
         names: BTreeSet<&str>,
@@ -99,11 +126,13 @@ impl Guest {
         }
         let reservation = Reservation::new(&self.service.pending_namespaces, count);
         let keyspace = self.service.backend.source(Read { limit, ..Read::default() }).await?.keyspace;
-        let existing =
-            keyspace.namespaces(Consistency::Eventual).await.map_err(failure_of)?.names.len() as u64;
+        let namespaces = keyspace.namespaces(Consistency::Eventual).await.map_err(failure_of)?;
+        let existing = namespaces.names.len() as u64;
         let quota = (bound / BYTES_PER_NAMESPACE).max(NAMESPACES_MIN);
-        // The first count may have come from a replica that lagged.
-        if existing + reservation.with_earlier > quota && self.count_new_namespaces(&names).await? > 0 {
+        let exceeds_quota = existing + reservation.total_at_start > quota;
+        // Count again before a refusal. The replica may have lagged at the first count, and has caught up
+        // since.
+        if exceeds_quota && self.count_new_namespaces(&names).await? > 0 {
             return Err(refusal("namespaces", "An administrator can create the namespace, or drop others"));
         }
         Ok(Some(reservation))
@@ -115,7 +144,11 @@ impl Guest {
         if self.access.covers_all_keys() { None } else { Some(size.bytes_max) }
     }
 
-    /// Counts only names that a client can choose, so that no tenant locks another one out of its own namespace.
+    /// The number of `names` that this server's copy of the store does not have yet.
+    ///
+    /// Only names that a client can choose count. The catalog of tables does not, and neither does the
+    /// namespace of a token for one namespace. So no tenant can use up the quota and lock another tenant out
+    /// of its own namespace.
     async fn count_new_namespaces(&self, names: &BTreeSet<&str>) -> Result<u64> {
         if self.access.has_one_namespace()? {
             return Ok(0);
@@ -139,6 +172,7 @@ fn namespaces_of(write: &Write) -> BTreeSet<&str> {
     names.collect()
 }
 
+/// The failure of a write that exceeds the quota for `what`.
 fn refusal(what: &str, advice: &str) -> Failure {
     Failure::new(
         FailureKind::DiskFull,

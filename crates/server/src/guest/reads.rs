@@ -1,4 +1,15 @@
-//! Admits the reads of a guest's keyspace: it has their effects checked, and counts them against the rate.
+//! Checks the reads of a *guest* (a client with the rights of its token) before they run.
+//!
+//! The keyspace and the views of a guest call an `admit_` method before each read. To *admit* a read means:
+//!
+//! 1. List its *effects*: the action, the namespace, and each key or range.
+//! 2. Have the token checked against these effects.
+//! 3. Count the read against the token's rate limit.
+//!
+//! An entry can be stored under a hash alone, without a key. Such an entry lies outside of every prefix. So a
+//! token with a prefix may not look up a hash, and its lookups "by key or hash" are *narrowed* to the key.
+//!
+//! In all methods, `name` is the name of the namespace.
 
 use std::borrow::Cow;
 
@@ -12,6 +23,7 @@ use super::handle::Guest;
 use crate::access::Access;
 
 impl Guest {
+    /// Refuses unless the token reaches the namespace, and permits `action` on all `targets`.
     fn check_read<'t>(
         &self,
         action: Action,
@@ -26,17 +38,19 @@ impl Guest {
         })
     }
 
-    /// Admits a view of a namespace. Only the reads on it count against the rate.
+    /// Refuses unless the token reaches the namespace, as a view of it requires. This does not count against
+    /// the rate limit, because each read on the view does.
     pub(super) fn admit_namespace(&self, name: &str) -> Result<(), Failure> {
         self.access.check(&Effect::on_namespace(name))
     }
 
+    /// Admits a read of the keys and values in `range`.
     pub(super) fn admit_range(&self, name: &str, range: &KeyRange) -> Result<(), Failure> {
         self.check_read(Action::Read, name, &[range])?;
         self.access.count()
     }
 
-    /// Admits a read of values, and returns the lookups for it.
+    /// Admits a read of values. The caller must read the returned lookups, which may be narrowed.
     pub(super) fn admit_values<'l, 'k>(
         &self,
         name: &str,
@@ -48,12 +62,13 @@ impl Guest {
         Ok(lookups)
     }
 
-    /// Admits a read of one value, and returns the lookup for it.
+    /// Admits a read of one value. The caller must read the returned lookup, which may be narrowed.
     pub(super) fn admit_value<'k>(&self, name: &str, lookup: Lookup<'k>) -> Result<Lookup<'k>, Failure> {
         Ok(self.admit_values(name, &[lookup])?[0])
     }
 
-    /// Admits a read of the metadata of an entry, and returns the lookup for it.
+    /// Admits a read of the metadata of an entry. The caller must read the returned lookup, which may be
+    /// narrowed.
     pub(super) fn admit_info<'k>(&self, name: &str, lookup: Lookup<'k>) -> Result<Lookup<'k>, Failure> {
         let lookup = self.narrow(name, &[lookup])?[0];
         self.check_info(name, lookup)?;
@@ -63,21 +78,20 @@ impl Guest {
 
     /// Refuses a read of metadata unless the token permits it, and does not count it.
     pub(super) fn check_info(&self, name: &str, lookup: Lookup<'_>) -> Result<(), Failure> {
-        // No write is prepared by a hash.
+        // A token that may only write gets `Inspect` while it prepares a write. No write needs a lookup by
+        // hash for that, so such a lookup requires the right to read.
         let action = if matches!(lookup, Lookup::Hash(_)) { Action::Read } else { Action::Inspect };
         self.check_read(action, name, &[lookup])
     }
 
-    /// Turns each `KeyOrHash` into a `Key` if the token has a prefix, because an entry without a key lies outside of
-    /// every prefix. In the catalog, the namespace of a token is a prefix too.
+    /// Turns each `KeyOrHash` into a `Key` if the token covers only a prefix of the namespace.
     fn narrow<'l, 'k>(
         &self,
         name: &str,
         lookups: &'l [Lookup<'k>],
     ) -> Result<Cow<'l, [Lookup<'k>]>, Failure> {
         let has_hashes = lookups.iter().any(|lookup| matches!(lookup, Lookup::KeyOrHash(_)));
-        if !has_hashes || self.access.restriction()?.is_none_or(|prefix| prefix.is_empty() && name != CATALOG)
-        {
+        if !has_hashes || !self.is_limited_to_prefix(name)? {
             return Ok(Cow::Borrowed(lookups));
         }
         let by_key = |lookup: &Lookup<'k>| {
@@ -86,20 +100,35 @@ impl Guest {
         Ok(lookups.iter().map(by_key).collect())
     }
 
-    /// Ends `items` when the token becomes invalid. The token is checked once for `period` items.
-    pub(super) fn checked<T: Send + 'static>(&self, items: Items<T>, period: u64) -> Items<T> {
+    /// Whether the token covers only a prefix of the namespace.
+    fn is_limited_to_prefix(&self, name: &str) -> Result<bool, Failure> {
+        let Some(prefix) = self.access.restriction()? else { return Ok(false) };
+        // The catalog lists the tables of all namespaces, under keys that begin with the namespace. So a
+        // token for one namespace has a prefix there too.
+        Ok(!prefix.is_empty() || name == CATALOG)
+    }
+
+    /// Passes `items` on, and checks the token again before every `items_per_check`-th item. If the token has
+    /// expired or was revoked, the stream ends with that error.
+    pub(super) fn while_token_is_valid<T: Send + 'static>(
+        &self,
+        items: Items<T>,
+        items_per_check: u64,
+    ) -> Items<T> {
         if matches!(self.access, Access::Full) {
             return items;
         }
-        let checked = stream::unfold(Some((items, self.access.clone(), 1)), move |state| async move {
-            let (mut items, access, count) = state?;
+        // The state has the number of the next item, counted from 1. It is `None` after a failed check.
+        let first_state = Some((items, self.access.clone(), 1));
+        let checked = stream::unfold(first_state, move |state| async move {
+            let (mut items, access, number) = state?;
             let item = items.next().await?;
-            if count % period == 0
+            if number % items_per_check == 0
                 && let Err(failure) = access.check_valid()
             {
                 return Some((Err(failure.into()), None));
             }
-            Some((item, Some((items, access, count + 1))))
+            Some((item, Some((items, access, number + 1))))
         });
         checked.fuse().boxed()
     }

@@ -1,4 +1,8 @@
-//! Tests of the rights of a token, in the keyspace of a gateway client and in the views of a client.
+//! Tests that a token limits every read: in the keyspace of a guest, and in the views that a server holds for
+//! a remote client.
+//!
+//! A *guest* is a client with the rights of its token, and the *owner* is the guest with all rights. The
+//! tests give their guests tokens for the prefix `shop/`.
 
 mod local;
 
@@ -22,8 +26,14 @@ use crate::access::{Access, Bearer, Rates, TokenStore};
 use crate::standalone::owner_of;
 use crate::telemetry::Reason;
 
-/// The record of the only token, until it is revoked.
+/// A store of tokens with a single record; `None` after the revocation.
 struct Tokens(Mutex<Option<TokenRecord>>);
+
+impl Tokens {
+    fn revoke(&self) {
+        self.0.lock().unwrap().take();
+    }
+}
 
 impl TokenStore for Tokens {
     fn find(&self, _: &str) -> Result<Option<TokenRecord>, Failure> {
@@ -37,6 +47,11 @@ impl TokenStore for Tokens {
     fn refused(&self, _: Reason, _: &str) {}
 }
 
+/// The value of `calls_per_second` for a token without a rate limit.
+const NO_RATE_LIMIT: u32 = 0;
+
+/// A new store and its owner. The store has `shop/a`, `secret`, and an entry without a key under the hash of
+/// `shop/h`.
 async fn start() -> (tempfile::TempDir, Guest) {
     let dir = tempfile::tempdir().unwrap();
     let owner = owner_of(&pentad_engine::Store::open(dir.path()).unwrap());
@@ -46,8 +61,8 @@ async fn start() -> (tempfile::TempDir, Guest) {
     (dir, owner)
 }
 
-/// A user whose token covers the prefix `shop/`.
-fn shop(owner: &Guest, scope: Scope, calls_per_second: u32) -> (Guest, Arc<Tokens>) {
+/// A guest whose token has `scope` for the prefix `shop/`, and the store of that token.
+fn shop_guest(owner: &Guest, scope: Scope, calls_per_second: u32) -> (Guest, Arc<Tokens>) {
     let token = Token::draw().unwrap();
     let grant = Grant { scopes: vec![scope], prefix: "shop/".into(), ..Grant::default() };
     let tokens = Arc::new(Tokens(Mutex::new(Some(token.record(grant)))));
@@ -64,13 +79,17 @@ fn assert_denied<T>(result: Result<T>) {
 #[tokio::test]
 async fn f24_every_read_of_a_view_is_checked_against_the_token() {
     let (_dir, owner) = start().await;
-    let (guest, tokens) = shop(&owner, Scope::Read, 0);
+    let (guest, tokens) = shop_guest(&owner, Scope::Read, NO_RATE_LIMIT);
     let keyspace = GuestKeyspace::new(guest, None);
     let view = keyspace.view(At::NOW).await.unwrap();
+
+    // Within its prefix, the token sees only `shop/a`, whose key and value have 7 bytes together.
     assert_eq!(view.get(Lookup::KeyOrHash(b"shop/a")).await.unwrap().unwrap(), "1");
     assert_eq!(view.get(Lookup::KeyOrHash(b"shop/h")).await.unwrap(), None, "it may be the entry of any key");
     assert_eq!(view.estimate(KeyRange::prefix("shop/")).await.unwrap().bytes, 7);
     assert_eq!(keyspace.status(Default::default()).await.unwrap().entries, 1);
+
+    // A key outside of the prefix is refused, and so is every lookup by hash.
     for lookup in [Lookup::Key(b"secret"), Lookup::KeyOrHash(b"secret"), Lookup::Hash(key_hash(b"shop/a"))] {
         assert_denied(view.get(lookup).await);
         assert_denied(view.get_many(&[Lookup::Key(b"shop/a"), lookup]).await);
@@ -81,6 +100,8 @@ async fn f24_every_read_of_a_view_is_checked_against_the_token() {
         assert_denied(keyspace.get_many(&[lookup], Default::default()).await);
         assert_denied(keyspace.info(lookup, Default::default()).await);
     }
+
+    // Every read that reaches beyond the prefix is refused.
     assert_denied(view.scan(Scan::keys(KeyRange::ALL)).try_next().await);
     assert_denied(view.newest_first(Values::None, 1).try_next().await);
     assert_denied(view.count(KeyRange::prefix("s")).await);
@@ -92,22 +113,29 @@ async fn f24_every_read_of_a_view_is_checked_against_the_token() {
     assert_denied(keyspace.commits(1).await);
     assert_denied(keyspace.pairs(1).await);
     assert_denied(keyspace.stored_bytes().await);
-    tokens.0.lock().unwrap().take();
+
+    // A revocation also affects a view that is already open.
+    tokens.revoke();
     assert_denied(view.get(Lookup::Key(b"shop/a")).await);
 }
 
 #[tokio::test]
 async fn f24_a_writer_sees_metadata_only_while_it_prepares_writes_and_reads_count_against_the_rate() {
     let (_dir, owner) = start().await;
-    let view = async |guest: Guest| GuestKeyspace::new(guest, None).view(At::NOW).await.unwrap();
-    let writer = shop(&owner, Scope::Write, 0).0;
+    let view_of = async |guest: Guest| GuestKeyspace::new(guest, None).view(At::NOW).await.unwrap();
     let key = Lookup::Key(b"shop/a");
-    assert_denied(view(writer.clone()).await.info(key).await);
-    let preparing = view(Guest { access: writer.access.preparing_writes(), ..writer }).await;
+
+    let (writer, _) = shop_guest(&owner, Scope::Write, NO_RATE_LIMIT);
+    assert_denied(view_of(writer.clone()).await.info(key).await);
+
+    // While it prepares writes, the writer sees the metadata, but still not the value.
+    let preparing = view_of(Guest { access: writer.access.preparing_writes(), ..writer }).await;
     assert_eq!(preparing.info(key).await.unwrap().unwrap().length, 1);
     assert_denied(preparing.entry(key).await);
 
-    let limited = view(shop(&owner, Scope::Read, 1).0).await;
+    // With one call per second, one of the next hundred reads is refused.
+    let (reader, _) = shop_guest(&owner, Scope::Read, 1);
+    let limited = view_of(reader).await;
     limited.get(key).await.unwrap();
     let refused =
         std::iter::repeat_with(|| pentad_keyspace::wait(limited.get(key))).take(100).find_map(Result::err);
@@ -117,21 +145,27 @@ async fn f24_a_writer_sees_metadata_only_while_it_prepares_writes_and_reads_coun
 #[tokio::test]
 async fn f24_the_views_of_a_client_are_checked_against_the_token_and_are_limited() {
     let (_dir, owner) = start().await;
-    let (guest, _) = shop(&owner, Scope::Read, 0);
+    let (guest, _) = shop_guest(&owner, Scope::Read, NO_RATE_LIMIT);
     let views = HeldViews::new(ViewLimits::new(Arc::new(Semaphore::new(1))));
+    // The server holds the view of a call under its id. The id 0 holds nothing.
     let call = |id, kind| {
         let request = ViewRequest { id, hold: id > 0, kind: Some(kind), ..Default::default() };
         ViewCall { consistency: pentad_protocol::Consistency::Eventual.into(), request: Some(request) }
     };
     let ask = async |id, kind| views.answer(&guest, call(id, kind)).await.map_err(Error::from);
+    // `values` says whether the lookup reads the value, or only the metadata.
     let lookup = |by, values| {
         Kind::Lookups(ViewLookups { lookups: vec![ViewLookup { by: Some(by) }], values, infos: true })
     };
     let scan = |prefix, after| {
         Kind::Scan(ViewScan { bounds: Some(Bounds::prefix(prefix)), after, limit: 9, ..Default::default() })
     };
+
+    // A scan of the prefix works, but cannot continue after a key outside of it.
     assert_eq!(ask(0, scan("shop/", None)).await.unwrap().entries.len(), 1);
     assert_eq!(ask(0, scan("shop/", Some("a".into()))).await.unwrap_err().kind(), ErrorKind::InvalidInput);
+
+    // Every kind of read is refused beyond the prefix.
     for kind in [
         lookup(By::Key("secret".into()), true),
         lookup(By::KeyOrHash("secret".into()), false),
@@ -147,6 +181,7 @@ async fn f24_the_views_of_a_client_are_checked_against_the_token_and_are_limited
         assert_denied(ask(0, kind).await);
     }
 
+    // A stream holds at most 8,192 views. One more is refused until the client releases one.
     for id in 1..=8_192 {
         ask(id, Kind::Open(Nothing {})).await.unwrap();
     }

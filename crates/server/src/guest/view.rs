@@ -1,6 +1,16 @@
-//! `GuestView`: a view of the store, and the rights of its reader.
+//! `GuestView`: a view of the store, with the rights of one client (a *guest*).
 //!
-//! Invariants: each read is checked against the token as it is now. Values are read in place.
+//! A *view* is the store at one commit and one store time. Each read of a `GuestView` takes three steps:
+//!
+//! 1. An `admit_` method of the guest checks the token, and counts the read against the token's rate limit.
+//! 2. `current` finds the view to read. On a node, a Raft snapshot from the leader can replace the whole
+//!    store. The view is then opened again in the history of the new store.
+//! 3. The read runs on the store's own view.
+//!
+//! The reads of a remote client check the token once for each page. They then use an *unchecked* copy of the
+//! view, whose guest has full access.
+//!
+//! Invariants: each read is checked against the token as it is now. Values are read in place, without a copy.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -29,48 +39,66 @@ pub(super) const ROWS_PER_CHECK: u64 = 256;
 #[derive(Clone, Debug)]
 pub(super) struct GuestView {
     pub(super) guest: Arc<Guest>,
+    /// The namespace; empty for the main keyspace.
     pub(super) name: String,
+    /// The store's own view, which checks no token.
     pub(super) view: Arc<dyn View>,
+    /// Identifies the store of `view`, so that `current` can notice its replacement.
     generation: Generation,
-    /// Clients name the view by this time, so it must not follow a wall clock that jumps.
+    /// The store time of the view, as it was when the view was opened. Clients name the view by this time, so
+    /// it must not follow a wall clock that jumps.
     time: u64,
-    /// Whether the view checks nothing, but serves a token that does not cover all keys.
+    /// Set in an unchecked copy for a token that does not cover all keys. The guest of that copy has full
+    /// access, so only this flag keeps the real offsets hidden.
     hides_offsets: bool,
 }
 
 impl GuestView {
-    /// Takes a view without a check of the token. With `time`, it is a view that another member has taken.
+    /// Takes a view of the namespace `name`, without a check of the token. `time` is the store time of a view
+    /// that was taken earlier, perhaps by another member. It counts only with `At::Commit`.
     pub(super) async fn open(
         guest: &Arc<Guest>,
         name: &str,
         at: At,
         time: Option<u64>,
     ) -> Result<Self, Failure> {
+        // The history never changes, so a replica that lags can serve a given commit just as well. It catches
+        // up for a second attempt only if the first one fails.
         let mut consistency = if let At::Now(consistency) = at { consistency } else { Consistency::Eventual };
         loop {
-            let open = async {
-                let source = guest.source(name, consistency).await?;
-                let view = match (at, time) {
-                    (At::Now(_), _) => source.keyspace.view(At::Now(Consistency::Eventual)).await,
-                    (At::Commit(_), None) => source.keyspace.view(at).await,
-                    (At::Commit(sequence), Some(time)) => retained(&*source.keyspace, sequence, time).await,
-                };
-                let view = view.map_err(failure_of)?;
-                Ok(Self {
-                    guest: Arc::clone(guest),
-                    name: name.to_owned(),
-                    time: view.time(),
-                    view,
-                    generation: source.generation,
-                    hides_offsets: false,
-                })
-            };
-            match (open.await, at, consistency) {
-                // The history never changes, so the server catches up only if it lacks the view.
-                (Err(_), At::Commit(_), Consistency::Eventual) => consistency = Consistency::Linearizable,
-                (view, ..) => return view,
+            let opened = Self::try_open(guest, name, at, time, consistency).await;
+            let may_catch_up = matches!(at, At::Commit(_)) && consistency == Consistency::Eventual;
+            if opened.is_ok() || !may_catch_up {
+                return opened;
             }
+            consistency = Consistency::Linearizable;
         }
+    }
+
+    /// One attempt of `open`: waits until this server's copy satisfies `consistency`, and takes the view
+    /// there.
+    async fn try_open(
+        guest: &Arc<Guest>,
+        name: &str,
+        at: At,
+        time: Option<u64>,
+        consistency: Consistency,
+    ) -> Result<Self, Failure> {
+        let source = guest.source(name, consistency).await?;
+        let view = match (at, time) {
+            (At::Now(_), _) => source.keyspace.view(At::Now(Consistency::Eventual)).await,
+            (At::Commit(_), None) => source.keyspace.view(at).await,
+            (At::Commit(sequence), Some(time)) => retained(&*source.keyspace, sequence, time).await,
+        };
+        let view = view.map_err(failure_of)?;
+        Ok(Self {
+            guest: Arc::clone(guest),
+            name: name.to_owned(),
+            time: view.time(),
+            view,
+            generation: source.generation,
+            hides_offsets: false,
+        })
     }
 
     /// The namespace `name` at the commit and the time of this view, without a check of the token.
@@ -89,31 +117,36 @@ impl GuestView {
         GuestKeyspace::of(Arc::clone(&self.guest), &self.name)
     }
 
-    /// Checks the token once for all `lookups`. Returns a view that checks nothing, and the lookups for it.
-    pub(super) fn admitted<'k>(
+    /// Checks the token once for all `lookups`. Returns an unchecked view, and the lookups to read on it.
+    ///
+    /// A single lookup without its value needs only the right to see metadata. All others need the right to
+    /// read.
+    pub(super) fn admit_lookups<'k>(
         &self,
         lookups: &[Lookup<'k>],
-        values: bool,
+        reads_values: bool,
     ) -> Result<(Self, Vec<Lookup<'k>>), Failure> {
         let lookups = match lookups {
-            [lookup] if !values => vec![self.guest.admit_info(&self.name, *lookup)?],
+            [lookup] if !reads_values => vec![self.guest.admit_info(&self.name, *lookup)?],
             _ => self.guest.admit_values(&self.name, lookups)?.into_owned(),
         };
         Ok((self.unchecked(), lookups))
     }
 
-    /// Checks the token once for all keys of `range`. Returns a view that checks nothing.
-    pub(super) fn admitted_range(&self, range: &KeyRange) -> Result<Self, Failure> {
+    /// Checks the token once for all keys of `range`. Returns an unchecked view.
+    pub(super) fn admit_range(&self, range: &KeyRange) -> Result<Self, Failure> {
         self.guest.admit_range(&self.name, range)?;
         Ok(self.unchecked())
     }
 
+    /// A copy of this view that permits every read.
     fn unchecked(&self) -> Self {
         let guest = Arc::new(self.guest.with_access(Access::Full));
         Self { guest, hides_offsets: !self.guest.access.covers_all_keys(), ..self.clone() }
     }
 
-    /// Replaces the offset in the log of this replica by the one that all nodes share.
+    /// Replaces the offset in the log of this replica by the offset that all nodes share. A real offset
+    /// reveals how much others have written, so a limited token gets one that depends only on the sequence.
     fn with_offset(&self, info: Info) -> Result<Info> {
         let offset = if self.hides_offsets || !self.guest.access.covers_all_keys() {
             offset_of_commits(info.sequence.saturating_sub(1))
@@ -123,15 +156,17 @@ impl GuestView {
         Ok(Info { offset, ..info })
     }
 
-    /// This view, or the same one in the history of the store that has replaced its own.
+    /// The view to read: `self`, unless a Raft snapshot has replaced its store. In that case, this opens the
+    /// same commit and time in the history of the new store.
     fn current(&self) -> Result<Cow<'_, Self>, Failure> {
         let backend = &self.guest.service.backend;
         if !backend.is_replaced(&self.generation)? {
             return Ok(Cow::Borrowed(self));
         }
-        // Only local stores are replaced, and they answer at once.
+        // Only local stores are replaced, and they answer at once. So the two calls of `wait` do not block.
         let source = wait(backend.current()?.namespace(&self.name, Consistency::Eventual))?;
-        // A replay of the log would block this worker for long.
+        // If the new store has to replay its log for this commit, the read fails instead. A replay would
+        // block this worker for long.
         if source.keyspace.files().is_some_and(|files| files.needs_replay(self.sequence())) {
             let text = "a snapshot from the leader has replaced the store of this view; read again";
             return Err(failure_of(Error::new(ErrorKind::NotRetained, text)));
@@ -140,13 +175,20 @@ impl GuestView {
         Ok(Cow::Owned(Self { view, generation: source.generation, ..self.clone() }))
     }
 
+    /// Admits a read of `range`, and streams the items that `list` reads from the store's view. The stream
+    /// lets other tasks run now and then, and ends when the token becomes invalid. A refusal is its only
+    /// item.
     fn listing<T: Send + 'static>(
         &self,
         range: &KeyRange,
         list: impl FnOnce(&dyn View) -> Items<T>,
     ) -> Items<T> {
         match self.guest.admit_range(&self.name, range).and_then(|()| self.current()) {
-            Ok(current) => self.guest.checked(yielding(list(&*current.view), |_| 0), ROWS_PER_CHECK),
+            Ok(current) => {
+                // An item is one row, and contains no further rows that would count towards a yield.
+                let items = yielding(list(&*current.view), |_| 0);
+                self.guest.while_token_is_valid(items, ROWS_PER_CHECK)
+            }
             Err(failure) => stream::iter([Err(failure.into())]).boxed(),
         }
     }
@@ -198,7 +240,8 @@ impl View for GuestView {
     async fn pieces_from(&self, lookup: Lookup<'_>, start: u64) -> Result<Option<Items<Bytes>>> {
         let lookup = self.guest.admit_value(&self.name, lookup)?;
         let pieces = self.current()?.view.pieces_from(lookup, start).await?;
-        Ok(pieces.map(|pieces| self.guest.checked(pieces, 1)))
+        let pieces_per_check = 1;
+        Ok(pieces.map(|pieces| self.guest.while_token_is_valid(pieces, pieces_per_check)))
     }
 
     fn scan(&self, scan: Scan) -> Items<Row> {
@@ -224,7 +267,8 @@ impl View for GuestView {
         self.listing(&KeyRange::ALL, |view| view.newest_first(values, limit))
     }
 
-    /// A replica has no direct path, because a snapshot may replace its store.
+    /// The path on which a transaction reads without futures. Only a store with a local writer offers it. A
+    /// replica does not, because a Raft snapshot may replace its store.
     fn direct(&self) -> Option<&dyn DirectView> {
         self.guest.service.backend.local_writer()?;
         self.view.direct().map(|_| self as _)

@@ -1,7 +1,15 @@
-//! `GuestWatch`: a watch with progress reports, and with the rights of its reader.
+//! `GuestWatch`: a watch of the store, with the rights of one client (a *guest*).
 //!
-//! Invariants: the watch keeps its position when a snapshot from the leader replaces the store. The token is checked
-//! before each event. The watch fails when the node leaves its cluster, because it then receives no commits.
+//! It wraps the store's own watch, and adds three things:
+//!
+//! - It checks the token before each event.
+//! - While no event arrives, it can report its position every two seconds, as a *progress report*.
+//! - On a node, a Raft snapshot from the leader can replace the whole store, which ends the store's watch. A
+//!   watch from `open` then continues in the new store. A watch from `of_source` serves the wire protocol,
+//!   and ends instead.
+//!
+//! Invariants: a watch keeps its position when it continues in a new store. It fails at its next progress
+//! report when the node has left its cluster, because the node then receives no commits.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,16 +31,20 @@ use crate::reads::CatchUpWatch;
 use crate::telemetry::OpenGuard;
 
 /// The interval of progress reports.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct GuestWatch {
     guest: Arc<Guest>,
     /// `None` for a watch that ends with its store.
-    resume: Option<Resumption>,
+    resumption: Option<Resumption>,
+    /// The store's own watch.
     watch: Box<dyn Watch>,
-    /// A timer on the threads of the node; `None` without progress reports.
-    tick: Option<JoinHandle<()>>,
+    /// A task on the threads of the server that ends when the next progress report is due; `None` without
+    /// progress reports. It is a task, because the reader of the watch may have no runtime for a timer.
+    progress_timer: Option<JoinHandle<()>>,
+    /// Whether the stream has returned an error or its end. It returns nothing after that.
     is_over: bool,
+    /// Counts this watch in the metrics until it is dropped.
     _open: OpenGuard,
 }
 
@@ -53,8 +65,10 @@ enum LargeCommits {
 }
 
 impl Guest {
-    /// A watch of the main keyspace that may leave out the commits that change no key of `range`. Without progress
-    /// reports it has no timer, and the caller must call [`Guest::check_watches`] every few seconds.
+    /// A watch of the main keyspace. It may leave out the commits that change no key of `range`.
+    ///
+    /// Without `reports_progress` the watch has no timer, so it notices nothing while no event arrives. The
+    /// caller must then call [`Guest::check_watches`] every few seconds.
     #[doc(hidden)]
     pub async fn watch_range(
         &self,
@@ -73,6 +87,7 @@ impl Guest {
         Ok(self.access.check_valid()?)
     }
 
+    /// Opens the store's own watch in `source`, without a check of the token.
     async fn subscribe(
         &self,
         source: &Source,
@@ -80,9 +95,11 @@ impl Guest {
         range: KeyRange,
         large_commits: LargeCommits,
     ) -> Result<Box<dyn Watch>> {
+        // A bucket has no files, and offers only the ordinary watch.
         let Some(files) = source.keyspace.files() else { return source.keyspace.watch(request).await };
         let watch = files.served_watch(request, range, large_commits == LargeCommits::InParts)?;
-        // A simulated node has no threads.
+        // A `CatchUpWatch` reads the log on other threads while it is far behind. A simulated node runs on a
+        // single thread, and has to do without.
         if self.service.host.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
             return Ok(watch);
         }
@@ -93,14 +110,16 @@ impl Guest {
 impl GuestWatch {
     fn new(guest: Arc<Guest>, watch: Box<dyn Watch>) -> Self {
         let _open = guest.service.host.telemetry.watches.one();
-        Self { guest, resume: None, watch, tick: None, is_over: false, _open }
+        Self { guest, resumption: None, watch, progress_timer: None, is_over: false, _open }
     }
 
+    /// Turns the progress reports on.
     pub(super) fn with_progress(self) -> Self {
-        Self { tick: Some(tick(&self.guest)), ..self }
+        Self { progress_timer: Some(start_progress_timer(&self.guest)), ..self }
     }
 
-    /// A watch that ends with its store, and reports a large commit in parts. The caller has checked the rights.
+    /// A watch that ends with its store, and reports a large commit in parts. The caller has checked the
+    /// rights.
     pub(super) async fn of_source(
         guest: &Guest,
         source: &Source,
@@ -110,6 +129,8 @@ impl GuestWatch {
         Ok(Box::new(Self::new(Arc::new(guest.clone()), watch).with_progress()))
     }
 
+    /// Checks the token, and opens a watch of the namespace `name` that continues when its store is replaced.
+    /// The watch may leave out the commits that change no key of `range`.
     pub(super) async fn open(
         guest: &Arc<Guest>,
         name: &str,
@@ -126,44 +147,51 @@ impl GuestWatch {
         let watch = guest.subscribe(&source, request.clone(), range.clone(), LargeCommits::Whole).await?;
         let resumption =
             Resumption { generation: source.generation, namespace: name.to_owned(), request, range };
-        Ok(Self { resume: Some(resumption), ..Self::new(Arc::clone(guest), watch) })
+        Ok(Self { resumption: Some(resumption), ..Self::new(Arc::clone(guest), watch) })
     }
 
-    /// Continues a watch that has ended because a snapshot has replaced its store. Returns whether that was the case.
+    /// Call this when the store's watch has ended. If a Raft snapshot has replaced the store, this continues
+    /// the watch at the same position in the new store. Returns whether it did.
     fn resume_in_new_store(&mut self) -> Result<bool> {
-        let Some(Resumption { generation, namespace, request, range }) = &mut self.resume else {
+        let Some(Resumption { generation, namespace, request, range }) = &mut self.resumption else {
             return Ok(false);
         };
         let backend = &self.guest.service.backend;
-        let next = self.watch.resume_at();
+        let next_sequence = self.watch.resume_at();
         if !backend.is_replaced(generation)? {
             return Ok(false);
         }
-        // Only local stores are replaced, and they answer at once.
+        // Only local stores are replaced, and they answer at once. So the two calls of `wait` do not block.
         let successor = wait(backend.current()?.namespace(namespace, Consistency::Eventual))?;
-        // The snapshot may have a new namespace of the same name.
-        if let Err(error) = successor.files()?.check_not_recreated(next.saturating_sub(1))
+        // The namespace may have been dropped and created again since the last commit that the watch has
+        // reported. The watch must not continue in that other namespace.
+        if let Err(error) = successor.files()?.check_not_recreated(next_sequence.saturating_sub(1))
             && error.kind() == ErrorKind::KeyNotFound
         {
             return Err(error);
         }
-        let request = WatchRequest { from: Some(next), ..request.clone() };
+        let request = WatchRequest { from: Some(next_sequence), ..request.clone() };
         self.watch = wait(self.guest.subscribe(&successor, request, range.clone(), LargeCommits::Whole))?;
         *generation = successor.generation;
         Ok(true)
     }
 
+    /// The next event or progress report; `None` at the end of the watch.
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Event>>> {
         let event = match self.watch.poll_next_unpin(context) {
             Poll::Ready(Some(Ok(event))) => Some(event),
+            // The store's watch has ended, with or without an error.
             Poll::Ready(end) => {
                 let is_resumed = self.resume_in_new_store()?;
                 return if is_resumed { self.poll_event(context) } else { Poll::Ready(end.transpose()) };
             }
             Poll::Pending => {
-                let Some(timer) = &mut self.tick else { return Poll::Pending };
-                ready!(unconstrained(&mut *timer).poll_unpin(context)).map_err(|_| stopped())?;
-                *timer = tick(&self.guest);
+                let Some(timer) = &mut self.progress_timer else { return Poll::Pending };
+                // A reader that blocks never gets a new budget from Tokio, so the poll must not depend on it.
+                let timer_result = ready!(unconstrained(&mut *timer).poll_unpin(context));
+                // The task of the timer fails when the runtime of the server has shut down.
+                timer_result.map_err(|_| stopped())?;
+                *timer = start_progress_timer(&self.guest);
                 self.guest.service.backend.check_member()?;
                 Some(Event::Progress(self.watch.resume_at()))
             }
@@ -173,8 +201,8 @@ impl GuestWatch {
     }
 }
 
-fn tick(guest: &Guest) -> JoinHandle<()> {
-    guest.service.host.runtime.spawn(async { tokio::time::sleep(PROGRESS_EVERY).await }.boxed())
+fn start_progress_timer(guest: &Guest) -> JoinHandle<()> {
+    guest.service.host.runtime.spawn(async { tokio::time::sleep(PROGRESS_INTERVAL).await }.boxed())
 }
 
 impl Stream for GuestWatch {

@@ -1,7 +1,16 @@
-//! Executes the writes, prunes and turns of the wire protocol for a guest.
+//! Executes the writes, prunes and turns of the wire protocol for a *guest*: a client with the rights of its
+//! token.
 //!
-//! A future is as large as its largest path, and holds the arguments of each `async fn` on it. So writes have a path
-//! apart from the reads, and pass it in a box.
+//! Each such call takes these steps, in `check_and_write`:
+//!
+//! 1. Check the token, and count the call against its rate limit.
+//! 2. Reserve quota, if a limited token creates a namespace or uploads data.
+//! 3. Pass the call to the backend, and record it in the metrics.
+//! 4. Remove the figures of the whole store from the answer, unless the token covers all keys.
+//!
+//! Writes have a path apart from the reads, and the call travels along it in a box. The reason is the size of
+//! futures: a future is as large as its largest path, and holds the arguments of each `async fn` on that
+//! path.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -24,7 +33,7 @@ pub(super) fn is_for_writer(kind: &call::Kind) -> bool {
 }
 
 impl Guest {
-    /// Executes a write for a caller that may have no runtime.
+    /// Executes a write on the threads of the server, for a caller that may have no runtime.
     pub(super) async fn write_within(
         &self,
         kind: Box<call::Kind>,
@@ -37,7 +46,8 @@ impl Guest {
         answer.unwrap_or_else(|| Err(Failure { outcome_unknown, ..stopped() }))
     }
 
-    /// Executes a write on the threads of the server.
+    /// Executes a write. The caller must be on the threads of the server. During a write with many
+    /// operations, another thread takes over the other tasks of the worker.
     pub(super) async fn execute_write(
         &self,
         kind: Box<call::Kind>,
@@ -54,6 +64,8 @@ impl Guest {
     ) -> Result<reply::Kind, Failure> {
         self.access.narrow_and_check(&mut *kind)?;
         self.access.count()?;
+
+        // The reservation holds its part of the quota until the write has ended.
         let _reservation = match &*kind {
             call::Kind::Write(WriteRequest { write: Some(write), .. })
                 if uses_quota(write) && !self.access.covers_all_keys() =>
@@ -62,26 +74,29 @@ impl Guest {
             }
             _ => None,
         };
+
         if let call::Kind::Write(request) = &mut *kind {
             request.waits_for_locks |= self.waits_for_locks;
         }
         let timer = Timer::start(CallKind::of(&kind));
         let mut answer = self.service.backend.write(*kind, limit).await;
         self.service.host.telemetry.calls.finished(timer, answer.as_ref().err());
-        if let Ok(reply::Kind::Write(result)) = &answer {
+
+        if let Ok(reply::Kind::Write(result)) = &mut answer {
+            // This lets the program that runs the server read its own writes on a follower.
             self.note_write(result);
-        }
-        if let Ok(reply::Kind::Write(result)) = &mut answer
-            && result.tail > 0
-            && !self.access.covers_all_keys()
-        {
-            result.tail = offset_of_commits(result.last_sequence);
+            // The tail is the offset of the log's end, which reveals how much others have written. A limited
+            // token gets an offset that depends only on the sequence.
+            if result.tail > 0 && !self.access.covers_all_keys() {
+                result.tail = offset_of_commits(result.last_sequence);
+            }
         }
         answer.map_err(|failure| self.access.restrict_failure(failure))
     }
 }
 
-/// A guest that sends only writes.
+/// Lets the protocol's code for commits send its calls through a guest. It takes only writes, so its future
+/// does not contain the path of the reads.
 pub(super) struct WriteCaller<'g>(pub(super) &'g Guest);
 
 impl CompleteCaller for WriteCaller<'_> {
