@@ -1,4 +1,10 @@
-//! Tests of the batches, drafts and turns that go straight to a store in this process.
+//! Tests of the writes that go straight to a store in this process, without a message of the wire protocol.
+//!
+//! The tests cover batches; the *drafts* in which a transaction buffers its reads and writes; and the *turns*
+//! and locks that let a transaction write some keys while other writers wait.
+//!
+//! The parent module has the shared setup. Its `start` returns the *owner* (a client with all rights) of a
+//! store with the keys `shop/a` and `secret`.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -19,6 +25,7 @@ use pentad_protocol::security::TOKENS;
 use super::*;
 use crate::backend::CALL_MAX;
 
+/// Adds the steps of one test case to an empty batch.
 type Fill = fn(&mut Batch) -> &mut Batch;
 
 /// Every step and every option, inside and outside of the prefix `shop/`.
@@ -58,6 +65,7 @@ const BATCHES: &[Fill] = &[
     },
 ];
 
+/// A guest whose token has the rights of `grant`, and the store of that token.
 fn guest_with(owner: &Guest, grant: Grant) -> (Guest, Arc<Tokens>) {
     let token = Token::draw().unwrap();
     let tokens = Arc::new(Tokens(Mutex::new(Some(token.record(grant)))));
@@ -69,35 +77,43 @@ fn grant(scopes: &[Scope], namespace: Option<&str>, prefix: &'static str) -> Gra
     Grant { scopes: scopes.to_vec(), namespace, prefix: prefix.into(), ..Grant::default() }
 }
 
+/// Commits every batch with every token to two equal stores: to one directly, and to the other as a message.
+/// Both ways must give the same outcome, or the same kind of error.
 #[tokio::test]
 async fn f24_a_batch_has_the_rights_and_the_outcome_of_its_message() {
-    let both = [Scope::Read, Scope::Write];
+    let read_write = [Scope::Read, Scope::Write];
     let grants = [
         grant(&[Scope::Read], None, ""),
         grant(&[Scope::Write], None, "shop/"),
-        grant(&both, None, "shop/"),
-        grant(&both, Some("orders"), ""),
-        grant(&both, Some(""), ""),
+        grant(&read_write, None, "shop/"),
+        grant(&read_write, Some("orders"), ""),
+        grant(&read_write, Some(""), ""),
         grant(&[Scope::Admin], None, ""),
     ];
-    let (_dir, local) = start().await;
-    let (_other_dir, remote) = start().await;
-    for owner in [&local, &remote] {
+    let (_dir, direct_owner) = start().await;
+    let (_other_dir, message_owner) = start().await;
+    for owner in [&direct_owner, &message_owner] {
         owner.keyspace().namespace("orders", true).await.unwrap();
     }
-    for (number, grant) in grants.iter().enumerate() {
+
+    for (grant_index, grant) in grants.iter().enumerate() {
         for (name, prepares_writes) in [("", false), ("", true), ("orders", false)] {
-            let [local, remote] = [&local, &remote].map(|owner| {
-                let guest = guest_with(owner, grant.clone()).0;
+            let [direct_guest, message_guest] = [&direct_owner, &message_owner].map(|owner| {
+                let (guest, _) = guest_with(owner, grant.clone());
                 if prepares_writes { guest.preparing_writes() } else { guest }
             });
-            for (at, fill) in BATCHES.iter().enumerate() {
+            for (batch_index, fill) in BATCHES.iter().enumerate() {
                 let mut batch = Batch::new();
                 fill(&mut batch);
-                let sent = write::commit(&remote, &*remote.keyspace_of(name), batch.clone()).await;
-                let passed = local.keyspace_of(name).commit(batch).await;
-                let [sent, passed] = [sent, passed].map(|result| result.map_err(|error| error.kind()));
-                assert_eq!(passed, sent, "grant {number}, namespace {name:?}, batch {at}");
+                let as_message =
+                    write::commit(&message_guest, &*message_guest.keyspace_of(name), batch.clone()).await;
+                let direct = direct_guest.keyspace_of(name).commit(batch).await;
+                let [as_message, direct] =
+                    [as_message, direct].map(|result| result.map_err(|error| error.kind()));
+                assert_eq!(
+                    direct, as_message,
+                    "grant {grant_index}, namespace {name:?}, batch {batch_index}"
+                );
             }
         }
     }
@@ -107,6 +123,8 @@ async fn f24_a_batch_has_the_rights_and_the_outcome_of_its_message() {
 async fn f24_the_direct_path_of_a_transaction_is_checked_against_the_token() {
     let (_dir, owner) = start().await;
     let (guest, tokens) = guest_with(&owner, grant(&[Scope::Read, Scope::Write], None, "shop/"));
+    // Begins a transaction, and makes sure that it takes the direct path. That needs a guest that waits for
+    // locks itself.
     let begin = async |guest: &Guest| {
         let transaction = Transaction::begin(guest.clone().waiting_for_locks().keyspace()).await.unwrap();
         let direct = transaction.keyspace().direct().unwrap();
@@ -116,18 +134,24 @@ async fn f24_the_direct_path_of_a_transaction_is_checked_against_the_token() {
     let put = async |guest: &Guest, key: &str| {
         begin(guest).await.put(key, "7".into(), Expiry::Never).commit().await
     };
+
+    // Reads and writes beyond the rights of the token are refused.
+    let (reader, _) = shop_guest(&owner, Scope::Read, NO_RATE_LIMIT);
     assert_denied(begin(&guest).await.get("secret").await);
     assert_denied(begin(&guest).await.expiry(b"secret").await);
     assert_denied(begin(&guest).await.first(Scan::new(KeyRange::prefix("s"))).await);
     assert_denied(begin(&guest).await.delete_range(KeyRange::prefix("s")).commit().await);
     assert_denied(put(&guest, "secret").await);
-    assert_denied(put(&shop(&owner, Scope::Read, 0).0, "shop/a").await);
+    assert_denied(put(&reader, "shop/a").await);
     assert_denied(Transaction::begin_exclusive(guest.keyspace(), &[]).await);
 
+    // Within the prefix, a transaction can read and delete.
     let mut transaction = begin(&guest).await;
     assert_eq!(transaction.pop(Scan::new(KeyRange::prefix("shop/"))).await.unwrap().unwrap().key, "shop/a");
     assert_eq!(transaction.commit().await.unwrap().deleted, 1);
 
+    // A revocation stops a running scan and an open transaction. The scan checks the token every 256 rows, so
+    // it needs more rows than that.
     let mut batch = Batch::new();
     for number in 0..1_000 {
         batch.put(format!("shop/{number}"), "1");
@@ -135,13 +159,14 @@ async fn f24_the_direct_path_of_a_transaction_is_checked_against_the_token() {
     guest.keyspace().commit(batch).await.unwrap();
     let mut writing = begin(&guest).await;
     let rows = begin(&guest).await.scan(Scan::new(KeyRange::prefix("shop/")));
-    tokens.0.lock().unwrap().take();
+    tokens.revoke();
     assert_denied(rows.try_collect::<Vec<_>>().await);
     assert_denied(writing.delete("shop/1").commit().await);
 }
 
 #[tokio::test]
 async fn f01_batches_and_drafts_are_durable_whatever_their_options_say() {
+    // By its own options, this store does not sync its commits.
     let open = |disk: &SimDisk| {
         let environment = Environment { disk: Arc::new(disk.clone()), ..Environment::real() };
         Options::new()
@@ -153,6 +178,7 @@ async fn f01_batches_and_drafts_are_durable_whatever_their_options_say() {
     let disk = SimDisk::new(1);
     let store = open(&disk);
     let keyspace = owner_of(&store).waiting_for_locks().keyspace();
+    // Whether a key is still there after a power cut that loses all unsynced data, in sectors of 512 bytes.
     let survives = |key| open(&disk.crash_exact(512, &mut |_| false)).get(key).unwrap().is_some();
 
     let mut batch = Batch::new();
@@ -170,7 +196,8 @@ async fn f01_batches_and_drafts_are_durable_whatever_their_options_say() {
 async fn f32_rival_transactions_take_the_turns_of_the_store() {
     let (_dir, owner) = start().await;
     let keyspace = owner.keyspace().namespace("orders", true).await.unwrap().unwrap();
-    let add = async |_| {
+    // Appends one byte to `marks`. After a conflict, the next attempt of the transaction must have a turn.
+    let append_mark = async |_| {
         let mut transaction = Transaction::begin(Arc::clone(&keyspace)).await.unwrap();
         loop {
             let marks = transaction.get("marks").await.unwrap().unwrap_or_default();
@@ -183,7 +210,8 @@ async fn f32_rival_transactions_take_the_turns_of_the_store() {
             assert!(transaction.turn_id().is_some());
         }
     };
-    join_all((0..32).map(add)).await;
+    // None of the 32 concurrent appends is lost.
+    join_all((0..32).map(append_mark)).await;
     assert_eq!(keyspace.get(Lookup::Key(b"marks"), Default::default()).await.unwrap().unwrap().len(), 32);
 }
 
@@ -194,10 +222,12 @@ async fn f31_a_wait_behind_the_program_ends_and_a_stopped_server_takes_no_writes
     let owner = owner_of(&store);
     let keyspace = owner.keyspace();
     let program = Directory::new(store);
-    // With a lease, the lock would turn the write away on a slow machine.
+    // The program locks the main keyspace, past the server. The lock has no lease, because with a lease it
+    // would turn the write away on a slow machine.
     let lock =
         pentad_keyspace::wait(program.claim(&Claim::exclusive([""]).with_lease(None))).unwrap().unwrap();
 
+    // A commit waits for the lock until its time limit. It may still be applied, so its outcome is unknown.
     let mut batch = Batch::new();
     batch.put("a", "1");
     let began = tokio::time::Instant::now();
@@ -205,12 +235,15 @@ async fn f31_a_wait_behind_the_program_ends_and_a_stopped_server_takes_no_writes
     assert_eq!((error.kind(), error.is_outcome_unknown()), (ErrorKind::Unavailable, true));
     assert!(began.elapsed() >= CALL_MAX);
 
+    // The wait for a turn ends too.
     let mut keys = KeySet::default();
     keys.add_key("", b"a");
-    let error = keyspace.claim(&Claim::new(keys, Duration::ZERO, false)).await.unwrap_err();
+    let is_lock = false;
+    let error = keyspace.claim(&Claim::new(keys, Duration::ZERO, is_lock)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     drop(lock);
 
+    // During the shutdown, a batch and a transaction are refused at once, with a known outcome.
     let mut transaction = Transaction::begin(Arc::clone(&keyspace)).await.unwrap();
     owner.service.host.begin_closing();
     for refused in [keyspace.commit(batch).now_or_never(), transaction.delete("a").commit().now_or_never()] {
@@ -219,7 +252,8 @@ async fn f31_a_wait_behind_the_program_ends_and_a_stopped_server_takes_no_writes
     }
 }
 
-/// Writes once waited for a lock with their slots of admission, so writes of other keys were refused.
+/// Regression: writes kept their slots in the server's queue of admission while they waited for a lock, so
+/// writes of other keys were refused.
 #[tokio::test]
 async fn f35_writes_that_wait_for_a_lock_hold_up_no_other_keys() {
     let (_dir, owner) = start().await;
@@ -231,10 +265,12 @@ async fn f35_writes_that_wait_for_a_lock_hold_up_no_other_keys() {
     };
     let mut keys = KeySet::default();
     keys.add_key("", b"locked");
-    let claim = Claim::new(keys, Claim::SERVED_LENGTH_MAX, true);
+    let wants_lock = true;
+    let claim = Claim::new(keys, Claim::SERVED_LENGTH_MAX, wants_lock);
     let (lock, is_lock) = keyspace.claim(&claim).await.unwrap().unwrap();
     assert!(is_lock);
 
+    // One client has 256 slots, so 300 waiting writes would take all of them.
     let mut waiting = std::pin::pin!(join_all((0..300).map(|_| put("locked"))));
     assert!(waiting.as_mut().now_or_never().is_none());
     put("other").await.unwrap();
@@ -243,7 +279,8 @@ async fn f35_writes_that_wait_for_a_lock_hold_up_no_other_keys() {
     assert!(waiting.await.iter().all(Result::is_ok));
 }
 
-/// Two holders of a lock could otherwise take the same row, because the delete of an expired key writes nothing.
+/// The commit must fail although the row has expired meanwhile. Two holders of a lock could otherwise take
+/// the same row, because the delete of an expired key writes nothing.
 #[tokio::test]
 async fn f32_an_exclusive_transaction_that_has_lost_its_lock_takes_no_expired_row() {
     let dir = tempfile::tempdir().unwrap();
@@ -258,14 +295,18 @@ async fn f32_an_exclusive_transaction_that_has_lost_its_lock_takes_no_expired_ro
     let mut transaction = Transaction::begin_exclusive(Arc::clone(&keyspace), &[]).await.unwrap();
     assert!(transaction.get("job").await.unwrap().is_some());
     transaction.delete("job").put("taken", "1".into(), Expiry::Never);
-    // A commit of the lock's holder ends the lock, as its time limit would.
+
+    // A commit that names the turn ends the lock, as its time limit would.
     let mut batch = Batch::new();
     batch.put("other", "1").turn = transaction.turn_id();
     keyspace.commit(batch).await.unwrap();
+
+    // After 61 seconds, `job` has expired.
     clock.advance(61_000_000_000);
     assert_eq!(transaction.commit().await.unwrap_err().kind(), ErrorKind::Conflict);
 }
 
+/// An empty source of rows, for a draft that never scans.
 struct NoRows;
 
 impl Source for NoRows {
@@ -289,11 +330,13 @@ impl Source for NoRows {
     fn restart(&mut self, _: &Span) {}
 }
 
+/// Several processes can share a store. One of them, the *leader*, commits for the other *members*.
 #[cfg(unix)]
 #[tokio::test]
 async fn f29_only_the_leader_of_a_shared_store_validates_reads_against_its_view() {
     let dir = tempfile::tempdir().unwrap();
     let [leader, member] = [(); 2].map(|()| Options::new().shared(true).open(dir.path()).unwrap());
+    // A transaction notices the write of a rival, whether it runs in the leader or in a member.
     for (store, rival, key) in [(&leader, &member, "a"), (&member, &leader, "b")] {
         let mut transaction = Transaction::begin(owner_of(store).keyspace()).await.unwrap();
         assert_eq!(transaction.get(key).await.unwrap(), None);
@@ -302,7 +345,8 @@ async fn f29_only_the_leader_of_a_shared_store_validates_reads_against_its_view(
         assert_eq!(error.kind(), ErrorKind::Conflict);
     }
 
-    // The member stands for a leader that was deposed between its draft and its commit.
+    // A draft that reaches the commit in a member is a conflict, even though nobody has changed its key. The
+    // member stands for a leader that was deposed between its draft and its commit.
     let snapshot = leader.snapshot().unwrap();
     let mut draft = Draft::<Bytes, Expiry, NoRows>::new(pentad_engine::Transaction::MEMORY);
     draft.reads.add_key(b"c");
