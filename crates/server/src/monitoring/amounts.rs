@@ -1,8 +1,8 @@
-//! Formats numbers for people.
+//! Formats sizes, counts, rates, durations and times for the people who read the status page.
 
 use std::time::{Duration, SystemTime};
 
-/// Bytes with three digits and a unit, for example `1.20 GiB`.
+/// A size with three significant digits and a unit, for example `1.20 GiB`. Sizes below 1 KiB are exact.
 pub(super) fn bytes(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if bytes < 1_024 {
@@ -10,12 +10,19 @@ pub(super) fn bytes(bytes: u64) -> String {
     }
     let mut unit = 0;
     let mut scaled = as_float(bytes) / 1_024.0;
+    // The limits allow for rounding: 999.5 would print as 1000, 99.95 as 100.0, and 9.995 as 10.00.
     while scaled >= 999.5 && unit + 1 < UNITS.len() {
         unit += 1;
         scaled /= 1_024.0;
     }
-    let digits = if scaled < 9.995 { 2 } else { usize::from(scaled < 99.95) };
-    format!("{scaled:.digits$} {}", UNITS[unit])
+    let decimals: usize = if scaled < 9.995 {
+        2
+    } else if scaled < 99.95 {
+        1
+    } else {
+        0
+    };
+    format!("{scaled:.decimals$} {}", UNITS[unit])
 }
 
 /// A number with commas between thousands.
@@ -23,7 +30,8 @@ pub(super) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);
     for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+        let digits_left = digits.len() - place;
+        if place > 0 && digits_left.is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -31,17 +39,19 @@ pub(super) fn count(number: u64) -> String {
     text
 }
 
-/// A rate per second.
+/// A rate per second: a whole number from 10 on, and a number with one decimal below that.
 pub(super) fn rate(per_second: f64) -> String {
-    match per_second {
-        rate if rate >= 10.0 => {
-            count(Duration::try_from_secs_f64(rate.round()).map_or(u64::MAX, |rate| rate.as_secs()))
-        }
-        rate => format!("{rate:.1}"),
+    if per_second >= 10.0 {
+        // `Duration` serves as a checked conversion from `f64` to `u64`.
+        let rounded = Duration::try_from_secs_f64(per_second.round());
+        count(rounded.map_or(u64::MAX, |rounded| rounded.as_secs()))
+    } else {
+        format!("{per_second:.1}")
     }
 }
 
-/// An upper bound for the duration of calls; `None` means longer than the last bucket.
+/// The upper bound of a bucket in the histogram of call durations. `None` stands for the calls beyond the
+/// last bound, which is 10 seconds.
 pub(super) fn at_most(duration: Option<Duration>) -> String {
     match duration {
         None => "over 10 s".to_owned(),
@@ -51,7 +61,7 @@ pub(super) fn at_most(duration: Option<Duration>) -> String {
     }
 }
 
-/// Date and time in UTC.
+/// Date and time in UTC, for example `2027-12-18 09:30:01`.
 pub(super) fn time(at: SystemTime) -> String {
     humantime::format_rfc3339_seconds(at).to_string().replace('T', " ").replace('Z', "")
 }

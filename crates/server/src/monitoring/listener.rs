@@ -1,4 +1,8 @@
-//! The HTTP listener: one request for each connection, with limits on the number and duration of connections.
+//! The HTTP port for the metrics, the health checks and the status page.
+//!
+//! The builder of a server calls [`bind`] early, so that a bad address fails the start, and [`start`] once
+//! the backend is open. The port asks for no token. So it answers only one request on each connection, and
+//! limits the number and the duration of connections.
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::sync::Arc;
@@ -17,12 +21,14 @@ use crate::transport::{Accepted, Listener, Purpose};
 
 /// Maximum number of connections; more are closed immediately.
 const CONNECTIONS_MAX: usize = 64;
-/// How long the head of a request may take.
-const HEAD_MAX: Duration = Duration::from_secs(5);
+/// How long a client may take to send the head of its request: the request line and the headers.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum bytes of the head of a request.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// The maximum duration of a connection, including the time for reading the response.
-const CONNECTION_MAX: Duration = Duration::from_secs(30);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause between two offers of a sample to the telemetry.
+const SAMPLE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Binds the listener to `address` (`host:port`).
 pub(crate) fn bind(address: &str) -> Result<TcpListener> {
@@ -43,40 +49,47 @@ pub(crate) fn start(service: &Arc<Service>, listener: TcpListener) -> Result<()>
     let failed = |error: std::io::Error| io_failure("answer HTTP", &error);
     let address = listener.local_addr().map_err(failed)?;
     let listener = tokio::net::TcpListener::from_std(listener).map_err(failed)?;
-    match address.ip().is_loopback() {
-        true => tracing::info!("metrics and the status page are at http://{address}/"),
-        false => tracing::warn!(
+    if address.ip().is_loopback() {
+        tracing::info!("metrics and the status page are at http://{address}/");
+    } else {
+        tracing::warn!(
             "metrics and the status page are at http://{address}/, open to everyone who can reach that address"
-        ),
+        );
     }
-    spawn(accept(Arc::clone(service), listener));
-    let service = Arc::clone(service);
-    spawn(async move {
-        loop {
-            let telemetry = &service.host.telemetry;
-            telemetry.recent.sample(&telemetry.calls, service.backend.sequence());
-            tokio::time::sleep(Duration::from_millis(500)).await;
-        }
-    });
+    spawn(accept_connections(Arc::clone(service), listener));
+    spawn(sample_load(Arc::clone(service)));
     Ok(())
 }
 
-async fn accept(service: Arc<Service>, listener: tokio::net::TcpListener) {
-    let permits = [(Purpose::Monitoring, CONNECTIONS_MAX)];
-    let mut listener = Listener::new(listener, &permits, Arc::clone(&service.host.telemetry.refusals));
+/// Samples the calls and the last commit, from which the status page computes the recent load. The telemetry
+/// ignores a sample that is not due yet. Never returns.
+async fn sample_load(service: Arc<Service>) {
+    loop {
+        let telemetry = &service.host.telemetry;
+        telemetry.recent.sample(&telemetry.calls, service.backend.sequence());
+        tokio::time::sleep(SAMPLE_CHECK_INTERVAL).await;
+    }
+}
+
+/// Starts a task for each connection. Never returns.
+async fn accept_connections(service: Arc<Service>, listener: tokio::net::TcpListener) {
+    let connection_limits = [(Purpose::Monitoring, CONNECTIONS_MAX)];
+    let mut listener =
+        Listener::new(listener, &connection_limits, Arc::clone(&service.host.telemetry.refusals));
     loop {
         let Accepted { stream, permit, .. } = listener.accept().await;
         let service = Arc::clone(&service);
         spawn(async move {
             // A client that is too slow or does not use HTTP needs no response.
-            drop(tokio::time::timeout(CONNECTION_MAX, serve(service, stream)).await);
+            drop(tokio::time::timeout(CONNECTION_TIMEOUT, answer_one_request(service, stream)).await);
+            // The permit counts the connection against `CONNECTIONS_MAX` until here.
             drop(permit);
         });
     }
 }
 
-async fn serve(service: Arc<Service>, stream: TcpStream) -> hyper::Result<()> {
-    let service = service_fn(move |request| {
+async fn answer_one_request(service: Arc<Service>, stream: TcpStream) -> hyper::Result<()> {
+    let handler = service_fn(move |request| {
         let service = Arc::clone(&service);
         async move {
             Ok::<_, std::convert::Infallible>(answer(&service, request.method(), request.uri().path()).await)
@@ -84,9 +97,9 @@ async fn serve(service: Arc<Service>, stream: TcpStream) -> hyper::Result<()> {
     });
     http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_MAX)
+        .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(HEAD_BYTES_MAX)
         .keep_alive(false)
-        .serve_connection(TokioIo::new(stream), service)
+        .serve_connection(TokioIo::new(stream), handler)
         .await
 }
