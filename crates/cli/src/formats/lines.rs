@@ -1,8 +1,10 @@
-//! `lines`: one entry per line, with the line number as its key.
+//! The format `lines` of `import` and `export`: each line is a value, and its line number is the key.
 //!
-//! The key is the number in 12 digits with leading zeros, so that keys sort like lines, up to 999,999,999,999
-//! lines. The writer accepts an entry only as the line that its key names; otherwise an import would give it
-//! another key.
+//! The key has 12 digits with leading zeros, so that keys sort like lines: line 3 has the key `000000000003`.
+//! The reader refuses a line whose number has more digits.
+//!
+//! The file holds no keys, so an import numbers the lines anew. The writer therefore refuses an entry whose
+//! key is not the number of the next line, unless the user has asked to drop the keys.
 
 use std::io::{BufRead, Write};
 
@@ -10,16 +12,18 @@ use crate::formats::rows::Lines;
 use crate::formats::{Dialect, Entry, ReadRows, Row, RowError, WriteError, WriteRows};
 use crate::text::escape::{escape, unescape};
 
-const DIGITS: usize = 12;
+const KEY_DIGITS: usize = 12;
 
-fn key_of(number: u64) -> Vec<u8> {
-    format!("{number:0DIGITS$}").into_bytes()
+/// The key of the entry on `line`.
+fn key_of(line: u64) -> Vec<u8> {
+    format!("{line:0KEY_DIGITS$}").into_bytes()
 }
 
-/// Reads lines.
+/// Reads each line as an entry.
 #[derive(Debug)]
 pub(crate) struct Reader<R> {
     lines: Lines<R>,
+    /// Whether the lines hold escapes such as `\x0a` (`--escaped`).
     escaped: bool,
 }
 
@@ -41,8 +45,8 @@ impl<R: BufRead> ReadRows for Reader<R> {
             text.to_vec()
         };
         let key = key_of(line);
-        if key.len() > DIGITS {
-            let what = format!("the line number exceeds {DIGITS} digits");
+        if key.len() > KEY_DIGITS {
+            let what = format!("the line number exceeds {KEY_DIGITS} digits");
             return Err(RowError::Malformed { line, what });
         }
         Ok(Some(Row::new(key, value, line)))
@@ -56,25 +60,26 @@ impl<R: BufRead> ReadRows for Reader<R> {
 /// Writes values as lines.
 #[derive(Debug)]
 pub(crate) struct Writer {
+    /// Whether unprintable bytes are written as `\xNN` (`--escaped`).
     escaped: bool,
     drop_keys: bool,
-    written: u64,
+    lines_written: u64,
 }
 
 impl Writer {
     /// Begins with line 1. With `drop_keys` the writer accepts any key and drops it.
     pub(crate) fn new(escaped: bool, drop_keys: bool) -> Self {
-        Self { escaped, drop_keys, written: 0 }
+        Self { escaped, drop_keys, lines_written: 0 }
     }
 }
 
 impl WriteRows for Writer {
     fn write_row(&mut self, entry: Entry<'_>, out: &mut dyn Write) -> Result<(), WriteError> {
-        let line = self.written + 1;
+        let line = self.lines_written + 1;
         if !self.drop_keys && entry.key != key_of(line) {
             return Err(WriteError::Refused(format!(
-                "line {line} can only hold the key {line:0DIGITS$}; use another format, or --drop-keys to \
-                 write only the values"
+                "line {line} can only hold the key {line:0KEY_DIGITS$}; use another format, or --drop-keys \
+                 to write only the values"
             )));
         }
         if self.escaped {
@@ -87,7 +92,7 @@ impl WriteRows for Writer {
             out.write_all(entry.value)?;
             out.write_all(b"\n")?;
         }
-        self.written = line;
+        self.lines_written = line;
         Ok(())
     }
 }
@@ -113,12 +118,13 @@ mod tests {
 
     #[test]
     fn keys_that_would_be_lost_are_refused() {
-        let dialect = Dialect::EXACT;
-        let refusal =
-            write_all(Format::Lines, dialect, &[("000000000001", "a"), ("000000000003", "c")]).unwrap_err();
+        // The entry with the key 3 would stand on line 2.
+        let with_gap = [("000000000001", "a"), ("000000000003", "c")];
+        let refusal = write_all(Format::Lines, Dialect::EXACT, &with_gap).unwrap_err();
         assert!(refusal.contains("line 2"), "{refusal}");
-        let dropped = Dialect { drop_keys: true, ..dialect };
-        assert_eq!(write_all(Format::Lines, dropped, &[("x", "a"), ("y", "c")]).unwrap(), b"a\nc\n");
+
+        let dropping_keys = Dialect { drop_keys: true, ..Dialect::EXACT };
+        assert_eq!(write_all(Format::Lines, dropping_keys, &[("x", "a"), ("y", "c")]).unwrap(), b"a\nc\n");
     }
 
     #[test]
@@ -126,7 +132,10 @@ mod tests {
         let pairs = [("000000000001", "a\nb")];
         assert!(write_all(Format::Lines, Dialect::EXACT, &pairs).unwrap_err().contains("newline"));
         assert_eq!(write_all(Format::Lines, ESCAPED, &pairs).unwrap(), b"a\\x0ab\n");
-        assert_eq!(malformed(Format::Lines, ESCAPED, b"fine\n\\n\n").0, 2);
+
+        // The reader knows no escape `\n`.
+        let (line, _) = malformed(Format::Lines, ESCAPED, b"fine\n\\n\n");
+        assert_eq!(line, 2);
     }
 
     proptest! {
@@ -141,7 +150,7 @@ mod tests {
 
         #[test]
         fn escaped_values_of_any_bytes_come_back(values: Vec<Vec<u8>>) {
-            let rows: Vec<_> = values.into_iter().zip(1..).map(|(value, line)| (super::key_of(line), value)).collect();
+            let rows: Vec<_> = (1..).map(super::key_of).zip(values).collect();
             let text = write_all(Format::Lines, ESCAPED, &rows).unwrap();
             prop_assert_eq!(read_all(Format::Lines, ESCAPED, &text), rows);
         }

@@ -1,8 +1,19 @@
-//! Splits a JSON text into objects: one per line, spread over several lines, or in an array. It can also
-//! split one object into its members.
+//! Splits a JSON text into objects, so that the readers of `jsonl` and `json` can parse one row at a time.
 //!
-//! Invariant: only one object is in memory at a time, however long the text is. If a string or an object is
-//! cut off, later objects are not taken for a part of it, because a string ends at the end of its line.
+//! [`Objects`] has two modes:
+//!
+//! ```text
+//! constructor   input                                        results
+//! new           {"a":1} {"b":2}  or  [{"a":1}, {"b":2}]      {"a":1}  {"b":2}
+//! of_members    {"a":1, "b":2}                               {"a":1}  {"b":2}
+//! ```
+//!
+//! An object may span several lines. Each call first skips the punctuation before the next object. It then
+//! copies bytes until a `Scanner`, which follows only strings and brackets, finds the end of the object. The
+//! caller parses the object, and so notices any other error of syntax.
+//!
+//! Invariant: only one object is in memory at a time, however long the text is. A string that is not closed
+//! ends its object at the end of the line, so it does not swallow the objects on later lines.
 
 use std::io::BufRead;
 
@@ -16,7 +27,9 @@ const EXCERPT_BYTES: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Objects<R> {
     input: R,
+    /// The text of the object that is being read, or that was returned last.
     object: Vec<u8>,
+    /// The line of the next unread byte, counted from 1.
     line: u64,
     position: Position,
 }
@@ -41,14 +54,17 @@ enum Position {
 /// Tracks the nesting and the strings of an object, byte by byte.
 #[derive(Clone, Copy, Debug, Default)]
 struct Scanner {
+    /// The number of open braces and brackets.
     depth: u32,
     in_string: bool,
+    /// Whether the next byte follows a backslash in a string.
     is_escaped: bool,
 }
 
 impl Scanner {
-    /// Whether the byte that was just processed is between two members of the outermost object.
-    fn separates(self, byte: u8) -> bool {
+    /// Whether `byte`, which `advance` has just processed, is a comma between two members of the outermost
+    /// object.
+    fn is_member_separator(self, byte: u8) -> bool {
         byte == b',' && self.depth == 1 && !self.in_string
     }
 
@@ -90,85 +106,98 @@ impl<R: BufRead> Objects<R> {
         self.position == Position::End
     }
 
-    /// The text of the next object and the line on which it begins; `None` after the last one.
+    /// The line on which the next object begins, and its text; `None` after the last object.
     pub(crate) fn next_object(&mut self) -> Result<Option<(u64, &[u8])>, RowError> {
         if !self.skip_to_object()? {
             return Ok(None);
         }
-        let begun = self.line;
+        let first_line = self.line;
+        self.read_object(first_line)?;
+        Ok(Some((first_line, &self.object)))
+    }
+
+    /// Copies the object or member that begins with the next byte into `self.object`.
+    fn read_object(&mut self, first_line: u64) -> Result<(), RowError> {
         self.object.clear();
+        let mut scanner = Scanner::default();
         let is_member = self.position == Position::Members;
-        let mut scanner = Scanner { depth: u32::from(is_member), ..Scanner::default() };
         if is_member {
+            // A member gets an opening brace, so that it becomes an object of its own.
             self.object.push(b'{');
+            scanner.depth = 1;
         }
         loop {
-            let chunk = self.input.fill_buf().map_err(|error| undecodable(error, begun))?;
+            let chunk = self.input.fill_buf().map_err(|error| undecodable(error, first_line))?;
             if chunk.is_empty() {
-                // The object is incomplete. The parser reports the error.
-                return Ok(Some((begun, &self.object)));
+                // The object is incomplete. The caller's parser reports the error.
+                return Ok(());
             }
-            let end =
-                chunk.iter().position(|&byte| scanner.advance(byte) || is_member && scanner.separates(byte));
-            let used = end.map_or(chunk.len(), |end| end + 1);
+            let last_byte_index = chunk.iter().position(|&byte| {
+                let ends_object = scanner.advance(byte);
+                ends_object || (is_member && scanner.is_member_separator(byte))
+            });
+            let used = last_byte_index.map_or(chunk.len(), |index| index + 1);
             self.line += newlines(&chunk[..used]);
-            reserve(&mut self.object, used, begun)?;
+            reserve(&mut self.object, used, first_line)?;
             self.object.extend_from_slice(&chunk[..used]);
             self.input.consume(used);
-            if end.is_some() {
+
+            if last_byte_index.is_some() {
                 match self.object.last_mut() {
                     // The comma after a member becomes the closing brace of its own object.
                     Some(last @ b',') => *last = b'}',
+                    // The last member has taken the closing brace of the enclosing object.
                     _ if is_member && scanner.depth == 0 => self.position = Position::End,
                     _ => {}
                 }
-                return Ok(Some((begun, &self.object)));
+                return Ok(());
             }
             if self.object.len() as u64 > ROW_BYTES_MAX {
-                return Err(RowError::Malformed { line: begun, what: too_long() });
+                return Err(RowError::Malformed { line: first_line, what: too_long() });
             }
         }
     }
 
     /// The beginning of the remaining input, for a message. Does not depend on how the input is buffered.
     fn excerpt(&mut self) -> String {
-        let mut next = Vec::new();
+        let mut excerpt = Vec::new();
         // An unreadable remainder is not shown; the message is about the text before it.
-        while next.len() < EXCERPT_BYTES
+        while excerpt.len() < EXCERPT_BYTES
             && let Ok(chunk) = self.input.fill_buf()
             && !chunk.is_empty()
         {
-            let used = chunk.len().min(EXCERPT_BYTES - next.len());
-            next.extend_from_slice(&chunk[..used]);
+            let used = chunk.len().min(EXCERPT_BYTES - excerpt.len());
+            excerpt.extend_from_slice(&chunk[..used]);
             self.input.consume(used);
         }
-        shown(&next)
+        shown(&excerpt)
     }
 
-    /// Skips everything between objects. Returns false at the end.
+    /// Skips white space, commas and the enclosing brackets, up to the first byte of the next object or
+    /// member. Returns false at the end of the input.
     fn skip_to_object(&mut self) -> Result<bool, RowError> {
         loop {
             let line = self.line;
             let malformed = |what: String| Err(RowError::Malformed { line, what });
             let chunk = self.input.fill_buf().map_err(|error| undecodable(error, line))?;
             let Some(&byte) = chunk.first() else {
-                let open = match self.position {
+                let unclosed = match self.position {
                     Position::Array => "array",
                     Position::Members => "object",
                     _ => return Ok(false),
                 };
-                return malformed(format!("the {open} is never closed; the input may be truncated"));
+                return malformed(format!("the {unclosed} is never closed; the input may be truncated"));
             };
             match (self.position, byte) {
                 (_, b' ' | b'\t' | b'\r' | b'\n') | (Position::Array | Position::Rows, b',') => {}
+                // The array or object around all rows opens or closes.
                 (Position::Start, b'[') => self.position = Position::Array,
                 (Position::BeforeMembers, b'{') => self.position = Position::Members,
                 (Position::Array, b']') | (Position::Members, b'}') => self.position = Position::End,
-                (Position::Members, _) => return Ok(true),
-                (Position::Start | Position::Rows | Position::Array, b'{') => {
-                    if self.position == Position::Start {
-                        self.position = Position::Rows;
-                    }
+                // A member or an object begins. Its first byte stays in the input.
+                (Position::Members, _) | (Position::Rows | Position::Array, b'{') => return Ok(true),
+                (Position::Start, b'{') => {
+                    self.position = Position::Rows;
                     return Ok(true);
                 }
                 (Position::End, _) => {
@@ -207,7 +236,7 @@ pub(crate) fn commas(object: &[u8]) -> usize {
     let mut count = 0;
     for &byte in object {
         let is_end = scanner.advance(byte);
-        if !is_end && scanner.separates(byte) {
+        if !is_end && scanner.is_member_separator(byte) {
             count += 1;
         }
     }
@@ -226,6 +255,7 @@ mod tests {
 
     /// The objects of a text with their lines, or the line of the error.
     fn objects(text: &str) -> Result<Vec<(u64, String)>, u64> {
+        // The tiny buffer splits every object into several chunks.
         let mut objects = Objects::new(BufReader::with_capacity(2, text.as_bytes()));
         let mut found = Vec::new();
         loop {
@@ -240,6 +270,7 @@ mod tests {
 
     #[test]
     fn objects_stand_on_lines_in_arrays_and_over_several_lines() {
+        // The first object has braces and an escaped quote in its string, and the second object is nested.
         let expected = Ok(vec![(1, "{\"a\":\"}\\\"{\"}".to_owned()), (2, "{\"b\":[{}]}".to_owned())]);
         for text in [
             "{\"a\":\"}\\\"{\"}\n{\"b\":[{}]}",

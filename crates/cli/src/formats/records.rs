@@ -1,10 +1,15 @@
-//! Records of separated fields, some of them quoted: the syntax of RFC 4180, as spreadsheets write it.
+//! Splits an input into records of separated fields, some of them quoted. This is the syntax of RFC 4180, as
+//! spreadsheets write it. The reader of `csv` builds on it, and so does the search for a separator.
 //!
-//! The reader is a state machine over single bytes. In `a, "b ""c"""`, the second field is `b "c"`: spaces before an
-//! opening quote are dropped, and two quotes within quotes stand for one.
+//! A caller calls [`Records::advance`], and then looks at the fields of the current record. A *record* is one
+//! row of a table. It spans several lines if a quoted field contains line breaks.
 //!
-//! Invariant: quotes either enclose a whole field or are part of its text. Any other quote is refused with
-//! its line, because everything up to the next quote would become one value. Blank lines are skipped.
+//! The parser is a state machine over single bytes. In `a, "b ""c"""`, the second field is `b "c"`: spaces
+//! around the quotes are dropped, and two quotes within quotes stand for one. A quote in the middle of an
+//! unquoted field, as in `5" pipe`, is text. Blank lines are skipped.
+//!
+//! Invariant: a quote at the start of a field must close at the end of that field. Otherwise the record is
+//! refused with the line of that quote, because everything up to the next quote would become one value.
 
 use std::io::BufRead;
 
@@ -14,6 +19,7 @@ use crate::formats::rows::{reserve, row_bytes_max, shown, too_long, undecodable}
 /// A field of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Field<'r> {
+    /// The text, without the enclosing quotes.
     pub(crate) bytes: &'r [u8],
     /// Whether the field was quoted.
     pub(crate) quoted: bool,
@@ -26,25 +32,34 @@ impl Field<'_> {
     }
 }
 
-/// Reads records.
+/// Reads records, one at a time.
 #[derive(Debug)]
 pub(crate) struct Records<R> {
     input: R,
-    separator: u8,
+    /// The limit for the text of a record, and also for the memory of its list of fields.
     bytes_max: u64,
-    /// The current line, counted from 1.
+    parser: Parser,
+}
+
+/// Builds the current record from chunks of the input.
+#[derive(Debug)]
+struct Parser {
+    separator: u8,
+    /// The line of the next byte, counted from 1.
     current_line: u64,
     /// The line on which the record began.
-    line: u64,
+    record_line: u64,
+    /// The texts of all fields of the record, with nothing between them.
     bytes: Vec<u8>,
+    /// Where each complete field ends in `bytes`.
     fields: Vec<FieldEnd>,
-    /// The last record ended with a carriage return, so a newline that follows belongs to it.
+    /// The last line ended with a carriage return, so a newline that follows belongs to it.
     follows_return: bool,
     /// Quotes are ordinary bytes.
     keeps_quotes: bool,
     /// Carriage returns are ordinary bytes.
     keeps_returns: bool,
-    /// The end of an error about quotes.
+    /// A text that is appended to the errors about quotes.
     quote_advice: String,
 }
 
@@ -56,189 +71,240 @@ struct FieldEnd {
     quoted: bool,
 }
 
-/// The position of the reader in a field.
+/// The position of the parser in a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// In front of the field, after this many spaces.
-    Start(usize),
+    /// In front of the field. The `spaces` so far join the text only if no opening quote follows them.
+    Start { spaces: usize },
+    /// In a field without quotes.
     Plain,
-    /// In quotes that began on this line.
-    Quoted(u64),
+    /// In quotes that opened on `quote_line`.
+    Quoted { quote_line: u64 },
     /// After a quote inside quotes: either the end of the field, or the first half of an escaped quote.
-    Closing(u64),
+    Closing { quote_line: u64 },
+}
+
+impl State {
+    const NEW_FIELD: Self = Self::Start { spaces: 0 };
+
+    /// The leading spaces that the parser has counted, and not yet added to the text.
+    fn pending_spaces(self) -> usize {
+        if let Self::Start { spaces } = self { spaces } else { 0 }
+    }
 }
 
 impl<R: BufRead> Records<R> {
-    /// Reads the records of `input`.
+    /// Reads the records of `input`. `escaped` only raises the limit for their length, because an escape
+    /// takes four bytes.
     pub(crate) fn new(input: R, separator: u8, escaped: bool) -> Self {
-        Self {
-            input,
+        let parser = Parser {
             separator,
-            bytes_max: row_bytes_max(escaped),
             current_line: 1,
-            line: 1,
+            record_line: 1,
             bytes: Vec::new(),
             fields: Vec::new(),
             follows_return: false,
             keeps_quotes: false,
             keeps_returns: false,
             quote_advice: String::new(),
-        }
+        };
+        Self { input, bytes_max: row_bytes_max(escaped), parser }
     }
 
-    /// Makes quotes ordinary bytes, and optionally carriage returns.
-    pub(crate) fn without_quoting(self, keeps_returns: bool) -> Self {
-        Self { keeps_quotes: true, keeps_returns, ..self }
+    /// Makes quotes ordinary bytes. With `keeps_returns`, carriage returns are ordinary bytes too.
+    pub(crate) fn without_quoting(mut self, keeps_returns: bool) -> Self {
+        self.parser.keeps_quotes = true;
+        self.parser.keeps_returns = keeps_returns;
+        self
     }
 
     /// Adds `advice` to the errors about quotes.
-    pub(crate) fn with_quote_advice(self, advice: &str) -> Self {
-        Self { quote_advice: format!("; {advice}"), ..self }
+    pub(crate) fn with_quote_advice(mut self, advice: &str) -> Self {
+        self.parser.quote_advice = format!("; {advice}");
+        self
     }
 
     /// Reads the next record and skips blank lines. Returns false at the end.
     pub(crate) fn advance(&mut self) -> Result<bool, RowError> {
-        self.bytes.clear();
-        self.fields.clear();
-        self.line = self.current_line;
-        let mut state = State::Start(0);
+        let parser = &mut self.parser;
+        parser.bytes.clear();
+        parser.fields.clear();
+        parser.record_line = parser.current_line;
+        let mut state = State::NEW_FIELD;
         loop {
-            let line = self.current_line;
+            let line = parser.current_line;
             let chunk = self.input.fill_buf().map_err(|error| undecodable(error, line))?;
             if chunk.is_empty() {
-                return self.end(state);
+                return parser.end_of_input(state);
             }
-            let spaces = if let State::Start(spaces) = state { spaces } else { 0 };
-            reserve(&mut self.bytes, spaces + chunk.len(), self.line)?;
-            reserve(&mut self.fields, chunk.len(), self.line)?;
-            let mut used = 0;
-            let mut ended = false;
-            for &byte in chunk {
-                used += 1;
-                if std::mem::take(&mut self.follows_return) && byte == b'\n' {
-                    continue;
-                }
-                let ends_line = byte == b'\n' || byte == b'\r' && !self.keeps_returns;
-                if byte == b'\n' || ends_line && !matches!(state, State::Quoted(_)) {
-                    self.current_line += 1;
-                }
-                state = match (state, byte) {
-                    (State::Quoted(from), b'"') => State::Closing(from),
-                    (State::Quoted(_), _) => {
-                        self.bytes.push(byte);
-                        state
-                    }
-                    (State::Closing(from), b'"') => {
-                        self.bytes.push(byte);
-                        State::Quoted(from)
-                    }
-                    _ if ends_line => {
-                        self.follows_return = byte == b'\r';
-                        if self.fields.is_empty() && matches!(state, State::Start(_)) {
-                            // A blank line.
-                            self.line = self.current_line;
-                            State::Start(0)
-                        } else {
-                            close(&mut self.bytes, &mut self.fields, state);
-                            ended = true;
-                            break;
-                        }
-                    }
-                    (_, byte) if byte == self.separator => {
-                        close(&mut self.bytes, &mut self.fields, state);
-                        State::Start(0)
-                    }
-                    (State::Start(_), b'"') if !self.keeps_quotes => State::Quoted(self.current_line),
-                    (State::Start(spaces), b' ') => State::Start(spaces + 1),
-                    (State::Start(spaces), _) => {
-                        self.bytes.resize(self.bytes.len() + spaces, b' ');
-                        self.bytes.push(byte);
-                        State::Plain
-                    }
-                    (State::Plain, _) => {
-                        self.bytes.push(byte);
-                        state
-                    }
-                    (State::Closing(_), b' ') => state,
-                    (State::Closing(from), _) => return Err(self.stray(from)),
-                };
-            }
+            // With this room, a lack of memory refuses the row here, and does not abort the process later.
+            let spaces = state.pending_spaces();
+            reserve(&mut parser.bytes, spaces + chunk.len(), parser.record_line)?;
+            reserve(&mut parser.fields, chunk.len(), parser.record_line)?;
+
+            let record_end = parser.parse_chunk(chunk, &mut state)?;
+            let used = record_end.unwrap_or(chunk.len());
             self.input.consume(used);
-            if ended {
+            if record_end.is_some() {
                 return Ok(true);
             }
-            if (self.bytes.len() + spaces).max(size_of_val(&self.fields[..])) as u64 > self.bytes_max {
-                let hint = if matches!(state, State::Quoted(_)) { "; is a quote not closed?" } else { "" };
-                return Err(RowError::Malformed { line: self.line, what: format!("{}{hint}", too_long()) });
+
+            let text_bytes = parser.bytes.len() + spaces;
+            let field_list_bytes = size_of_val(&parser.fields[..]);
+            if text_bytes.max(field_list_bytes) as u64 > self.bytes_max {
+                let is_in_quotes = matches!(state, State::Quoted { .. });
+                let hint = if is_in_quotes { "; is a quote not closed?" } else { "" };
+                let what = format!("{}{hint}", too_long());
+                return Err(RowError::Malformed { line: parser.record_line, what });
             }
         }
     }
 
     /// The line on which the record begins.
     pub(crate) fn line(&self) -> u64 {
-        self.line
+        self.parser.record_line
     }
 
     /// The number of fields in the record.
     pub(crate) fn width(&self) -> usize {
-        self.fields.len()
+        self.parser.fields.len()
     }
 
     /// A field of the record, counted from 0. Fields after the last one are blank.
     pub(crate) fn field(&self, index: usize) -> Field<'_> {
-        let Some(&FieldEnd { offset: end, quoted }) = self.fields.get(index) else {
+        let Parser { bytes, fields, .. } = &self.parser;
+        let Some(&FieldEnd { offset: end, quoted }) = fields.get(index) else {
             return Field { bytes: b"", quoted: false };
         };
-        let start = index.checked_sub(1).map_or(0, |before| self.fields[before].offset);
-        Field { bytes: &self.bytes[start..end], quoted }
+        let start = if index == 0 { 0 } else { fields[index - 1].offset };
+        Field { bytes: &bytes[start..end], quoted }
     }
 
     /// All fields of the record.
     pub(crate) fn fields(&self) -> impl Iterator<Item = Field<'_>> {
         (0..self.width()).map(|index| self.field(index))
     }
+}
 
-    fn end(&mut self, state: State) -> Result<bool, RowError> {
-        match state {
-            State::Start(_) if self.fields.is_empty() => return Ok(false),
-            State::Quoted(from) => return Err(self.unclosed(from)),
-            _ => close(&mut self.bytes, &mut self.fields, state),
+impl Parser {
+    /// Adds the bytes of `chunk` to the record. If the record ends within `chunk`, returns the number of
+    /// bytes that it has used. `None` means that the record continues after `chunk`.
+    fn parse_chunk(&mut self, chunk: &[u8], state: &mut State) -> Result<Option<usize>, RowError> {
+        for (index, &byte) in chunk.iter().enumerate() {
+            let follows_return = std::mem::take(&mut self.follows_return);
+            if follows_return && byte == b'\n' {
+                continue;
+            }
+            let is_line_break = byte == b'\n' || (byte == b'\r' && !self.keeps_returns);
+            // Within quotes only newlines count as lines, so that `\r\n` does not count twice.
+            let is_in_quotes = matches!(*state, State::Quoted { .. });
+            if byte == b'\n' || (is_line_break && !is_in_quotes) {
+                self.current_line += 1;
+            }
+            *state = match (*state, byte) {
+                // Within quotes, line breaks and separators are text.
+                (State::Quoted { quote_line }, b'"') => State::Closing { quote_line },
+                (State::Quoted { quote_line }, _) => {
+                    self.bytes.push(byte);
+                    State::Quoted { quote_line }
+                }
+                (State::Closing { quote_line }, b'"') => {
+                    self.bytes.push(byte);
+                    State::Quoted { quote_line }
+                }
+
+                // Outside quotes, a line break ends the record, and a separator ends the field.
+                _ if is_line_break => {
+                    self.follows_return = byte == b'\r';
+                    if !self.is_blank_line(*state) {
+                        self.close_field(*state);
+                        return Ok(Some(index + 1));
+                    }
+                    self.record_line = self.current_line;
+                    State::NEW_FIELD
+                }
+                _ if byte == self.separator => {
+                    self.close_field(*state);
+                    State::NEW_FIELD
+                }
+
+                // The first byte after any spaces decides whether the field is quoted.
+                (State::Start { .. }, b'"') if !self.keeps_quotes => {
+                    State::Quoted { quote_line: self.current_line }
+                }
+                (State::Start { spaces }, b' ') => State::Start { spaces: spaces + 1 },
+                (State::Start { spaces }, _) => {
+                    self.push_spaces(spaces);
+                    self.bytes.push(byte);
+                    State::Plain
+                }
+                (State::Plain, _) => {
+                    self.bytes.push(byte);
+                    State::Plain
+                }
+
+                // Only spaces may stand between the closing quote and the end of the field.
+                (State::Closing { quote_line }, b' ') => State::Closing { quote_line },
+                (State::Closing { quote_line }, _) => return Err(self.early_closing_quote_error(quote_line)),
+            };
         }
+        Ok(None)
+    }
+
+    /// Ends a last record that has no line break. Returns false if there is no such record.
+    fn end_of_input(&mut self, state: State) -> Result<bool, RowError> {
+        if self.is_blank_line(state) {
+            return Ok(false);
+        }
+        if let State::Quoted { quote_line } = state {
+            return Err(self.unclosed_quote_error(quote_line));
+        }
+        self.close_field(state);
         Ok(true)
     }
 
-    fn unclosed(&self, line: u64) -> RowError {
+    /// Whether the record has nothing but spaces so far.
+    fn is_blank_line(&self, state: State) -> bool {
+        self.fields.is_empty() && matches!(state, State::Start { .. })
+    }
+
+    /// Ends the current field. A field of nothing but spaces keeps them.
+    fn close_field(&mut self, state: State) {
+        if let State::Start { spaces } = state {
+            self.push_spaces(spaces);
+        }
+        let quoted = matches!(state, State::Closing { .. });
+        self.fields.push(FieldEnd { offset: self.bytes.len(), quoted });
+    }
+
+    fn push_spaces(&mut self, count: usize) {
+        self.bytes.resize(self.bytes.len() + count, b' ');
+    }
+
+    fn unclosed_quote_error(&self, line: u64) -> RowError {
         let what = format!(
             "the quote before {} is never closed, so the rest of the input would be one value; close it, \
              or, if it is part of the text, quote the field and double this quote{}",
-            self.shown(),
+            self.field_excerpt(),
             self.quote_advice
         );
         RowError::Malformed { line, what }
     }
 
-    fn stray(&self, line: u64) -> RowError {
+    fn early_closing_quote_error(&self, line: u64) -> RowError {
         let what = format!(
             "the quotes around {} close before the field ends; a quote within quotes is written twice{}",
-            self.shown(),
+            self.field_excerpt(),
             self.quote_advice
         );
         RowError::Malformed { line, what }
     }
 
     /// The beginning of the current field, for a message.
-    fn shown(&self) -> String {
+    fn field_excerpt(&self) -> String {
         let start = self.fields.last().map_or(0, |field| field.offset);
         shown(&self.bytes[start..])
     }
-}
-
-/// Ends a field.
-fn close(bytes: &mut Vec<u8>, fields: &mut Vec<FieldEnd>, state: State) {
-    if let State::Start(spaces) = state {
-        bytes.resize(bytes.len() + spaces, b' ');
-    }
-    fields.push(FieldEnd { offset: bytes.len(), quoted: matches!(state, State::Closing(_)) });
 }
 
 #[cfg(test)]
@@ -249,17 +315,20 @@ mod tests {
 
     use super::*;
 
-    type Read = (u64, Vec<(String, bool)>);
+    /// The line of a record, and its fields: the text of each, and whether it was quoted.
+    type Record = (u64, Vec<(String, bool)>);
 
-    fn read(text: &str, separator: u8) -> Result<Vec<Read>, (u64, String)> {
+    /// All records of `text`, or the line and the message of the error.
+    fn read(text: &str, separator: u8) -> Result<Vec<Record>, (u64, String)> {
+        // The tiny buffer splits records into several chunks.
         let mut records = Records::new(BufReader::with_capacity(3, text.as_bytes()), separator, false);
         let mut all = Vec::new();
         loop {
             match records.advance() {
                 Ok(true) => {
-                    let text =
+                    let owned =
                         |field: Field<'_>| (String::from_utf8(field.bytes.to_vec()).unwrap(), field.quoted);
-                    all.push((records.line(), records.fields().map(text).collect()));
+                    all.push((records.line(), records.fields().map(owned).collect()));
                 }
                 Ok(false) => return Ok(all),
                 Err(RowError::Malformed { line, what }) => return Err((line, what)),
@@ -272,19 +341,25 @@ mod tests {
     fn quotes_enclose_whole_fields_and_lines_are_counted_through_them() {
         let plain = |text: &str| (text.to_owned(), false);
         let quoted = |text: &str| (text.to_owned(), true);
+        // The first record spans lines 1 and 2. Lines 3 and 4 are blank.
         assert_eq!(
             read("a;\"1\r\n2\"\r\n\n  \n5\" pipe; \"x;y\" \r", b';').unwrap(),
             [(1, vec![plain("a"), quoted("1\r\n2")]), (5, vec![plain("5\" pipe"), quoted("x;y")])]
         );
-        assert_eq!(read(",\n\"\",\"\"", b',').unwrap()[1].1, [quoted(""), quoted("")]);
+
+        let records = read(",\n\"\",\"\"", b',').unwrap();
+        let (_, fields) = &records[1];
+        assert_eq!(*fields, [quoted(""), quoted("")]);
     }
 
-    /// Formerly the rest of the file became the value of `tv`.
+    /// The rest of the file must not become the value of `tv`.
     #[test]
     fn a_quote_that_is_never_closed_is_refused_where_it_begins() {
         let (line, what) = read("key,value\ntv,\"55 inch\nradio,small\n", b',').unwrap_err();
         assert_eq!(line, 2);
         assert!(what.contains("\"55 inch") && what.contains("never closed"), "{what}");
+
+        // The opening quote of a later field seems to close the quote on line 2.
         let (line, what) = read("a,b\ntv,\"55 inch\nradio,\"small\"\n", b',').unwrap_err();
         assert_eq!(line, 2);
         assert!(what.contains("close before"), "{what}");
@@ -295,15 +370,20 @@ mod tests {
         #[test]
         fn records_are_what_another_reader_finds(text in "([ab ]|\"\"|\"[ab,\r\n]{0,3}\"|,|\r?\n|\r){0,12}") {
             let Ok(records) = read(&text, b',') else { return Ok(()) };
-            let mut others = csv::ReaderBuilder::new().has_headers(false).flexible(true).from_reader(Cursor::new(&text));
-            let others: Vec<Vec<String>> =
-                others.records().map(|record| record.unwrap().iter().map(str::to_owned).collect()).collect();
+            let mut csv_reader =
+                csv::ReaderBuilder::new().has_headers(false).flexible(true).from_reader(Cursor::new(&text));
+            let expected: Vec<Vec<String>> = csv_reader
+                .records()
+                .map(|record| record.unwrap().iter().map(str::to_owned).collect())
+                .collect();
             // The crate `csv` treats spaces around quotes as part of the field, and lines of spaces as
             // records.
             prop_assume!(!text.contains(' '));
-            let ours: Vec<Vec<String>> =
-                records.into_iter().map(|(_, fields)| fields.into_iter().map(|(text, _)| text).collect()).collect();
-            prop_assert_eq!(ours, others);
+            let found: Vec<Vec<String>> = records
+                .into_iter()
+                .map(|(_, fields)| fields.into_iter().map(|(text, _)| text).collect())
+                .collect();
+            prop_assert_eq!(found, expected);
         }
     }
 }

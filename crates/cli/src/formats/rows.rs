@@ -1,4 +1,9 @@
-//! The common part of all formats but `dir`: reading and writing rows.
+//! The common part of the formats that store entries as rows: `lines`, `tsv`, `csv`, `jsonl` and `json`.
+//!
+//! `import` gets a [`ReadRows`] from [`reader`], and takes one [`Row`] after the other from it. `export` gets
+//! a [`WriteRows`] from [`writer`], and gives it one [`Entry`] after the other. A [`Dialect`] holds the
+//! options of a format. The end of this file has the tools that the readers share: a reader of lines, the
+//! limits on memory, and the parts of error messages.
 //!
 //! Invariant: a reader returns rows in the order of the input, with the line on which each begins. A writer
 //! either writes an entry so that its reader restores the same bytes, or refuses it. This holds for a reader
@@ -18,9 +23,15 @@ use crate::text::human::counted;
 /// The longest value in a row, in bytes. A row must fit into memory; a file of `dir` need not.
 pub(crate) const ROW_VALUE_BYTES_MAX: u64 = 256 << 20;
 
+/// The room in a row for the key, in bytes.
+const ROW_KEY_BYTES: u64 = 64 << 10;
+
+/// The room in a row for punctuation and further fields, in bytes.
+const ROW_OVERHEAD_BYTES: u64 = 4 << 10;
+
 /// The longest row that a reader accepts, in bytes. It suffices for the longest key and value in every
 /// format, because no format needs more than the six bytes of `\u0000` for one byte.
-pub(crate) const ROW_BYTES_MAX: u64 = 6 * (ROW_VALUE_BYTES_MAX + (64 << 10)) + (4 << 10);
+pub(crate) const ROW_BYTES_MAX: u64 = 6 * (ROW_VALUE_BYTES_MAX + ROW_KEY_BYTES) + ROW_OVERHEAD_BYTES;
 
 /// A long line is read in pieces of this length.
 const PIECE_BYTES: usize = 64 << 10;
@@ -93,7 +104,7 @@ pub(crate) struct Entry<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
     pub(crate) deadline: Option<Timestamp>,
-    /// Only JSON writes it.
+    /// The namespace of the entry. Only `jsonl` and `json` write it.
     pub(crate) namespace: Option<&'a str>,
 }
 
@@ -133,11 +144,12 @@ pub(crate) trait WriteRows {
     fn write_row(&mut self, entry: Entry<'_>, out: &mut dyn Write) -> Result<(), WriteError>;
 }
 
-/// The meaning of quotes in a table of tsv. Spreadsheets enclose fields in them, and other programs write them as
-/// text.
+/// The meaning of quotes in a table of tsv. Spreadsheets enclose fields in quotes, and other programs write
+/// quotes as text. An import tries the meanings in this order, until one of them fits all rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quoting {
-    /// Quotes enclose fields. A tab between them is refused, because two unrelated quotes would hide columns or rows.
+    /// Quotes enclose fields. A tab between them is refused, because two unrelated quotes would hide columns
+    /// or rows.
     WithoutTabs,
     /// Quotes are text. All rows must have the same width.
     Literal,
@@ -156,12 +168,14 @@ pub(crate) struct Dialect {
     pub(crate) drop_keys: bool,
     /// The separator of csv fields.
     pub(crate) separator: u8,
+    /// The meaning of quotes, if tsv is read as a table of any width.
     pub(crate) quoting: Quoting,
-    /// Rows are text from people, spreadsheets and other programs: carriage returns before newlines, empty
-    /// rows and empty columns are ignored, and bytes that are not UTF-8 are refused. Otherwise all bytes are
-    /// taken unchanged.
+    /// Whether rows are text from people, spreadsheets and other programs. A reader then ignores carriage
+    /// returns before newlines, empty rows and empty columns, and refuses bytes that are not UTF-8. Otherwise
+    /// (`--exact`) it takes all bytes unchanged.
     pub(crate) text: bool,
-    /// Formulas have a leading apostrophe, which a reader removes.
+    /// `Some` with `--formulas-as-text`. An export then puts an apostrophe before each cell that a
+    /// spreadsheet would run as a formula, and a reader removes the apostrophe.
     pub(crate) marked_formulas: Option<Formulas>,
     /// The JSON text is one object, whose members are the entries.
     pub(crate) members: bool,
@@ -197,7 +211,8 @@ impl Dialect {
     }
 }
 
-/// A reader of `format`; `None` for one that has no rows.
+/// A reader of `format`; `None` for a format that has no rows. `choice` names the columns or fields that the
+/// user has chosen as key and value.
 pub(crate) fn reader<'r, R: BufRead + 'r>(
     format: Format,
     dialect: Dialect,
@@ -207,6 +222,7 @@ pub(crate) fn reader<'r, R: BufRead + 'r>(
     match format {
         Format::Dir | Format::SimdRDrive => None,
         Format::Lines => Some(Box::new(lines::Reader::new(input, dialect))),
+        // Chosen columns or a header make tsv a table of any width, which the reader of csv handles.
         Format::Tsv if choice.is_made() || dialect.header == Some(true) => {
             Some(Box::new(csv::Reader::of_tabs(input, dialect, choice.clone())))
         }
@@ -217,13 +233,16 @@ pub(crate) fn reader<'r, R: BufRead + 'r>(
     }
 }
 
-/// A writer of `format`; `None` for one that has no rows.
+/// A writer of `format`; `None` for a format that has no rows.
 pub(crate) fn writer(format: Format, dialect: Dialect) -> Option<Box<dyn WriteRows>> {
     match format {
         Format::Dir | Format::SimdRDrive => None,
         Format::Lines => Some(Box::new(lines::Writer::new(dialect.escaped, dialect.drop_keys))),
         Format::Tsv => Some(Box::new(tsv::Writer::new(dialect.escaped))),
-        Format::Csv => Some(Box::new(csv::Writer::new(dialect.escaped, dialect.header != Some(false)))),
+        Format::Csv => {
+            let has_header = dialect.header != Some(false);
+            Some(Box::new(csv::Writer::new(dialect.escaped, has_header)))
+        }
         Format::Jsonl => Some(Box::new(jsonl::Writer::lines())),
         Format::Json => Some(Box::new(jsonl::Writer::array())),
     }
@@ -233,53 +252,68 @@ pub(crate) fn writer(format: Format, dialect: Dialect) -> Option<Box<dyn WriteRo
 #[derive(Debug)]
 pub(crate) struct Lines<R> {
     input: R,
-    line: Vec<u8>,
-    number: u64,
-    text: bool,
-    /// Lines whose final carriage return was removed.
-    returns: u64,
+    /// The bytes of the current line.
+    buffer: Vec<u8>,
+    lines_read: u64,
+    is_text: bool,
+    /// The number of lines whose final carriage return was removed.
+    trimmed_lines: u64,
 }
 
 impl<R: BufRead> Lines<R> {
-    /// Reads the lines of `input` from its first byte. With `text`, removes carriage returns before newlines.
-    pub(crate) fn new(input: R, text: bool) -> Self {
-        Self { input, line: Vec::new(), number: 0, text, returns: 0 }
+    /// Reads the lines of `input` from its first byte. With `is_text`, refuses lines that are not UTF-8, and
+    /// removes the carriage returns at the end of each line.
+    pub(crate) fn new(input: R, is_text: bool) -> Self {
+        Self { input, buffer: Vec::new(), lines_read: 0, is_text, trimmed_lines: 0 }
     }
 
-    /// The next line without its newline, and its number. The last line may lack a newline.
+    /// The number of the next line, and its bytes without the newline. The last line may lack a newline.
     pub(crate) fn next_line(&mut self) -> Result<Option<(u64, &[u8])>, RowError> {
-        self.line.clear();
-        let line = self.number + 1;
-        while self.line.last() != Some(&b'\n') {
-            if self.line.len() as u64 > ROW_BYTES_MAX {
+        let line = self.lines_read + 1;
+        self.read_through_newline(line)?;
+        if self.buffer.is_empty() {
+            return Ok(None);
+        }
+        self.lines_read = line;
+        self.buffer.pop_if(|last| *last == b'\n');
+        if self.is_text {
+            check_text(&self.buffer, line)?;
+            self.trim_carriage_returns();
+        }
+        Ok(Some((line, &self.buffer)))
+    }
+
+    /// Fills the buffer with the next line. It reads in pieces, to check length and memory between them.
+    fn read_through_newline(&mut self, line: u64) -> Result<(), RowError> {
+        self.buffer.clear();
+        while self.buffer.last() != Some(&b'\n') {
+            if self.buffer.len() as u64 > ROW_BYTES_MAX {
                 return Err(RowError::Malformed { line, what: too_long() });
             }
-            reserve(&mut self.line, PIECE_BYTES, line)?;
-            let read = (&mut self.input).take(PIECE_BYTES as u64).read_until(b'\n', &mut self.line);
-            if read.map_err(|error| undecodable(error, line))? < PIECE_BYTES {
+            reserve(&mut self.buffer, PIECE_BYTES, line)?;
+            let mut piece = (&mut self.input).take(PIECE_BYTES as u64);
+            let length =
+                piece.read_until(b'\n', &mut self.buffer).map_err(|error| undecodable(error, line))?;
+            if length < PIECE_BYTES {
+                // The line or the input has ended.
                 break;
             }
         }
-        if self.line.is_empty() {
-            return Ok(None);
+        Ok(())
+    }
+
+    fn trim_carriage_returns(&mut self) {
+        if self.buffer.last() == Some(&b'\r') {
+            self.trimmed_lines += 1;
+            let end = self.buffer.iter().rposition(|&byte| byte != b'\r').map_or(0, |last| last + 1);
+            self.buffer.truncate(end);
         }
-        self.number = line;
-        self.line.pop_if(|last| *last == b'\n');
-        if self.text {
-            check_text(&self.line, line)?;
-            if self.line.last() == Some(&b'\r') {
-                self.returns += 1;
-                let end = self.line.iter().rposition(|&byte| byte != b'\r').map_or(0, |last| last + 1);
-                self.line.truncate(end);
-            }
-        }
-        Ok(Some((line, &self.line)))
     }
 
     /// How many lines lost a carriage return, for [`ReadRows::left_out`].
     pub(crate) fn left_out(&self) -> Option<String> {
-        let returns = counted(self.returns, "line", "lines");
-        (self.returns > 0).then(|| format!("the carriage return at the end of {returns}"))
+        let lines = counted(self.trimmed_lines, "line", "lines");
+        (self.trimmed_lines > 0).then(|| format!("the carriage return at the end of {lines}"))
     }
 }
 
@@ -289,11 +323,13 @@ pub(crate) fn reserve<T>(row: &mut Vec<T>, more: usize, line: u64) -> Result<(),
     if row.capacity() - row.len() >= more {
         return Ok(());
     }
-    // Doubling would ask for twice the limit.
+    // The row grows by an eighth. The usual doubling could ask for twice the limit of a row.
     let mut reserved = row.try_reserve_exact(more + row.len() / 8);
     let bytes = size_of_val(&row[..]);
     if reserved.is_ok() && bytes as u64 > ROW_VALUE_BYTES_MAX {
-        // Only its parser can tell whether such a row is too long, and the parser makes up to two copies.
+        // Only the parser can tell whether the value in such a row is too long, and it makes up to two copies
+        // of the row. A trial allocation shows whether they would fit. `black_box` keeps the compiler from
+        // removing the trial.
         reserved = std::hint::black_box(&mut Vec::<u8>::new()).try_reserve_exact(2 * row.capacity());
     }
     reserved.map_err(|_| {
@@ -308,17 +344,19 @@ pub(crate) fn reserve<T>(row: &mut Vec<T>, more: usize, line: u64) -> Result<(),
 /// Refuses bytes that are not UTF-8 where text is expected.
 pub(crate) fn check_text(bytes: &[u8], line: u64) -> Result<(), RowError> {
     let Err(error) = str::from_utf8(bytes) else { return Ok(()) };
-    let start = bytes[..error.valid_up_to()].iter().rposition(|byte| b"\t,;|\"".contains(byte));
-    let word = &bytes[start.map_or(0, |before| before + 1)..];
+    // The message shows the input from the last separator or quote before the invalid byte.
+    let delimiter = bytes[..error.valid_up_to()].iter().rposition(|byte| b"\t,;|\"".contains(byte));
+    let field_start = delimiter.map_or(0, |index| index + 1);
     let what = format!(
         "{} is not UTF-8; name the code page of the input, as in --encoding windows-1252, save it as \
          UTF-8, or import the raw bytes with --exact",
-        shown(word)
+        shown(&bytes[field_start..])
     );
     Err(RowError::NotText { line, what })
 }
 
-/// The error for a failed read on this line.
+/// The error for a failed read on this line. Bytes that are invalid in the encoding of the input make the
+/// row malformed. Any other error is an I/O error.
 pub(crate) fn undecodable(error: io::Error, line: u64) -> RowError {
     match error.get_ref().and_then(|cause| cause.downcast_ref::<Undecodable>()) {
         Some(cause) => RowError::Malformed { line, what: cause.to_string() },
@@ -326,12 +364,15 @@ pub(crate) fn undecodable(error: io::Error, line: u64) -> RowError {
     }
 }
 
-/// The beginning of a text in quotes, for a message.
+/// The beginning of a text, escaped and in quotes, for a message. It ends after about 40 bytes, or with the
+/// first line.
 pub(crate) fn shown(bytes: &[u8]) -> String {
     const SHOWN_MAX: usize = 40;
-    let end = bytes.iter().position(|&byte| byte == b'\n').unwrap_or(bytes.len());
-    let mut cut = end.min(SHOWN_MAX);
-    while cut < end && bytes[cut] & 0xc0 == 0x80 {
+    // In UTF-8, all bytes of a character but the first have the bits 10xxxxxx.
+    let continues_character = |byte: u8| byte & 0xc0 == 0x80;
+    let line_end = bytes.iter().position(|&byte| byte == b'\n').unwrap_or(bytes.len());
+    let mut cut = line_end.min(SHOWN_MAX);
+    while cut < line_end && continues_character(bytes[cut]) {
         cut += 1;
     }
     let mut text = "\"".to_owned();
@@ -342,7 +383,8 @@ pub(crate) fn shown(bytes: &[u8]) -> String {
 
 /// The longest row of separated fields without quotes, in bytes.
 pub(crate) fn row_bytes_max(escaped: bool) -> u64 {
-    let bytes = ROW_VALUE_BYTES_MAX + (64 << 10);
+    let bytes = ROW_VALUE_BYTES_MAX + ROW_KEY_BYTES;
+    // The escape `\xNN` takes four bytes for one.
     if escaped { 4 * bytes } else { bytes }
 }
 
@@ -368,7 +410,7 @@ pub(crate) mod tests {
         pairs
     }
 
-    /// The error message for `bytes`, with its line.
+    /// The line and the message of the first error in `bytes`. Panics if there is none.
     pub(crate) fn malformed(format: Format, dialect: Dialect, bytes: &[u8]) -> (u64, String) {
         let mut rows = reader(format, dialect, &Choice::default(), io::Cursor::new(bytes.to_vec())).unwrap();
         loop {
@@ -393,10 +435,8 @@ pub(crate) mod tests {
         let mut out = Vec::new();
         rows.begin(&mut out).unwrap();
         for (key, value) in pairs {
-            match rows.write_row(
-                Entry { key: key.as_ref(), value: value.as_ref(), deadline: None, namespace: None },
-                &mut out,
-            ) {
+            let entry = Entry { key: key.as_ref(), value: value.as_ref(), deadline: None, namespace: None };
+            match rows.write_row(entry, &mut out) {
                 Ok(()) => {}
                 Err(WriteError::Refused(why)) => return Err(why),
                 Err(WriteError::Io(error)) => panic!("{error}"),

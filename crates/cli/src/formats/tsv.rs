@@ -1,8 +1,14 @@
-//! `tsv`: key, tab, value, newline.
+//! The format `tsv` of `import` and `export`: key, tab, value, newline.
 //!
 //! The first tab of a line ends the key, and the newline ends the value, so a value can contain tabs. With
-//! `--escaped`, keys and values are written with `\xNN`. In text, empty rows and a carriage return before the
-//! newline are ignored; otherwise the carriage return is part of the value.
+//! `--escaped`, keys and values are written with `\xNN`.
+//!
+//! With `--exact`, the reader takes every line as an entry, byte for byte. Otherwise it reads *text*
+//! (`Dialect::text`), which a spreadsheet may have saved. It then skips empty rows, carriage returns before
+//! the newline, and a first line such as `Key`, `Value`.
+//!
+//! The reader of `csv` takes over if the input is a table with named columns, or has quoted fields. An import
+//! finds that out with [`begins_with_header`] and [`is_enclosed`].
 
 use std::io::{BufRead, Write};
 
@@ -19,9 +25,11 @@ use crate::text::escape::escape;
 pub(crate) struct Reader<R> {
     lines: Lines<R>,
     dialect: Dialect,
+    /// Finds empty rows, and refuses titles and values without keys.
     table: Table,
+    /// Whether line 1 was skipped as a header.
     has_header: bool,
-    /// The line of an entry that csv would take for a header.
+    /// The first line that names the columns `key` and `value`, and was imported as an entry nevertheless.
     header_as_entry: Option<u64>,
 }
 
@@ -40,43 +48,41 @@ impl<R: BufRead> Reader<R> {
 
 impl<R: BufRead> ReadRows for Reader<R> {
     fn next_row(&mut self) -> Result<Option<Row>, RowError> {
-        let Dialect { header, text: is_text, .. } = self.dialect;
-        while let Some((line, text)) = self.lines.next_line()? {
+        let is_text = self.dialect.text;
+        // `header` is `None` unless the user has said whether there is one.
+        let guesses_header = is_text && self.dialect.header.is_none();
+        while let Some((line, bytes)) = self.lines.next_line()? {
             let malformed = |what: String| RowError::Malformed { line, what };
-            let Some(tab) = text.iter().position(|&byte| byte == b'\t') else {
-                if is_text && text.trim_ascii().is_empty() {
+            let Some(tab) = bytes.iter().position(|&byte| byte == b'\t') else {
+                if is_text && bytes.trim_ascii().is_empty() {
                     continue;
                 }
-                let shown = shown(text);
-                let hint = if is_text && text.iter().any(|byte| b",;|".contains(byte)) {
-                    "; --format csv reads fields between commas, semicolons or bars"
-                } else {
-                    ""
-                };
-                return Err(malformed(format!("there is no tab between a key and a value: {shown}{hint}")));
+                return Err(malformed(missing_tab_message(bytes, is_text)));
             };
-            let key = &text[..tab];
-            let value = &text[tab + 1..];
-            if is_text && header.is_none() && line == 1 && is_header(key, value) {
-                self.has_header = true;
-                continue;
-            }
-            if is_text && header.is_none() && line <= HEADER_ROWS {
-                let fields = text.split(|byte| *byte == b'\t').map(|bytes| Field { bytes, quoted: false });
-                if columns(fields).is_some() {
+            let key = &bytes[..tab];
+            let value = &bytes[tab + 1..];
+
+            if guesses_header {
+                if line == 1 && is_spreadsheet_header(key, value) {
+                    self.has_header = true;
+                    continue;
+                }
+                if line <= HEADER_ROWS && names_columns(bytes) {
                     self.header_as_entry.get_or_insert(line);
                 }
             }
-            // An export begins with the empty key, if that exists.
-            if is_text && !(line == 1 && key.is_empty()) {
-                let [key, value] = [key, value].map(|bytes| Field { bytes, quoted: false });
-                if !self.table.takes(key, value, line)? {
+
+            // An export begins with the empty key, if that exists. So on line 1 an empty key is an entry.
+            let is_exported_empty_key = line == 1 && key.is_empty();
+            if is_text && !is_exported_empty_key {
+                let is_entry = self.table.takes(unquoted(key), unquoted(value), line)?;
+                if !is_entry {
                     continue;
                 }
             }
-            let plain = |what, text| self.dialect.decode(what, text).map_err(malformed);
-            let key = plain("key", key)?;
-            let value = plain("value", value)?;
+
+            let key = self.dialect.decode("key", key).map_err(malformed)?;
+            let value = self.dialect.decode("value", value).map_err(malformed)?;
             return Ok(Some(Row::new(key, value, line)));
         }
         Ok(None)
@@ -102,31 +108,63 @@ impl<R: BufRead> ReadRows for Reader<R> {
     }
 }
 
-/// Whether `start` has a row that csv takes for a header, and further rows. `is_whole` says that no text follows.
+fn unquoted(bytes: &[u8]) -> Field<'_> {
+    Field { bytes, quoted: false }
+}
+
+/// Whether the fields of `line` include the names `key` and `value`.
+fn names_columns(line: &[u8]) -> bool {
+    columns(line.split(|byte| *byte == b'\t').map(unquoted)).is_some()
+}
+
+/// Whether the first line is a header from a spreadsheet, such as `Key`, `Value`. A line with both words in
+/// small letters does not count, because it may as well be an entry that somebody stored as a first test.
+fn is_spreadsheet_header(key: &[u8], value: &[u8]) -> bool {
+    let key = key.trim_ascii();
+    let value = value.trim_ascii();
+    let has_both_names = key.eq_ignore_ascii_case(b"key") && value.eq_ignore_ascii_case(b"value");
+    let is_lowercase = key == b"key" && value == b"value";
+    has_both_names && !is_lowercase
+}
+
+fn missing_tab_message(line: &[u8], is_text: bool) -> String {
+    let excerpt = shown(line);
+    let may_be_csv = is_text && line.iter().any(|byte| b",;|".contains(byte));
+    let hint = if may_be_csv { "; --format csv reads fields between commas, semicolons or bars" } else { "" };
+    format!("there is no tab between a key and a value: {excerpt}{hint}")
+}
+
+/// Whether an input that begins with `start` has a header, and further rows below it. `is_whole` says that
+/// no text follows `start`.
 pub(crate) fn begins_with_header(start: &[u8], is_whole: bool) -> bool {
-    let mut records = Records::new(start, b'\t', false);
+    let escaped = false;
+    let mut records = Records::new(start, b'\t', escaped);
     if !matches!(records.advance(), Ok(true)) {
         return false;
     }
-    let first: Vec<_> = records.fields().collect();
-    // With two fields, a nameless first column is the empty key of an export.
-    let is_header = columns(records.fields()).is_some() || first.len() > 2 && is_frame_header(&first);
-    is_header && !(is_whole && matches!(records.advance(), Ok(false)))
+    let first_row: Vec<_> = records.fields().collect();
+    let names_key_and_value = columns(records.fields()).is_some();
+    // The header of a data frame begins with a nameless column. A row of only two such fields is the empty
+    // key of an export instead.
+    let is_data_frame = first_row.len() > 2 && is_frame_header(&first_row);
+    if !names_key_and_value && !is_data_frame {
+        return false;
+    }
+    if !is_whole {
+        return true;
+    }
+    let is_only_row = matches!(records.advance(), Ok(false));
+    !is_only_row
 }
 
-/// Whether a row has quotes that only a spreadsheet writes.
+/// Whether a row has quotes that only a spreadsheet writes: a quote at the start of the key, or a value in
+/// quotes with a doubled quote in it.
 pub(crate) fn is_enclosed(key: &[u8], value: &[u8]) -> bool {
-    key.starts_with(b"\"")
-        || matches!(value, [b'"', inner @ .., b'"'] if inner.windows(2).any(|pair| pair == b"\"\""))
-}
-
-/// Whether the first line is a header from a spreadsheet. In small letters, `key` and `value` may as well be
-/// a first test entry.
-fn is_header(key: &[u8], value: &[u8]) -> bool {
-    let key = key.trim_ascii();
-    let value = value.trim_ascii();
-    let is_named = key.eq_ignore_ascii_case(b"key") && value.eq_ignore_ascii_case(b"value");
-    is_named && (key, value) != (b"key", b"value")
+    if key.starts_with(b"\"") {
+        return true;
+    }
+    let [b'"', inner @ .., b'"'] = value else { return false };
+    inner.windows(2).any(|pair| pair == b"\"\"")
 }
 
 /// Writes lines of a key, a tab and a value.
@@ -148,19 +186,26 @@ impl WriteRows for Writer {
             writeln!(out, "{}\t{}", escape(entry.key), escape(entry.value))?;
             return Ok(());
         }
-        let problem = if entry.key.contains(&b'\t') {
-            "its key contains a tab"
-        } else if entry.key.contains(&b'\n') {
-            "its key contains a newline"
-        } else if entry.value.contains(&b'\n') {
-            "its value contains a newline"
-        } else {
-            for piece in [entry.key, b"\t", entry.value, b"\n"] {
-                out.write_all(piece)?;
-            }
-            return Ok(());
-        };
-        Err(WriteError::Refused(format!("{problem}; use --escaped or another format")))
+        if let Some(problem) = why_escapes_are_needed(entry) {
+            return Err(WriteError::Refused(format!("{problem}; use --escaped or another format")));
+        }
+        for piece in [entry.key, b"\t", entry.value, b"\n"] {
+            out.write_all(piece)?;
+        }
+        Ok(())
+    }
+}
+
+/// Why a reader would split the raw bytes of `entry` in the wrong place; `None` if it would not.
+fn why_escapes_are_needed(entry: Entry<'_>) -> Option<&'static str> {
+    if entry.key.contains(&b'\t') {
+        Some("its key contains a tab")
+    } else if entry.key.contains(&b'\n') {
+        Some("its key contains a newline")
+    } else if entry.value.contains(&b'\n') {
+        Some("its value contains a newline")
+    } else {
+        None
     }
 }
 
@@ -186,19 +231,30 @@ mod tests {
         let (line, what) = malformed(Format::Tsv, Dialect::EXACT, b"a\tb\nno tab\n");
         assert_eq!(line, 2);
         assert!(what.contains("no tab"), "{what}");
-        assert_eq!(malformed(Format::Tsv, ESCAPED, b"a\tb\\c\n").0, 1);
+
+        // An invalid escape is reported with its line too.
+        let (line, _) = malformed(Format::Tsv, ESCAPED, b"a\tb\\c\n");
+        assert_eq!(line, 1);
     }
 
     #[test]
     fn text_is_read_however_it_was_saved() {
+        // A lone tab is the empty key on line 1, and an empty row on line 3.
         let rows = read_all(Format::Tsv, TEXT, b"\t\r\ntea\t3\r\n\t\n  \nsalt\t9\n\n");
         let expected: [(&[u8], &[u8]); 3] = [(b"", b""), (b"tea", b"3"), (b"salt", b"9")];
         assert!(rows.iter().map(|(key, value)| (&key[..], &value[..])).eq(expected), "{rows:?}");
+
+        // The names of the columns are a header with capitals, and an entry in small letters.
         assert_eq!(read_all(Format::Tsv, TEXT, b"Key\tValue\r\ntea\t3\n").len(), 1);
         assert_eq!(read_all(Format::Tsv, TEXT, b"key\tvalue\n").len(), 1);
-        assert!(malformed(Format::Tsv, TEXT, b"a\t1\n\t2\n").1.contains("without a key"));
-        assert!(malformed(Format::Tsv, TEXT, b"a\t\xe9\n").1.contains("\"\\xe9\" is not UTF-8"));
-        assert!(malformed(Format::Tsv, TEXT, b"ada;1815\n").1.contains("\"ada;1815\""));
+
+        let refusal = |input: &[u8]| {
+            let (_, what) = malformed(Format::Tsv, TEXT, input);
+            what
+        };
+        assert!(refusal(b"a\t1\n\t2\n").contains("without a key"));
+        assert!(refusal(b"a\t\xe9\n").contains("\"\\xe9\" is not UTF-8"));
+        assert!(refusal(b"ada;1815\n").contains("\"ada;1815\""));
     }
 
     #[test]
