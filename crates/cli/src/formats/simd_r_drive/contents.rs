@@ -1,4 +1,13 @@
-//! The contents of a container: the newest value of each key hash, and the regions that cannot be trusted.
+//! Finds the values that an import takes from a *container*, the data file of the store simd-r-drive.
+//!
+//! A container is an append-only log that stores the hash of each key instead of the key. An import reads it
+//! twice:
+//!
+//! 1. [`Contents::read`] replays the log. It keeps the location of the newest value of each hash, and the
+//!    regions that cannot be trusted.
+//! 2. [`Stored::open`] reads each of these values, and verifies its checksum again.
+//!
+//! If the newest value of a hash is damaged, the hash is reported, and no older value takes its place.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -21,25 +30,32 @@ pub(crate) struct Stored {
     pub(crate) offset: u64,
     /// The length in bytes.
     pub(crate) length: u64,
+    /// The CRC-32 of the value.
     checksum: u32,
 }
 
 impl Stored {
     /// A reader of the value. It checks the value once more, and ends in an error if `file` has changed.
     pub(crate) fn open(self, file: &File) -> impl Read + '_ {
-        Value { file, stored: self, read: 0, hasher: Hasher::new() }
+        ValueReader { file, stored: self, bytes_read: 0, hasher: Hasher::new() }
     }
 }
 
 /// The live entries of a container.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
-    /// In write order.
+    /// The newest value of each hash that is neither deleted nor damaged, in write order.
     pub(crate) stored: Vec<Stored>,
-    /// The key hashes whose newest value is damaged, each with the value's offset.
+    /// The entries that are the newest of their hash and are damaged, as `(hash, offset)`, in write order.
     pub(crate) damaged: Vec<(u64, u64)>,
-    /// The byte ranges that contain no recognizable entry.
+    /// The byte ranges that contain no recognizable entry, as `(start, end)`.
     pub(crate) unrecognized: Vec<(u64, u64)>,
+}
+
+/// The newest entry of a hash, at some point of the replay.
+enum Newest {
+    Valid(Stored),
+    Damaged { offset: u64 },
 }
 
 impl Contents {
@@ -51,6 +67,7 @@ impl Contents {
     pub(crate) fn read(file: &File, length: u64, progress: &Progress) -> io::Result<Self> {
         let mut newest = HashMap::new();
         let mut unrecognized = Vec::new();
+        // The format has no magic number. A file counts as a container if it is empty, or has a valid entry.
         let mut is_container = length == 0;
         Chain::new(file, length)?.walk(progress, &mut |region| {
             if interrupt::requested() {
@@ -59,13 +76,13 @@ impl Contents {
             is_container |= matches!(region, Region::Valid(_) | Region::Deleted { .. });
             match region {
                 Region::Valid(Payload { hash, start, length, checksum }) => {
-                    newest.insert(hash, Ok(Stored { hash, offset: start, length, checksum }));
+                    newest.insert(hash, Newest::Valid(Stored { hash, offset: start, length, checksum }));
                 }
                 Region::Deleted { hash } => {
                     newest.remove(&hash);
                 }
                 Region::Damaged { hash, from } => {
-                    newest.insert(hash, Err(from));
+                    newest.insert(hash, Newest::Damaged { offset: from });
                 }
                 Region::Unrecognized { from, to } => unrecognized.push((from, to)),
             }
@@ -78,12 +95,13 @@ impl Contents {
                  checksum",
             ));
         }
+
         let mut stored = Vec::new();
         let mut damaged = Vec::new();
-        for (hash, value) in newest {
-            match value {
-                Ok(value) => stored.push(value),
-                Err(offset) => damaged.push((hash, offset)),
+        for (hash, entry) in newest {
+            match entry {
+                Newest::Valid(value) => stored.push(value),
+                Newest::Damaged { offset } => damaged.push((hash, offset)),
             }
         }
         stored.sort_unstable_by_key(|stored| stored.offset);
@@ -91,7 +109,7 @@ impl Contents {
         Ok(Self { stored, damaged, unrecognized })
     }
 
-    /// One line for each region that cannot be trusted. `name` shows the key of a hash.
+    /// One message for each region that cannot be trusted. `name` returns the words for the key of a hash.
     pub(crate) fn faults(&self, name: impl Fn(u64) -> String) -> impl Iterator<Item = String> {
         let damaged = self.damaged.iter().map(move |&(hash, offset)| {
             format!("{}: its newest value, at byte {}, fails its checksum", name(hash), count(offset))
@@ -109,25 +127,28 @@ impl Contents {
 }
 
 /// Reads one value from the file.
-struct Value<'f> {
+struct ValueReader<'f> {
     file: &'f File,
     stored: Stored,
-    read: u64,
+    bytes_read: u64,
+    /// The checksum of the bytes that were read so far.
     hasher: Hasher,
 }
 
-impl Read for Value<'_> {
+impl Read for ValueReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let left = self.stored.length - self.read;
-        let wanted = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-        let read = self.file.read_at(&mut buffer[..wanted], self.stored.offset + self.read)?;
-        self.hasher.update(&buffer[..read]);
-        self.read += read as u64;
-        let is_cut = read == 0 && wanted > 0;
-        let is_whole = self.read == self.stored.length;
-        if is_cut || (is_whole && self.hasher.clone().finalize() != self.stored.checksum) {
+        let bytes_left = self.stored.length - self.bytes_read;
+        let wanted = buffer.len().min(usize::try_from(bytes_left).unwrap_or(usize::MAX));
+        let length = self.file.read_at(&mut buffer[..wanted], self.stored.offset + self.bytes_read)?;
+        self.hasher.update(&buffer[..length]);
+        self.bytes_read += length as u64;
+
+        let is_truncated = length == 0 && wanted > 0;
+        let is_complete = self.bytes_read == self.stored.length;
+        let fails_checksum = is_complete && self.hasher.clone().finalize() != self.stored.checksum;
+        if is_truncated || fails_checksum {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the file changed while it was read"));
         }
-        Ok(read)
+        Ok(length)
     }
 }
