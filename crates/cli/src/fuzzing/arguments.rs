@@ -1,7 +1,7 @@
-//! Fuzzes command lines.
+//! Fuzzes the parser of command lines. The fuzzer's bytes become the words after `pentad`, and no verb runs.
 //!
-//! Properties: a line is accepted, or refused with a message; and the bytes of a key or value have one
-//! meaning.
+//! Properties: clap accepts the line, or refuses it with a message. Each key on an accepted line stands for
+//! one sequence of bytes, or is refused for an invalid escape.
 
 use std::ffi::{OsStr, OsString};
 
@@ -14,36 +14,45 @@ use crate::text::escape::{escape, unescape};
 /// More words than any verb takes, except `del`.
 const WORDS_MAX: usize = 24;
 
-/// Splits the input at NULs, which no operating system permits in an argument.
+/// The exit codes of clap: 0 after it has shown the help or the version, and 2 for a wrong command line.
+const CLAP_EXIT_CODES: [i32; 2] = [0, 2];
+
+/// Parses the rest of `source` as a command line. NULs separate the words, because no operating system
+/// permits a NUL in an argument.
 pub(super) fn parse(source: &mut Source<'_>) {
     let words = source.rest().split(|&byte| byte == 0).take(WORDS_MAX).map(word);
-    let arguments = match Arguments::try_parse_from(std::iter::once(OsString::from("pentad")).chain(words)) {
-        Ok(arguments) => arguments,
+    let line = std::iter::once(OsString::from("pentad")).chain(words);
+    match Arguments::try_parse_from(line) {
+        Ok(arguments) => check_arguments(&arguments),
         Err(refusal) => {
             assert!(!refusal.to_string().is_empty());
-            assert!([0, 2].contains(&refusal.exit_code()), "{refusal}");
-            return;
+            assert!(CLAP_EXIT_CODES.contains(&refusal.exit_code()), "{refusal}");
         }
-    };
-    let Arguments { global, verb } = &arguments;
+    }
+}
+
+fn check_arguments(parsed: &Arguments) {
+    let Arguments { global, verb } = parsed;
     match verb {
-        Verb::Get(arguments) => bytes(global, &arguments.key),
+        Verb::Get(arguments) => check_key(global, &arguments.key),
         Verb::Put(arguments) => {
-            bytes(global, &arguments.key);
+            check_key(global, &arguments.key);
             // Every value is accepted unless it is declared as escaped.
-            let taken = |value: &OsString| global.value("value", value, false).is_ok();
-            assert!(arguments.value.iter().all(taken));
+            let escaped = false;
+            let is_accepted = |value: &OsString| global.value("value", value, escaped).is_ok();
+            assert!(arguments.value.iter().all(is_accepted));
         }
         Verb::Del(arguments) => {
             for key in &arguments.keys {
-                bytes(global, key);
+                check_key(global, key);
             }
         }
         Verb::Scan(arguments) => {
             for key in [&arguments.prefix, &arguments.from, &arguments.to].into_iter().flatten() {
-                bytes(global, key);
+                check_key(global, key);
             }
         }
+        // The parser must enforce the range of `--batch`.
         Verb::Import(arguments) => assert!((1..=1_000_000).contains(&arguments.batch)),
         _ => {}
     }
@@ -60,7 +69,9 @@ fn word(bytes: &[u8]) -> OsString {
     String::from_utf8_lossy(bytes).into_owned().into()
 }
 
-fn bytes(global: &Global, argument: &OsStr) {
+/// With `--raw`, a key must be taken as typed. Otherwise its bytes must survive escaping and unescaping, and
+/// only a backslash may cause a refusal.
+fn check_key(global: &Global, argument: &OsStr) {
     match global.bytes("key", argument) {
         Ok(bytes) if global.raw => assert_eq!(bytes, argument.as_encoded_bytes()),
         Ok(bytes) => assert_eq!(unescape(escape(&bytes).as_bytes()), Ok(bytes)),
