@@ -1,8 +1,11 @@
-//! Prefetches the input of an import: a file, a FIFO or standard input.
+//! Prefetches the input of `import` and `put`: a file, a FIFO or standard input.
 //!
-//! A separate thread reads, for two reasons. Ctrl-C works while no input arrives, because a signal does not
-//! wake a blocked read. And reading continues while the store syncs. At most [`CHUNKS_AHEAD`] chunks are in
-//! memory.
+//! A separate thread opens the input, unpacks gzip, and sends chunks through a channel. [`Input`] receives
+//! them on the thread of the verb. There are two reasons for the second thread:
+//!
+//! - A signal does not wake a blocked read. `Input` waits on the channel with a timeout instead, so it
+//!   notices Ctrl-C even while no input arrives.
+//! - Reading continues while the store syncs, until [`CHUNKS_AHEAD`] chunks wait in the channel.
 //!
 //! Invariant: an error of the input reaches the caller after all bytes before it, and is not mistaken for the
 //! end.
@@ -21,6 +24,7 @@ use crate::progress::Progress;
 
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_AHEAD: usize = 8;
+/// The longest wait for a chunk before the next check for a signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The source of the bytes.
@@ -37,9 +41,13 @@ pub(crate) enum Origin {
 /// A buffered reader of the input. It fails after a signal.
 #[derive(Debug)]
 pub(crate) struct Input {
+    /// The reading thread closes this channel at the end of the input, and after it has sent an error.
     chunks: Receiver<io::Result<Vec<u8>>>,
-    chunk: Vec<u8>,
+    /// The received bytes: one chunk, or several after `look_ahead`.
+    buffer: Vec<u8>,
+    /// The offset of the first byte in `buffer` that is not consumed.
     position: usize,
+    /// Counts the bytes as they are received.
     progress: Progress,
 }
 
@@ -55,31 +63,34 @@ impl Input {
             .name("pentad-input".to_owned())
             .spawn(move || read_ahead(origin, gzip, &sender))
             .map_err(|error| Failure::Io { doing: "cannot start reading".to_owned(), error })?;
-        Ok(Self { chunks, chunk: Vec::new(), position: 0, progress })
+        Ok(Self { chunks, buffer: Vec::new(), position: 0, progress })
     }
 
-    /// The first `bytes` bytes, without consuming them; fewer at the end of the input or after `timeout`.
-    /// Also returns whether this is the whole input.
-    pub(crate) fn look_ahead(&mut self, bytes: usize, timeout: Duration) -> io::Result<(&[u8], bool)> {
-        let until = Instant::now() + timeout;
+    /// Returns at least `wanted_bytes` without consuming them, and whether they are the whole input.
+    ///
+    /// It returns fewer bytes at the end of the input, and if the input pauses after `timeout` has passed.
+    /// The timeout does not end the wait for the first byte.
+    pub(crate) fn look_ahead(&mut self, wanted_bytes: usize, timeout: Duration) -> io::Result<(&[u8], bool)> {
+        let deadline = Instant::now() + timeout;
         let mut is_whole = false;
-        while self.chunk.len() - self.position < bytes && !is_whole {
+        while self.buffer.len() - self.position < wanted_bytes && !is_whole {
             if interrupt::requested() {
                 return Err(io::Error::other("interrupted"));
             }
-            let is_late = Instant::now() >= until && self.chunk.len() > self.position;
+            let has_bytes = self.buffer.len() > self.position;
+            let may_stop_waiting = Instant::now() >= deadline && has_bytes;
             match self.chunks.recv_timeout(POLL_INTERVAL) {
                 Ok(chunk) => {
                     let chunk = chunk?;
                     self.progress.add(chunk.len() as u64);
-                    self.chunk.extend_from_slice(&chunk);
+                    self.buffer.extend_from_slice(&chunk);
                 }
-                Err(RecvTimeoutError::Timeout) if is_late => break,
+                Err(RecvTimeoutError::Timeout) if may_stop_waiting => break,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => is_whole = true,
             }
         }
-        Ok((&self.chunk[self.position..], is_whole))
+        Ok((&self.buffer[self.position..], is_whole))
     }
 }
 
@@ -96,22 +107,22 @@ pub(crate) fn failure(name: &Path, error: io::Error) -> Failure {
 
 impl BufRead for Input {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        while self.position == self.chunk.len() {
+        while self.position == self.buffer.len() {
             if interrupt::requested() {
                 return Err(io::Error::other("interrupted"));
             }
             match self.chunks.recv_timeout(POLL_INTERVAL) {
                 Ok(chunk) => {
-                    self.chunk = chunk?;
+                    self.buffer = chunk?;
                     self.position = 0;
-                    self.progress.add(self.chunk.len() as u64);
+                    self.progress.add(self.buffer.len() as u64);
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 // The thread sends everything, errors included, before it ends.
                 Err(RecvTimeoutError::Disconnected) => return Ok(&[]),
             }
         }
-        Ok(&self.chunk[self.position..])
+        Ok(&self.buffer[self.position..])
     }
 
     fn consume(&mut self, amount: usize) {
@@ -129,7 +140,10 @@ impl Read for Input {
     }
 }
 
+/// The body of the reading thread.
 fn read_ahead(origin: Origin, gzip: Gzip, sender: &SyncSender<io::Result<Vec<u8>>>) {
+    // If the receiver is gone, nobody needs the error.
+    let send_error = |error: io::Error| drop(sender.send(Err(error)));
     let opened = match origin {
         Origin::Standard => gzip.reader(io::stdin()),
         Origin::File(file) => gzip.reader(file),
@@ -138,24 +152,24 @@ fn read_ahead(origin: Origin, gzip: Gzip, sender: &SyncSender<io::Result<Vec<u8>
     let mut source = match opened {
         Ok(source) => source,
         Err(error) => {
-            // If the receiver is gone, nobody needs the error.
-            let _gone = sender.send(Err(error));
+            send_error(error);
             return;
         }
     };
     loop {
         let mut chunk = vec![0; CHUNK_BYTES];
-        let read = match source.read(&mut chunk) {
+        let length = match source.read(&mut chunk) {
             Ok(0) => return,
-            Ok(read) => read,
+            Ok(length) => length,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => {
-                let _gone = sender.send(Err(error));
+                send_error(error);
                 return;
             }
         };
-        chunk.truncate(read);
+        chunk.truncate(length);
         if sender.send(Ok(chunk)).is_err() {
+            // The verb has dropped its `Input`.
             return;
         }
     }
@@ -169,10 +183,12 @@ mod tests {
 
     #[test]
     fn every_byte_of_a_file_arrives_in_order() {
+        // Three chunks and a part of a fourth. The period 251 is prime, so all chunks differ.
         let expected: Vec<u8> = (0..3 * CHUNK_BYTES + 17).map(|at| u8::try_from(at % 251).unwrap()).collect();
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&expected).unwrap();
         file.rewind().unwrap();
+
         let mut input =
             Input::start(Origin::File(file), Gzip::Unpack, Progress::new("testing", None)).unwrap();
         let mut read = Vec::new();

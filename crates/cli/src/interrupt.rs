@@ -1,8 +1,10 @@
-//! Ctrl-C, SIGTERM and SIGHUP as a flag that long work checks.
+//! Turns Ctrl-C, SIGTERM and SIGHUP into a flag that long work checks.
 //!
-//! Only verbs that could leave work half-done watch for signals. Reading verbs keep the default, which ends
-//! the process at once at no cost. A second signal also ends the process at once, which cannot damage the
-//! store.
+//! A verb that could leave work half-done calls [`watch`] first. Its loops then call [`check`] or
+//! [`requested`], and stop in an orderly way after the first signal. A second signal ends the process at
+//! once, which cannot damage the store. In a verb that does not call `watch`, the first signal does so.
+//!
+//! A server does not poll the flag. It awaits [`next`].
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,18 +15,23 @@ use signal_hook::flag;
 
 use crate::error::{Failure, Result};
 
+/// The exit code after a second signal: 128 plus the number of SIGINT, as shells report Ctrl-C.
+const INTERRUPTED_EXIT_CODE: i32 = 130;
+
+/// Whether a signal has arrived. The signal handlers share it.
 static REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
 /// Makes signals set the flag instead of ending the process. An ignored SIGHUP stays ignored, because that is
 /// the purpose of `nohup`.
 pub(crate) fn watch() -> Result<()> {
-    let third = cfg_select! {
+    let platform_signal = cfg_select! {
         windows => Some(signal_hook::consts::SIGBREAK),
         _ => (!hangup_is_ignored()).then_some(signal_hook::consts::SIGHUP),
     };
-    for signal in [SIGINT, SIGTERM].into_iter().chain(third) {
-        // The order matters: the first signal sets the flag, and the second one finds it set.
-        flag::register_conditional_shutdown(signal, 130, Arc::clone(&REQUESTED))
+    for signal in [SIGINT, SIGTERM].into_iter().chain(platform_signal) {
+        // The handlers run in the order of registration. The first handler exits if the flag is set, and the
+        // second sets it. So only a later signal ends the process.
+        flag::register_conditional_shutdown(signal, INTERRUPTED_EXIT_CODE, Arc::clone(&REQUESTED))
             .and_then(|_| flag::register(signal, Arc::clone(&REQUESTED)))
             .map_err(|error| Failure::Usage(format!("cannot install the Ctrl-C handler: {error}")))?;
     }
@@ -67,6 +74,7 @@ pub(crate) fn next() -> std::io::Result<impl Future<Output = ()>> {
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
+            // If SIGHUP is ignored, this future gives `None`, which disables the branch.
             Some(()) = async { hangup.as_mut()?.recv().await } => {}
         }
     })
@@ -75,11 +83,12 @@ pub(crate) fn next() -> std::io::Result<impl Future<Output = ()>> {
 /// Whether SIGHUP was already ignored when this process started, if the system reports that.
 #[cfg(unix)]
 fn hangup_is_ignored() -> bool {
+    // The line `SigIgn:` has the ignored signals as a hexadecimal mask. SIGHUP is signal 1, the lowest bit.
     const SIGHUP_BIT: u64 = 1;
     let Ok(status) = std::fs::read_to_string("/proc/self/status") else {
         // Without `/proc` this is a guess: `nohup` leaves no output on a terminal.
         return !std::io::IsTerminal::is_terminal(&std::io::stderr());
     };
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & SIGHUP_BIT != 0)
+    let Some(digits) = status.lines().find_map(|line| line.strip_prefix("SigIgn:")) else { return false };
+    u64::from_str_radix(digits.trim(), 16).is_ok_and(|mask| mask & SIGHUP_BIT != 0)
 }

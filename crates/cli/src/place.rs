@@ -1,7 +1,14 @@
-//! `Place`: the open keyspace of a verb, in a directory, a cluster or a bucket.
+//! `Place`: the open store of a verb, in a directory, a cluster or a bucket. `session.rs` opens it.
+//!
+//! A place is one *keyspace*: the main keyspace of the store, or a namespace. It dereferences to
+//! [`Keyspace`], so calls such as `self.view` and `self.status` below are methods of that trait.
+//! [`Place::part`] gives the place of a namespace.
+//!
+//! A verb reads through a *view*, a snapshot of the present or of the commit that `--at` names.
+//! [`Place::held`] opens the view at its first call and keeps it, so that the reads of a verb agree.
 //!
 //! Invariant: a verb about keys uses only the [`Keyspace`] and its view, so it has one implementation for all
-//! backends. `session.rs` opens the place.
+//! backends.
 
 use std::ops::Deref;
 use std::path::Path;
@@ -31,9 +38,12 @@ pub(crate) struct Place {
     pub(crate) was_new: bool,
     /// The keys that an export or a copy takes.
     pub(crate) range: KeyRange,
-    /// The name of a namespace that only the view still has. `keyspace` is then the main keyspace.
+    /// `Some` for a namespace that existed at the commit of the view, and was dropped since. Only the view
+    /// can read it, and `keyspace` is then the main keyspace.
     dropped_name: Option<String>,
+    /// The state that the view shows.
     at: At,
+    /// Empty until the view is needed.
     view: OnceLock<Arc<dyn View>>,
 }
 
@@ -62,7 +72,8 @@ impl Place {
         }
     }
 
-    /// A copy of this place, with its view, that covers only the keys of `range`. The range applies to its namespaces too.
+    /// A copy of this place, with its view, that covers only the keys of `range`. The range applies to its
+    /// namespaces too.
     pub(crate) fn limited_to(&self, range: KeyRange) -> Self {
         Self { range, ..self.clone() }
     }
@@ -90,39 +101,49 @@ impl Place {
         }
     }
 
-    /// The namespace `name`, in the same view if one is held. `create` allows a new namespace.
+    /// The place of the namespace `name`. `create` creates a missing namespace. If this place has opened its
+    /// view, the namespace gets a view of the same commit.
     pub(crate) fn part(&self, name: &str, create: bool) -> Result<Self> {
         let absent = || self.not_found("namespace", name.as_bytes());
-        // For a keyspace, the empty name means the main keyspace.
-        match (name, create) {
-            ("", true) => return Err(Failure::Usage("the name of a namespace cannot be empty".to_owned())),
-            ("", false) => return Err(absent()),
-            _ => {}
+        // `Keyspace` would take the empty name for the main keyspace.
+        if name.is_empty() {
+            if create {
+                return Err(Failure::Usage("the name of a namespace cannot be empty".to_owned()));
+            }
+            return Err(absent());
         }
-        let found =
-            if create { self.namespace(name, true) } else { self.find_namespace(name, self.consistency()) };
+
+        let lookup =
+            if create { self.namespace(name, create) } else { self.find_namespace(name, self.consistency()) };
         let is_past = matches!(self.at, At::Commit(_));
-        let keyspace = match wait(found)? {
+        let keyspace = match wait(lookup)? {
             Some(keyspace) => keyspace,
             None if is_past => return self.dropped_part(name),
             None => return Err(absent()),
         };
-        let store = self.store.as_ref().map(|store| store.find_namespace(name)).transpose()?.flatten();
+        let store = match &self.store {
+            Some(store) => store.find_namespace(name)?,
+            None => None,
+        };
         let mut part = Self::new(keyspace, self.shown.clone(), store, self.at).limited_to(self.range.clone());
         part.client.clone_from(&self.client);
+
         if let Some(view) = self.view.get() {
-            part.view = wait(view.namespace(name))?.ok_or_else(absent)?.into();
+            let view_of_part = wait(view.namespace(name))?.ok_or_else(absent)?;
+            part.view = OnceLock::from(view_of_part);
         } else if is_past {
-            part.view = match wait(part.view(self.at)) {
-                // A new namespace has taken the name since.
+            // The view is opened here already, because it shows whether the namespace existed at that commit.
+            match wait(part.view(self.at)) {
+                Ok(view) => part.view = OnceLock::from(view),
+                // The namespace is newer than the commit, but a dropped namespace may have had its name.
                 Err(error) if error.kind() == ErrorKind::KeyNotFound => return self.dropped_part(name),
-                view => view?.into(),
-            };
+                Err(error) => return Err(error.into()),
+            }
         }
         Ok(part)
     }
 
-    /// The namespace that had the name at the commit of the view.
+    /// The place of the namespace that had this name at the commit of the view, and was dropped since.
     fn dropped_part(&self, name: &str) -> Result<Self> {
         let view = wait(self.held()?.namespace(name))?;
         let view = view.ok_or_else(|| self.not_found("namespace", name.as_bytes()))?;
@@ -138,7 +159,7 @@ impl Place {
         Ok(&**self.view.get_or_init(|| view))
     }
 
-    /// Rows of the view. Further rows may follow an unreadable one.
+    /// Scans the view. An error stands for an unreadable row, and further rows may follow it.
     pub(crate) fn rows(&self, scan: Scan) -> Result<Blocking<Items<Row>>> {
         Ok(Blocking(self.held()?.scan(scan)))
     }
@@ -148,7 +169,8 @@ impl Place {
         Ok(wait(self.held()?.pieces(lookup))?)
     }
 
-    /// The current size of the keyspace, at the consistency level that the user chose.
+    /// The current number of entries and the newest commit, at the consistency level that the user chose.
+    /// This call does not use the view.
     pub(crate) fn extent(&self) -> Result<Status> {
         Ok(wait(self.status(self.consistency()))?)
     }
@@ -160,7 +182,7 @@ impl Place {
         Ok(Some(status.map_err(pentad_keyspace::Error::from)?))
     }
 
-    /// The failure for a missing key or namespace.
+    /// The failure for a missing item. `kind` is a word such as "key" or "namespace".
     pub(crate) fn not_found(&self, kind: &str, name: &[u8]) -> Failure {
         Failure::Absent(format!("there is no {kind} {} in {}", escape_key(name), self.shown))
     }

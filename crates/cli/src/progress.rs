@@ -1,4 +1,7 @@
 //! A progress bar for long work, on standard error if that is a terminal.
+//!
+//! A verb creates a [`Progress`], reports its work to it, and calls [`Progress::clear`] before it prints its
+//! result. Without a terminal the bar is hidden, so the verb need not treat that case apart.
 
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
@@ -7,8 +10,14 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::output::warn;
 
-const KNOWN: &str = "{msg} [{bar:30}] {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
-const UNKNOWN: &str = "{spinner} {msg} {bytes}, {bytes_per_sec}, {elapsed}";
+/// The template for a known number of bytes.
+const BYTES_BAR: &str = "{msg} [{bar:30}] {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
+/// The template for an unknown number of bytes.
+const BYTES_SPINNER: &str = "{spinner} {msg} {bytes}, {bytes_per_sec}, {elapsed}";
+/// The template for work that is not counted in bytes.
+const STEPS_BAR: &str = "{msg} [{bar:30}] {eta} left";
+/// The bar is redrawn this often, even if the work reports nothing.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Counts bytes and draws the bar. Clones share it.
 #[derive(Clone, Debug)]
@@ -17,14 +26,16 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// A bar for `verb` ("importing"), with `total` bytes if known.
+    /// A bar for `verb` ("importing"), with `total` bytes if known. A caller that learns the total later
+    /// passes `Some(0)`, and calls [`Progress::set`].
     pub(crate) fn new(verb: &'static str, total: Option<u64>) -> Self {
-        Self::styled(verb.to_owned(), total, if total.is_some() { KNOWN } else { UNKNOWN })
+        let template = if total.is_some() { BYTES_BAR } else { BYTES_SPINNER };
+        Self::styled(verb.to_owned(), total, template)
     }
 
     /// A bar for work that is not counted in bytes.
     pub(crate) fn of_steps(label: String, total: u64) -> Self {
-        Self::styled(label, Some(total), "{msg} [{bar:30}] {eta} left")
+        Self::styled(label, Some(total), STEPS_BAR)
     }
 
     fn styled(label: String, total: Option<u64>, template: &str) -> Self {
@@ -36,7 +47,7 @@ impl Progress {
         );
         bar.set_message(label);
         if !bar.is_hidden() {
-            bar.enable_steady_tick(Duration::from_millis(200));
+            bar.enable_steady_tick(REDRAW_INTERVAL);
         }
         Self { bar }
     }
@@ -46,7 +57,7 @@ impl Progress {
         Self { bar: ProgressBar::hidden() }
     }
 
-    /// Adds `bytes` to the finished ones.
+    /// Adds `bytes` to the finished bytes.
     pub(crate) fn add(&self, bytes: u64) {
         self.bar.inc(bytes);
     }
@@ -57,7 +68,7 @@ impl Progress {
         self.bar.set_position(done);
     }
 
-    /// Sets the finished bytes.
+    /// Sets the finished bytes or steps.
     pub(crate) fn set_position(&self, done: u64) {
         self.bar.set_position(done);
     }

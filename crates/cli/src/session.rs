@@ -1,7 +1,16 @@
-//! Opens the place of one verb: a directory, a cluster or a bucket.
+//! Opens the *place* of one verb: the store in a directory, a cluster or a bucket.
 //!
-//! Invariant: a store that was opened is closed, and an error from closing is never lost: it becomes the
-//! failure of the verb, or is added to it. Reading verbs open the store read-only and create nothing.
+//! A verb passes its work as a closure to [`read`], [`open`] or [`files`]. These build a [`Session`] from the
+//! arguments; a verb with a second store, such as `copy`, builds its own. [`Session::open`] then:
+//!
+//! 1. opens the store in the mode that the [`Access`] needs,
+//! 2. enters the namespace of `--namespace`, if there is one,
+//! 3. runs the work, and
+//! 4. closes the store.
+//!
+//! Invariant: a store that was opened is closed, and an error from closing is never lost. It fails an
+//! otherwise successful verb on a directory, and is a warning in every other case. Reading verbs open the
+//! store read-only and create nothing.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -45,12 +54,13 @@ impl Access {
 #[derive(Debug)]
 pub(crate) struct Session<'a> {
     pub(crate) address: Address,
+    /// The namespace to enter; `None` for the main keyspace.
     pub(crate) namespace: Option<&'a str>,
-    /// For a directory.
+    /// The options of the engine, for a directory.
     pub(crate) options: Options,
-    /// For a cluster.
+    /// The security settings of the connection, for a cluster.
     pub(crate) security: Security,
-    /// For a bucket.
+    /// The file with the encryption key, for a bucket.
     pub(crate) key_file: Option<&'a KeyFile>,
     /// The state that the view of the place shows.
     pub(crate) at: At,
@@ -98,16 +108,17 @@ impl<'a> Session<'a> {
 
     /// Refuses `option` unless the place is a directory.
     pub(crate) fn check_directory(&self, option: &str) -> Result<()> {
-        Err(Failure::Usage(match self.address {
+        let message = match self.address {
             Address::Directory(_) => return Ok(()),
             Address::Cluster(_) => {
                 format!("{option} is for a store in a directory, --store DIR, and not for --endpoints")
             }
             Address::Bucket(_) => format!("{option} is not available for a store on object storage"),
-        }))
+        };
+        Err(Failure::Usage(message))
     }
 
-    /// The level of `--consistency`, which only a cluster takes.
+    /// The level of `--consistency`, or the default. Refuses the option unless the place is a cluster.
     pub(crate) fn consistency(
         &self,
         level: Option<crate::args::ConsistencyLevel>,
@@ -125,48 +136,59 @@ impl<'a> Session<'a> {
         as_of: AsOf,
         work: impl FnOnce(&Place) -> Result<T>,
     ) -> Result<T> {
-        let now = At::Now(self.consistency(reading.consistency)?);
-        let access = match (reading.damaged, as_of.at) {
-            (true, Some(_)) => {
+        let consistency = self.consistency(reading.consistency)?;
+        let access = match as_of.at {
+            Some(_) if reading.damaged => {
                 return Err(Failure::Usage("--at and --damaged cannot be used together".to_owned()));
             }
-            (true, None) => {
+            Some(_) => Access::History,
+            None if reading.damaged => {
                 self.check_directory("--damaged")?;
                 Access::Damaged
             }
-            (false, Some(_)) => Access::History,
-            (false, None) => Access::Read,
+            None => Access::Read,
         };
-        Session { at: as_of.at.map_or(now, At::Commit), ..self }.open(access, work)
+        let at = as_of.at.map_or(At::Now(consistency), At::Commit);
+        Session { at, ..self }.open(access, work)
     }
 
-    /// Runs `work` on the place.
+    /// Opens the place, runs `work` on it, and closes it.
     pub(crate) fn open<T>(&self, access: Access, work: impl FnOnce(&Place) -> Result<T>) -> Result<T> {
         let opened = self.open_store(access)?;
-        let enter = || {
-            let shown = match &self.address {
-                Address::Directory(path) => path.display().to_string(),
-                Address::Cluster(endpoints) => endpoints.join(","),
-                Address::Bucket(url) => url.clone(),
-            };
-            let mut place =
-                Place::new(Arc::clone(opened.keyspace()), shown, opened.as_engine().cloned(), self.at);
-            place.client = opened.as_client().cloned();
-            place.needs(matches!(self.at, At::Now(_)) || place.capabilities().history, "--at")?;
-            match self.namespace {
-                Some(name) => work(&place.part(name, access == Access::Create)?),
-                None => work(&place),
-            }
-        };
         if let Some(store) = opened.as_engine() {
-            return run_and_close(store, enter);
+            return run_and_close(store, || self.run_in_place(&opened, access, work));
         }
-        let result = enter();
+        // The place is a cluster or a bucket.
+        let result = self.run_in_place(&opened, access, work);
         // The verb has waited for its commits. A failure here would make a script repeat them.
         if let Err(error) = opened.keyspace().close() {
             warn(&format!("the store did not close cleanly, but it keeps all acknowledged commits: {error}"));
         }
         result
+    }
+
+    /// Runs `work` on the main keyspace of the open store, or on the namespace of this session.
+    fn run_in_place<T>(
+        &self,
+        opened: &AsyncStore,
+        access: Access,
+        work: impl FnOnce(&Place) -> Result<T>,
+    ) -> Result<T> {
+        let shown = match &self.address {
+            Address::Directory(path) => path.display().to_string(),
+            Address::Cluster(endpoints) => endpoints.join(","),
+            Address::Bucket(url) => url.clone(),
+        };
+        let mut place =
+            Place::new(Arc::clone(opened.keyspace()), shown, opened.as_engine().cloned(), self.at);
+        place.client = opened.as_client().cloned();
+        if matches!(self.at, At::Commit(_)) {
+            place.needs(place.capabilities().history, "--at")?;
+        }
+        match self.namespace {
+            Some(name) => work(&place.part(name, access == Access::Create)?),
+            None => work(&place),
+        }
     }
 
     fn open_store(&self, access: Access) -> Result<AsyncStore> {
@@ -176,38 +198,42 @@ impl<'a> Session<'a> {
             Access::Write | Access::Create => OpenMode::Write,
         };
         let options = match &self.address {
-            Address::Directory(named) => return self.open_directory(named, access, mode),
+            Address::Directory(given_path) => return self.open_directory(given_path, access, mode),
             Address::Cluster(_) => {
                 let client = Client::builder().security(self.security.clone());
                 pentad_any::Options::new().cluster(client.value_buffer(SpillBuffer::boxed))
             }
             Address::Bucket(url) => {
-                bucket::open_options(url, self.key_file.map(KeyFile::read).transpose()?, access)?
+                let encryption_key = self.key_file.map(KeyFile::read).transpose()?;
+                bucket::open_options(url, encryption_key, access)?
             }
         };
         Ok(options.open_address(&self.address, mode)?)
     }
 
-    /// Opens the store in a directory. A reading verb also takes the directory of a stopped node.
-    fn open_directory(&self, named: &Path, access: Access, mode: OpenMode) -> Result<AsyncStore> {
+    /// Opens the store in a directory. If the directory belongs to a stopped node of a cluster, a reading
+    /// verb opens the store within it, and a writing verb is refused.
+    fn open_directory(&self, given_path: &Path, access: Access, mode: OpenMode) -> Result<AsyncStore> {
         let path = if access.is_write() {
-            check_writable(named)?;
-            named.into()
+            check_writable(given_path)?;
+            given_path.into()
         } else {
-            store_to_read(named)?
+            store_to_read(given_path)?
         };
         let engine = match access {
             Access::Write | Access::Create => self.options.clone().create(access == Access::Create),
-            // Such an open indexes every version anyway, and a limit would refuse commits that `stats` calls readable.
+            // The memory for old versions gets no limit. This open indexes every version anyway, and a limit
+            // would refuse commits that `stats` reports as readable.
             Access::History => self.options.clone().whole_history(true).history_bytes(u64::MAX),
             Access::Read | Access::Damaged => self.options.clone(),
         };
         let options = pentad_any::Options::new().directory(LocalOptions::new().engine(engine));
         let opened = options.open_address(&Address::Directory(path.to_path_buf()), mode);
         let opened = opened.map_err(|error| match error.kind() {
-            ErrorKind::Locked if named != path => Failure::Refused(format!(
+            // The two paths differ only for the store within a node.
+            ErrorKind::Locked if given_path != path => Failure::Refused(format!(
                 "a node is running in {}; ask the cluster with --endpoints HOST:PORT, or stop the node first",
-                named.display()
+                given_path.display()
             )),
             ErrorKind::StoreNotFound if access != Access::Create => Failure::NoStore(error),
             _ => error.into(),
@@ -221,14 +247,15 @@ impl<'a> Session<'a> {
 
 /// Warns the reader of a damaged store, if something is missing.
 fn warn_of_damage(path: &Path, skipped: &[Skipped]) {
+    // The open has skipped these regions. A region is `made_up_for` if another copy has replaced it.
     let mut missing = skipped.iter().filter(|skipped| !skipped.made_up_for);
     let Some(first) = missing.next() else { return };
-    let places = missing.count() as u64 + 1;
+    let regions = missing.count() as u64 + 1;
     warn(&format!(
         "{} is damaged and {} skipped, the first at {} offset {} ({}); values may be older than the \
          acknowledged ones, and deleted keys may be back",
         path.display(),
-        human::counted(places, "region is", "regions are"),
+        human::counted(regions, "region is", "regions are"),
         first.file.display(),
         first.offset,
         first.what,
@@ -237,14 +264,18 @@ fn warn_of_damage(path: &Path, skipped: &[Skipped]) {
 
 /// Runs `work`, closes the store, and warns of a checkpoint that could not be read or written.
 fn run_and_close<T>(store: &Store, work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let unread = store.stats().checkpoint_failure;
-    if let Some(failure) = &unread {
+    let read_failure = store.stats().checkpoint_failure;
+    if let Some(failure) = &read_failure {
         warn(&format!("a checkpoint could not be read, so opening took longer: {failure}"));
     }
     let result = work();
     let closed = store.close();
-    let unwritten = store.stats().checkpoint_failure.filter(|failure| Some(failure) != unread.as_ref());
-    if let (Ok(()), Some(failure)) = (&closed, unwritten) {
+    // One field reports both kinds of failure. So only a changed value means that a write has failed.
+    let write_failure =
+        store.stats().checkpoint_failure.filter(|failure| Some(failure) != read_failure.as_ref());
+    if closed.is_ok()
+        && let Some(failure) = write_failure
+    {
         warn(&format!("the next open will be slower because the checkpoint failed: {failure}"));
     }
     match (result, closed) {
