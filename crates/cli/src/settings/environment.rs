@@ -1,5 +1,10 @@
-//! Settings from environment variables: `PENTAD_SERVE_` and the name in capitals, such as
-//! `PENTAD_SERVE_SNAPSHOT_BYTES`.
+//! Reads the settings of `serve` from environment variables.
+//!
+//! A *setting* is a long option of `serve`. Its variable is `PENTAD_SERVE_` and the option's name in
+//! capitals: `PENTAD_SERVE_SNAPSHOT_BYTES=5` stands for `--snapshot-bytes 5`. A *switch* is an option without
+//! a value; its variable must be `true` or `1`, or else `false`, `0` or empty.
+//!
+//! The functions get the environment as pairs of name and value, so that tests can pass their own.
 
 use std::ffi::OsString;
 
@@ -13,12 +18,14 @@ const CONFIG: &str = "PENTAD_SERVE_CONFIG";
 /// Names the store of any verb, unless an option or a setting does.
 pub(super) const STORE: &str = "PENTAD_STORE";
 
-/// A variable with its setting.
+/// An environment variable that gives a setting its value.
 #[derive(Clone, Debug)]
 pub(super) struct Variable {
-    pub(super) variable: String,
-    pub(super) name: String,
-    /// The value for the command line; `None` for a switch that is off.
+    /// For example `PENTAD_SERVE_SNAPSHOT_BYTES`.
+    pub(super) variable_name: String,
+    /// For example `snapshot-bytes`.
+    pub(super) setting_name: String,
+    /// The value for the command line. It is empty for a switch that is on, and `None` for one that is off.
     pub(super) value: Option<OsString>,
 }
 
@@ -27,24 +34,28 @@ pub(super) struct Variable {
 /// # Errors
 ///
 /// [`Failure::Usage`] for a variable that has the prefix but names no setting, so that typing errors are
-/// noticed.
+/// noticed. Also for a switch that is neither true nor false.
 pub(super) fn settings(variables: &[(OsString, OsString)], schema: &Schema) -> Result<Vec<Variable>> {
     let mut found = Vec::new();
-    for (variable, value) in variables {
-        let Some(variable) = variable.to_str().filter(|name| name.starts_with(PREFIX) && *name != CONFIG)
-        else {
+    for (variable_name, value) in variables {
+        let Some(variable_name) = variable_name.to_str() else { continue };
+        let Some(suffix) = variable_name.strip_prefix(PREFIX) else { continue };
+        if variable_name == CONFIG {
             continue;
+        }
+        let setting_name = suffix.to_ascii_lowercase().replace('_', "-");
+        let refused = |why: String| Failure::Usage(format!("{variable_name}: {why}"));
+        let setting = schema.find(&setting_name).map_err(refused)?;
+        let value = if setting.is_switch {
+            match value.to_str() {
+                Some("true" | "1") => Some(OsString::new()),
+                Some("false" | "0" | "") => None,
+                _ => return Err(refused(format!("`{setting_name}` must be true or false"))),
+            }
+        } else {
+            Some(value.clone())
         };
-        let name = variable[PREFIX.len()..].to_ascii_lowercase().replace('_', "-");
-        let refused = |why: String| Failure::Usage(format!("{variable}: {why}"));
-        let setting = schema.find(&name).map_err(refused)?;
-        let value = match (setting.is_switch, value.to_str()) {
-            (false, _) => Some(value.clone()),
-            (true, Some("true" | "1")) => Some(OsString::new()),
-            (true, Some("false" | "0" | "")) => None,
-            (true, _) => return Err(refused(format!("`{name}` must be true or false"))),
-        };
-        found.push(Variable { variable: variable.to_owned(), name, value });
+        found.push(Variable { variable_name: variable_name.to_owned(), setting_name, value });
     }
     Ok(found)
 }
@@ -54,7 +65,8 @@ pub(super) fn config(variables: &[(OsString, OsString)]) -> Option<&OsString> {
     variables.iter().find(|(name, _)| name == CONFIG).map(|(_, value)| value)
 }
 
-/// The store that `PENTAD_STORE` names. An empty variable names none.
+/// The store that `PENTAD_STORE` names. An empty variable names none. A token or a private key in the
+/// variable is refused, so that it does not become the name of a directory.
 pub(crate) fn default_store(variables: &[(OsString, OsString)]) -> Result<Option<&OsString>> {
     let Some((_, store)) = variables.iter().find(|(name, value)| name == STORE && !value.is_empty()) else {
         return Ok(None);
@@ -67,10 +79,11 @@ pub(crate) fn default_store(variables: &[(OsString, OsString)]) -> Result<Option
 mod tests {
     use super::*;
 
+    /// The settings of an environment with one variable, as pairs of name and value.
     fn found(name: &str, value: &str) -> Result<Vec<(String, Option<OsString>)>> {
-        let variables = [(name.into(), value.into())];
-        let found = settings(&variables, &Schema::new())?;
-        Ok(found.into_iter().map(|found| (found.name, found.value)).collect())
+        let environment = [(name.into(), value.into())];
+        let variables = settings(&environment, &Schema::new())?;
+        Ok(variables.into_iter().map(|variable| (variable.setting_name, variable.value)).collect())
     }
 
     #[test]
@@ -82,6 +95,7 @@ mod tests {
         assert_eq!(found("PENTAD_SERVE_INSECURE", "true").unwrap(), [("insecure".into(), Some("".into()))]);
         assert_eq!(found("PENTAD_SERVE_INSECURE", "false").unwrap(), [("insecure".into(), None)]);
         assert!(found("PENTAD_LOG", "debug").unwrap().is_empty(), "it is no setting");
+
         let refused = found("PENTAD_SERVE_LISEN", "a").unwrap_err().to_string();
         assert_eq!(refused, "PENTAD_SERVE_LISEN: there is no setting `lisen`; did you mean `listen`?");
         assert!(found("PENTAD_SERVE_INSECURE", "maybe").is_err());

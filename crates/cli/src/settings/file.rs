@@ -1,4 +1,15 @@
-//! Settings from a TOML file, with their lines.
+//! Reads the settings of `serve` from a TOML file.
+//!
+//! A *setting* is a long option of `serve`, and its name is the key in the file. Each value is converted to
+//! the text that it would have on the command line, where clap checks it later:
+//!
+//! ```text
+//! snapshot-bytes = 1_000      --snapshot-bytes=1000
+//! join = ["a:1", "b:2"]       --join=a:1,b:2
+//! insecure = true             --insecure             (a switch: an option without a value)
+//! ```
+//!
+//! Each setting keeps its line number, so that an error can point to it.
 
 use std::fs;
 use std::path::Path;
@@ -8,12 +19,13 @@ use toml::de::{DeTable, DeValue};
 use super::known::{Schema, Setting};
 use crate::error::{Failure, Result};
 
-/// A setting in the file. The value is the option's value on the command line, or `None` for a switch that is
-/// off.
+/// A setting in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Given {
+pub(super) struct FileSetting {
     pub(super) name: String,
+    /// The value for the command line. It is empty for a switch that is on, and `None` for one that is off.
     pub(super) value: Option<String>,
+    /// The line in the file, counted from 1.
     pub(super) line: usize,
 }
 
@@ -22,26 +34,27 @@ pub(super) struct Given {
 /// # Errors
 ///
 /// [`Failure::Usage`], with the line, for invalid TOML, an unknown setting, or a value of the wrong type.
-pub(super) fn read(path: &Path, schema: &Schema) -> Result<Vec<Given>> {
+pub(super) fn read(path: &Path, schema: &Schema) -> Result<Vec<FileSetting>> {
     let text = fs::read_to_string(path).map_err(|error| Failure::io("read", path, error))?;
     parse(&text, schema)
         .map_err(|(line, why)| Failure::Usage(format!("{}, line {line}: {why}", path.display())))
 }
 
-fn parse(text: &str, schema: &Schema) -> std::result::Result<Vec<Given>, (usize, String)> {
+/// The error is a line number and a message.
+fn parse(text: &str, schema: &Schema) -> std::result::Result<Vec<FileSetting>, (usize, String)> {
     let line_of = |offset: usize| 1 + text.as_bytes()[..offset].iter().filter(|byte| **byte == b'\n').count();
     let table = DeTable::parse(text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start.min(text.len()));
         (line_of(offset), error.message().to_owned())
     })?;
-    let mut given = Vec::new();
+    let mut settings = Vec::new();
     for (key, value) in table.get_ref() {
         let line = line_of(key.span().start);
         let setting = schema.find(key.get_ref()).map_err(|why| (line, why))?;
         let value = value_of(setting, value.get_ref()).map_err(|why| (line, why))?;
-        given.push(Given { name: setting.name.clone(), value, line });
+        settings.push(FileSetting { name: setting.name.clone(), value, line });
     }
-    Ok(given)
+    Ok(settings)
 }
 
 /// The value as it would be on the command line.
@@ -51,20 +64,23 @@ fn value_of(setting: &Setting, value: &DeValue<'_>) -> std::result::Result<Optio
         DeValue::Boolean(is_on) if setting.is_switch => Ok(is_on.then(String::new)),
         _ if setting.is_switch => Err(format!("`{name}` must be true or false")),
         DeValue::Array(values) if setting.is_list => {
-            let values: Option<Vec<String>> = values.iter().map(|value| scalar(value.get_ref())).collect();
-            let values = values.filter(|values| !values.iter().any(|value| value.contains(',')));
-            values
-                .map(|values| Some(values.join(",")))
-                .ok_or_else(|| format!("`{name}` must be a list of strings without commas"))
+            let elements: Option<Vec<String>> = values.iter().map(|value| scalar(value.get_ref())).collect();
+            // On the command line, a comma within an element would split that element.
+            let has_comma = |element: &String| element.contains(',');
+            match elements {
+                Some(elements) if !elements.iter().any(has_comma) => Ok(Some(elements.join(","))),
+                _ => Err(format!("`{name}` must be a list of strings without commas")),
+            }
         }
         value => {
-            let wanted =
+            let expected_type =
                 if setting.is_list { "a string or a list of strings" } else { "a string or an integer" };
-            scalar(value).map(Some).ok_or_else(|| format!("`{name}` must be {wanted}"))
+            scalar(value).map(Some).ok_or_else(|| format!("`{name}` must be {expected_type}"))
         }
     }
 }
 
+/// The text of a string, or an integer in decimal digits; `None` for any other value.
 fn scalar(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),
@@ -83,19 +99,19 @@ mod tests {
     type Row = (String, Option<String>, usize);
 
     fn parsed(text: &str) -> std::result::Result<Vec<Row>, (usize, String)> {
-        let given = parse(text, &Schema::new())?;
-        Ok(given.into_iter().map(|given| (given.name, given.value, given.line)).collect())
+        let settings = parse(text, &Schema::new())?;
+        Ok(settings.into_iter().map(|setting| (setting.name, setting.value, setting.line)).collect())
     }
 
     #[test]
     fn values_become_what_the_command_line_has() {
-        let text = "# A node.\nstore = \"/var/lib/pentad\"\njoin = [\"a:1\", \"b:2\"]\n\nsnapshot-bytes = 268_435_456\n\
-            insecure = true\nlearner = false\n";
-        let mut given = parsed(text).unwrap();
-        given.sort_by_key(|given| given.2);
+        let text = "# A node.\nstore = \"/var/lib/pentad\"\njoin = [\"a:1\", \"b:2\"]\n\n\
+            snapshot-bytes = 268_435_456\ninsecure = true\nlearner = false\n";
+        let mut settings = parsed(text).unwrap();
+        settings.sort_by_key(|&(_, _, line)| line);
         let some = |value: &str| Some(value.to_owned());
         assert_eq!(
-            given,
+            settings,
             [
                 ("store".to_owned(), some("/var/lib/pentad"), 2),
                 ("join".to_owned(), some("a:1,b:2"), 3),
@@ -116,8 +132,8 @@ mod tests {
             ("join = [[\"a\"]]\n", 1, "`join` must be a list of strings without commas"),
             ("store = \"a\"\nlisten = \n", 2, ""),
         ] {
-            let (at, said) = parsed(text).unwrap_err();
-            assert!(at == line && said.starts_with(why), "{text}: {at}: {said}");
+            let (error_line, message) = parsed(text).unwrap_err();
+            assert!(error_line == line && message.starts_with(why), "{text}: {error_line}: {message}");
         }
     }
 }

@@ -1,4 +1,8 @@
-//! The list of settings: the long options of `serve`, and the directory of the store.
+//! The list of *settings*: the options of `serve` that a file or an environment variable may give too.
+//!
+//! [`Schema::new`] asks clap for the long options of `serve`, including global options such as `--store`. So
+//! a new option becomes a setting without a change here. The readers of the file and of the environment look
+//! up each name with [`Schema::find`].
 
 use std::ffi::OsString;
 
@@ -7,10 +11,14 @@ use clap::{Arg, ArgAction, CommandFactory as _};
 use crate::args::Arguments;
 
 /// Global options that do not apply to a node, and options that are not settings.
-const OTHERS: [&str; 8] =
+const NOT_SETTINGS: [&str; 8] =
     ["endpoints", "token-file", "namespace", "raw", "json", "config", "help", "version"];
 
-/// All settings: the directory first, then in the order of `serve --help`.
+/// An unknown name gets a suggestion only if a setting is more similar than this. The Jaro-Winkler similarity
+/// goes from 0 to 1.
+const SIMILARITY_MIN: f64 = 0.8;
+
+/// All settings: `store` first, then the others in the order of `serve --help`.
 #[derive(Debug)]
 pub(crate) struct Schema {
     settings: Vec<Setting>,
@@ -27,16 +35,18 @@ pub(crate) struct Setting {
     pub(crate) is_switch: bool,
     /// Whether the option takes several values, separated by commas.
     pub(crate) is_list: bool,
+    /// The default value, or the elements of a default list.
     pub(crate) defaults: Vec<OsString>,
 }
 
 impl Schema {
     pub(crate) fn new() -> Self {
         let mut command = Arguments::command();
+        // Building copies the global options into each verb.
         command.build();
         let serve = command.find_subcommand("serve").expect("it is a verb");
-        let mut settings: Vec<Setting> = serve.get_arguments().filter_map(setting).collect();
-        // The directory first, because no node starts without it.
+        let mut settings: Vec<Setting> = serve.get_arguments().filter_map(setting_of).collect();
+        // `store` comes first, because no node starts without it. The others keep their order.
         settings.sort_by_key(|setting| setting.name != "store");
         Self { settings }
     }
@@ -50,28 +60,33 @@ impl Schema {
         if let Some(setting) = self.iter().find(|setting| setting.name == name) {
             return Ok(setting);
         }
-        let likeness = |setting: &&Setting| strsim::jaro_winkler(name, &setting.name);
-        let nearest = self.iter().max_by(|one, other| likeness(one).total_cmp(&likeness(other)));
-        let nearest = nearest.filter(|nearest| likeness(nearest) > 0.8);
-        let meant = nearest.map_or_else(
-            || "; `pentad serve --help` lists them".to_owned(),
-            |nearest| format!("; did you mean `{}`?", nearest.name),
-        );
-        Err(format!("there is no setting `{name}`{meant}"))
+        let hint = match self.most_similar(name) {
+            Some(similar) => format!("did you mean `{}`?", similar.name),
+            None => "`pentad serve --help` lists them".to_owned(),
+        };
+        Err(format!("there is no setting `{name}`; {hint}"))
+    }
+
+    /// The setting of which `name` is probably a misspelling.
+    fn most_similar(&self, name: &str) -> Option<&Setting> {
+        let similarity = |setting: &Setting| strsim::jaro_winkler(name, &setting.name);
+        let best = self.iter().max_by(|left, right| similarity(left).total_cmp(&similarity(right)))?;
+        (similarity(best) > SIMILARITY_MIN).then_some(best)
     }
 }
 
 impl Setting {
-    /// Whether the value must not be printed. The name of a file with a secret may be.
+    /// Whether the value must not be printed. The path of a file with a secret is no secret itself.
     pub(crate) fn is_secret(&self) -> bool {
-        let mut words = self.name.split('-');
-        words.any(|word| matches!(word, "token" | "password" | "secret")) && !self.name.ends_with("-file")
+        let names_secret = self.name.split('-').any(|word| matches!(word, "token" | "password" | "secret"));
+        names_secret && !self.name.ends_with("-file")
     }
 }
 
-fn setting(arg: &Arg) -> Option<Setting> {
+/// The setting for an argument of `serve`; `None` if the argument is not a setting.
+fn setting_of(arg: &Arg) -> Option<Setting> {
     let name = arg.get_long()?;
-    if arg.is_hide_set() || OTHERS.contains(&name) {
+    if arg.is_hide_set() || NOT_SETTINGS.contains(&name) {
         return None;
     }
     Some(Setting {
@@ -93,6 +108,7 @@ mod tests {
         let find = |name| schema.find(name).unwrap();
         assert_eq!(find("listen").defaults, ["127.0.0.1:7420"]);
         assert!(find("insecure").is_switch && find("join").is_list && !find("store").is_switch);
+
         for name in ["endpoints", "token-file", "raw", "json", "config", "wait-for-store", "help"] {
             assert!(schema.find(name).is_err(), "{name}");
         }
