@@ -1,10 +1,18 @@
 //! Converts bytes to printable text and back: `\xNN` for an unprintable byte, `\\` for a backslash.
 //!
+//! The command prints keys and values in this form, and reads it in arguments and with `--escaped`. For
+//! example, the bytes `a`, tab, `é` and 0xff become `a\x09é\xff`.
+//!
 //! Invariant: unescaping restores the same bytes. Escaped text has no control characters, so a row stays on
 //! one line and a value cannot control the terminal.
 
 use std::fmt::Write as _;
 use std::io;
+
+/// The length of `\\`.
+const BACKSLASH_ESCAPE_BYTES: usize = 2;
+/// The length of `\xNN`.
+const HEX_ESCAPE_BYTES: usize = 4;
 
 /// Appends `bytes` to `text` in escaped form.
 ///
@@ -16,13 +24,13 @@ pub(crate) fn escape_into(bytes: &[u8], text: &mut String) {
         for character in chunk.valid().chars() {
             if character == '\\' {
                 text.push_str("\\\\");
-            } else if is_shown(character) {
+            } else if is_printable(character) {
                 text.push(character);
             } else {
-                escape_bytes(character.encode_utf8(&mut [0; 4]).as_bytes(), text);
+                push_hex_escapes(character.encode_utf8(&mut [0; 4]).as_bytes(), text);
             }
         }
-        escape_bytes(chunk.invalid(), text);
+        push_hex_escapes(chunk.invalid(), text);
     }
 }
 
@@ -30,9 +38,11 @@ pub(crate) fn escape_into(bytes: &[u8], text: &mut String) {
 pub(crate) fn write_escaped(out: &mut dyn io::Write, mut bytes: &[u8]) -> io::Result<()> {
     const PIECE_BYTES: usize = 16 << 10;
     while !bytes.is_empty() {
-        // A piece must not end within a character, which has up to three continuation bytes.
-        let continuation = bytes.iter().skip(PIECE_BYTES).take(3).take_while(|byte| *byte & 0xc0 == 0x80);
-        let (piece, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES + continuation.count()));
+        // A piece must not end within a character. So it also takes the continuation bytes that follow it:
+        // UTF-8 has up to three in a character, each with the bits 10xxxxxx.
+        let following = bytes.iter().skip(PIECE_BYTES).take(3);
+        let continuation_bytes = following.take_while(|byte| *byte & 0xc0 == 0x80).count();
+        let (piece, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES + continuation_bytes));
         out.write_all(escape(piece).as_bytes())?;
         bytes = rest;
     }
@@ -56,41 +66,45 @@ pub(crate) fn unescape(text: &[u8]) -> Result<Vec<u8>, String> {
     let mut rest = text;
     while let Some(at) = rest.iter().position(|&byte| byte == b'\\') {
         bytes.extend_from_slice(&rest[..at]);
-        let (byte, length) = match &rest[at + 1..] {
-            [b'\\', ..] => (b'\\', 2),
+        let (byte, escape_length) = match &rest[at + 1..] {
+            [b'\\', ..] => (b'\\', BACKSLASH_ESCAPE_BYTES),
             [b'x', high, low, ..] if let (Some(high), Some(low)) = (hex_digit(*high), hex_digit(*low)) => {
-                (high << 4 | low, 4)
+                (high << 4 | low, HEX_ESCAPE_BYTES)
             }
             _ => {
-                let place = text.len() - rest.len() + at + 1;
+                // The message counts bytes from 1.
+                let position = text.len() - rest.len() + at + 1;
                 return Err(format!(
-                    "the backslash at byte {place} begins neither \\\\ (a backslash) nor \\xNN (a byte in hexadecimal)"
+                    "the backslash at byte {position} begins neither \\\\ (a backslash) nor \\xNN (a byte in \
+                     hexadecimal)"
                 ));
             }
         };
         bytes.push(byte);
-        rest = &rest[at + length..];
+        rest = &rest[at + escape_length..];
     }
     bytes.extend_from_slice(rest);
     Ok(bytes)
 }
 
-/// The first escape in `text` that stands for a letter or a digit. [`escape`] never writes such an escape.
+/// The first escape in `text` that stands for an ASCII letter or digit. [`escape`] never writes such an
+/// escape, so the user may not have meant one, as in the path `C:\x64`.
 pub(crate) fn needless_escape(text: &[u8]) -> Option<&str> {
     let mut rest = text;
     while let Some(at) = rest.iter().position(|&byte| byte == b'\\') {
-        let escape = rest.get(at..at + 4).filter(|escape| escape[1] == b'x');
-        if let Some(escape) = escape
-            && unescape(escape).is_ok_and(|bytes| bytes[0].is_ascii_alphanumeric())
+        if let Some(candidate) = rest.get(at..at + HEX_ESCAPE_BYTES)
+            && candidate[1] == b'x'
+            && unescape(candidate).is_ok_and(|bytes| bytes[0].is_ascii_alphanumeric())
         {
-            return str::from_utf8(escape).ok();
+            return str::from_utf8(candidate).ok();
         }
-        rest = &rest[rest.len().min(at + 2)..];
+        // The byte after the backslash is skipped too, so that the second half of `\\` begins no escape.
+        rest = &rest[rest.len().min(at + BACKSLASH_ESCAPE_BYTES)..];
     }
     None
 }
 
-fn escape_bytes(bytes: &[u8], text: &mut String) {
+fn push_hex_escapes(bytes: &[u8], text: &mut String) {
     for byte in bytes {
         write!(text, "\\x{byte:02x}").expect("writing to a string");
     }
@@ -105,11 +119,24 @@ fn hex_digit(digit: u8) -> Option<u8> {
     }
 }
 
-fn is_shown(character: char) -> bool {
-    !(character.is_control()
-        || matches!(character,
-            '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
-            | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e0fff}'))
+fn is_printable(character: char) -> bool {
+    !character.is_control() && !is_invisible(character)
+}
+
+/// Whether a character has no shape of its own, but can break, reorder or hide text.
+fn is_invisible(character: char) -> bool {
+    matches!(
+        character,
+        '\u{ad}' // soft hyphen
+        | '\u{61c}' // Arabic letter mark
+        | '\u{180e}' // Mongolian vowel separator
+        | '\u{200b}'..='\u{200f}' // zero-width space and joiners, direction marks
+        | '\u{2028}'..='\u{202e}' // line and paragraph separators, direction embeddings and overrides
+        | '\u{2060}'..='\u{206f}' // word joiner, invisible operators, direction isolates
+        | '\u{feff}' // byte order mark
+        | '\u{fff9}'..='\u{fffb}' // interlinear annotations
+        | '\u{e0000}'..='\u{e0fff}' // tags and variation selectors
+    )
 }
 
 #[cfg(test)]
@@ -122,6 +149,7 @@ mod tests {
     fn text_stands_for_itself_and_the_rest_is_hexadecimal() {
         assert_eq!(escape("naïve 日本 🦀".as_bytes()), "naïve 日本 🦀");
         assert_eq!(escape(b"a\tb\nc\\d\x00\xff"), "a\\x09b\\x0ac\\\\d\\x00\\xff");
+        // A control character beyond ASCII, and the right-to-left override.
         assert_eq!(escape("\u{85}\u{202e}".as_bytes()), "\\xc2\\x85\\xe2\\x80\\xae");
     }
 

@@ -9,7 +9,8 @@ pub(crate) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
     for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
+        let digits_left = digits.len() - index;
+        if index > 0 && digits_left.is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -22,23 +23,24 @@ pub(crate) fn counted(number: u64, one: &str, many: &str) -> String {
     format!("{} {}", count(number), if number == 1 { one } else { many })
 }
 
-/// A number of bytes, in the largest binary unit in which it is at least 1.
+/// A number of bytes, in the largest binary unit in which it is at least 1: "12.3 MiB". The tenths are
+/// rounded down.
 pub(crate) fn bytes(number: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if number < 1024 {
         return counted(number, "byte", "bytes");
     }
     let mut unit = 0;
-    let mut scale = 1024_u64;
-    while unit + 1 < UNITS.len() && number / scale >= 1024 {
-        scale *= 1024;
+    let mut unit_bytes = 1024_u64;
+    while unit + 1 < UNITS.len() && number / unit_bytes >= 1024 {
+        unit_bytes *= 1024;
         unit += 1;
     }
-    let tenths = u128::from(number) * 10 / u128::from(scale);
+    let tenths = u128::from(number) * 10 / u128::from(unit_bytes);
     format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
 }
 
-/// A duration in tenths of a second; below one second in milliseconds.
+/// A duration: "1.6 s", or below one second "250 ms". The shortest result is "1 ms".
 pub(crate) fn duration(time: Duration) -> String {
     if time < Duration::from_secs(1) {
         format!("{} ms", time.as_millis().max(1))
@@ -56,7 +58,7 @@ pub(crate) fn per_second(number: u64, time: Duration) -> u64 {
     u64::try_from(u128::from(number) * 1_000_000_000 / nanoseconds).unwrap_or(u64::MAX)
 }
 
-/// The first three names of a list.
+/// The first three names of a list, escaped: "a, b, c, …".
 pub(crate) fn first_names(names: &[String]) -> String {
     const NAMES_SHOWN: usize = 3;
     let mut shown: Vec<_> =

@@ -1,6 +1,9 @@
-//! Bytes in JSON: a string if they are UTF-8, else base64 in a field with the suffix `_base64`.
+//! Writes keys and values as JSON, for `--json` and for the formats `jsonl` and `json`.
 //!
-//! Rows are written directly to the output, so a large value is in memory only once.
+//! A JSON string cannot hold arbitrary bytes. So bytes become a string if they are UTF-8, and otherwise
+//! base64 in a field with the suffix `_base64`: `{"key":"k","value_base64":"AP4="}`.
+//!
+//! The `write_` functions write directly to the output, so a large value is in memory only once.
 
 use std::io::{self, Write};
 
@@ -30,7 +33,8 @@ pub(crate) fn write_row(
     out.write_all(b"}\n")
 }
 
-/// Writes the fields of one entry, without braces and without a newline.
+/// Writes the fields of one entry, without braces and without a newline. A deadline becomes `expires_ns`,
+/// in nanoseconds since 1970.
 pub(crate) fn write_fields(
     out: &mut dyn Write,
     key: &[u8],
@@ -60,6 +64,7 @@ pub(crate) fn write_field(out: &mut dyn Write, name: &str, bytes: &[u8]) -> io::
             let mut encoder = EncoderWriter::new(&mut *out, &STANDARD);
             encoder.write_all(bytes)?;
             encoder.finish()?;
+            // The encoder borrows `out` until it is dropped.
             drop(encoder);
             out.write_all(b"\"")
         }

@@ -1,8 +1,17 @@
-//! Values that were typed on a command line.
+//! Decides which bytes a value on the command line stands for, unless `--raw` or `--escaped` says so.
 //!
-//! Invariant: a value is stored as typed, unless every backslash in it begins a valid escape and it is not
-//! JSON. Then it is unescaped like a key, and the returned note says so. An ambiguous value is never
-//! interpreted without a note.
+//! A backslash is ambiguous. It may begin one of the escapes `\xNN` and `\\`, or belong to a Windows path or
+//! to JSON. [`read`] takes the first rule that applies:
+//!
+//! | the value | example | is stored | note |
+//! | --- | --- | --- | --- |
+//! | has no backslash | `tea` | as typed | no |
+//! | has a backslash that begins no escape | `C:\temp` | as typed | no |
+//! | is not JSON | `a\x09b` | unescaped | yes |
+//! | is JSON, and is JSON when unescaped too | `"C:\\temp"` | as typed | yes |
+//! | is JSON only as typed | `"C:\\x"` | as typed | no |
+//!
+//! Invariant: an ambiguous value is never interpreted without a note.
 
 use serde_json::{Deserializer, Value};
 
@@ -21,22 +30,25 @@ pub(crate) fn read(what: &str, text: &[u8]) -> Typed {
     if !text.contains(&b'\\') {
         return as_typed(None);
     }
-    let Ok(bytes) = unescape(text) else {
+    let Ok(unescaped) = unescape(text) else {
         return as_typed(None);
     };
     if !is_json(text) {
-        let first = first_escape(text);
+        let example = describe_first_escape(text);
         let note = format!(
-            "{what} was read as escaped text: {first}; --raw stores the backslashes as typed, --escaped \
+            "{what} was read as escaped text: {example}; --raw stores the backslashes as typed, --escaped \
              suppresses this note"
         );
-        return Typed { bytes, note: Some(note) };
+        return Typed { bytes: unescaped, note: Some(note) };
     }
-    // If the unescaped text is not JSON, the user cannot have meant it.
-    let note = is_json(&bytes).then(|| {
-        format!("{what} is JSON and was taken as typed; with --escaped, \\\\ in it is one backslash, as it was in earlier versions")
-    });
-    as_typed(note)
+    if !is_json(&unescaped) {
+        // Unescaping would break the JSON, so the user cannot have meant it.
+        return as_typed(None);
+    }
+    as_typed(Some(format!(
+        "{what} is JSON and was taken as typed; with --escaped, \\\\ in it is one backslash, as it was in \
+         earlier versions"
+    )))
 }
 
 /// Whether `text` consists of JSON values: one or several.
@@ -45,22 +57,19 @@ fn is_json(text: &[u8]) -> bool {
     values.peek().is_some() && values.all(|value| value.is_ok())
 }
 
-/// The first escape in `text`, and the byte that it became.
-fn first_escape(text: &[u8]) -> String {
-    let at = text.iter().position(|&byte| byte == b'\\').unwrap_or_default();
-    match text.get(at + 1..at + 4) {
-        Some([b'x', digits @ ..]) => {
-            let escaped = &text[at..at + 4];
-            let byte = unescape(escaped).unwrap_or_default();
-            let shown = if byte.iter().all(u8::is_ascii_graphic) {
-                format!("the character {}", escape(&byte))
-            } else {
-                format!("the byte {}", String::from_utf8_lossy(digits))
-            };
-            format!("{} became {shown}", String::from_utf8_lossy(escaped))
-        }
-        _ => "\\\\ became one backslash".to_owned(),
-    }
+/// Says what the first escape in `text` became. Every backslash in `text` must belong to a valid escape.
+fn describe_first_escape(text: &[u8]) -> String {
+    let backslash = text.iter().position(|&byte| byte == b'\\').unwrap_or_default();
+    let Some(hex_escape @ [_, b'x', digits @ ..]) = text.get(backslash..backslash + r"\xNN".len()) else {
+        return "\\\\ became one backslash".to_owned();
+    };
+    let byte = unescape(hex_escape).unwrap_or_default();
+    let result = if byte.iter().all(u8::is_ascii_graphic) {
+        format!("the character {}", escape(&byte))
+    } else {
+        format!("the byte {}", String::from_utf8_lossy(digits))
+    };
+    format!("{} became {result}", String::from_utf8_lossy(hex_escape))
 }
 
 #[cfg(test)]
