@@ -1,4 +1,13 @@
-//! Loads the table, and runs each workload with one thread for each client.
+//! The steps of `pentad bench`, which runs the workloads of YCSB.
+//!
+//! 1. `table::with` creates a scratch table, and removes it at the end.
+//! 2. `Bench::load` fills the table with the rows.
+//! 3. For each workload, `Bench::measure` starts one thread for each client. Each client performs operations
+//!    until the time is over, and records their latencies.
+//!
+//! A *mix* is a workload with its share of reads and its distribution of keys. Without `--rate`, a client
+//! begins an operation when its previous operation ends. With `--rate`, the clients share one schedule:
+//! operation `n` is due after `n / rate` seconds, and the clients take the operations in turn.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,6 +25,10 @@ use crate::progress::Progress;
 /// The longest sleep, so that Ctrl-C is noticed.
 const TICK: Duration = Duration::from_millis(50);
 
+/// A commit of the load has at most this many bytes of values, and at most this many rows.
+const LOAD_BATCH_BYTES: usize = 4 << 20;
+const LOAD_BATCH_ROWS: usize = 1_000;
+
 /// Runs the benchmark, and prints each result when it is known.
 pub(crate) fn run(global: &Global, arguments: &BenchArgs) -> Result<()> {
     interrupt::watch()?;
@@ -25,7 +38,8 @@ pub(crate) fn run(global: &Global, arguments: &BenchArgs) -> Result<()> {
         let bench = Bench { arguments, table, value: &value };
         let mut output = Output::new();
         let mut results = Vec::new();
-        report::load(&mut output, global.json, arguments.rows, bench.load()?)?;
+        let load_time = bench.load()?;
+        report::print_load(&mut output, global.json, arguments.rows, load_time)?;
         for workload in &arguments.workloads {
             let mut mix = workload.mix();
             mix.reads_percent = arguments.reads.unwrap_or(mix.reads_percent);
@@ -44,92 +58,112 @@ pub(crate) fn run(global: &Global, arguments: &BenchArgs) -> Result<()> {
 struct Bench<'a> {
     arguments: &'a BenchArgs,
     table: &'a Table<'a>,
+    /// The random bytes that every write stores.
     value: &'a [u8],
 }
 
 impl Bench<'_> {
+    /// Writes all rows, and returns the time that this took.
     fn load(&self) -> Result<Duration> {
         let rows = self.arguments.rows;
-        let batch_rows = ((4 << 20) / self.value.len().max(1)).min(1_000);
+        let batch_rows = (LOAD_BATCH_BYTES / self.value.len().max(1)).min(LOAD_BATCH_ROWS);
         let progress = Progress::of_steps("load".to_owned(), rows);
         let begun = Instant::now();
-        let loaded = (0..rows).step_by(batch_rows).try_for_each(|first| {
+        let loaded = (0..rows).step_by(batch_rows).try_for_each(|first_row| {
             interrupt::check()?;
-            progress.set_position(first);
-            let keys: Vec<_> = (first..rows).take(batch_rows).map(|row| self.key(row)).collect();
+            progress.set_position(first_row);
+            let keys: Vec<_> = (first_row..rows).take(batch_rows).map(|row| self.key(row)).collect();
             self.table.put(&keys, self.value)
         });
         progress.clear();
         loaded.map(|()| begun.elapsed())
     }
 
+    /// Runs one workload with all clients, and merges their results.
     fn measure(&self, mix: Mix) -> Result<Measured> {
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let progress = Progress::of_steps(mix.to_string(), milliseconds(self.arguments.time));
         let begun = Instant::now();
         thread::scope(|scope| {
-            let start =
-                |client| thread::Builder::new().spawn_scoped(scope, move || self.client(mix, client, begun));
-            let clients = (0..self.arguments.clients).map(start).collect::<Result<Vec<_>, _>>();
-            let clients =
-                clients.map_err(|error| Failure::Io { doing: "cannot start a client".to_owned(), error })?;
-            while !clients.iter().all(|client| client.is_finished()) {
+            let mut threads = Vec::new();
+            for client in 0..self.arguments.clients {
+                let spawned =
+                    thread::Builder::new().spawn_scoped(scope, move || self.run_client(mix, client, begun));
+                let handle = spawned
+                    .map_err(|error| Failure::Io { doing: "cannot start a client".to_owned(), error })?;
+                threads.push(handle);
+            }
+
+            while !threads.iter().all(|handle| handle.is_finished()) {
                 progress.set_position(milliseconds(begun.elapsed()));
                 thread::sleep(TICK);
             }
             progress.clear();
-            let mut all = Measured::new(mix);
-            for client in clients {
-                all.merge(&client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+
+            let mut total = Measured::new(mix);
+            for handle in threads {
+                let measured = handle.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+                total.merge(&measured);
             }
-            Ok(all)
+            Ok(total)
         })
     }
 
-    fn client(&self, mix: Mix, client: u32, begun: Instant) -> Result<Measured> {
-        let BenchArgs { rows, clients, time, rate, .. } = *self.arguments;
+    /// The body of the thread of client number `client`. All times are counted from `begun`.
+    fn run_client(&self, mix: Mix, client: u32, begun: Instant) -> Result<Measured> {
+        let BenchArgs { rows, clients, time: time_limit, rate, .. } = *self.arguments;
         let operations = Operations::of_client(mix, rows, client.into(), clients.into());
+        // The positions of this client's operations in the shared schedule.
         let turns = (u64::from(client)..).step_by(clients as usize);
         let mut measured = Measured::new(mix);
         for (operation, turn) in operations.zip(turns) {
             interrupt::check()?;
             let key = self.key(operation.row());
-            // At a fixed rate, a stall also delays the operations that were scheduled during it. Their
-            // latency includes the delay.
-            let scheduled = rate.map(|rate| Duration::from_secs(turn) / rate);
-            if let Some(due) = scheduled {
-                if due >= time {
-                    break;
+            // At a fixed rate, latency counts from the scheduled time. So a stall also shows in the latency
+            // of the operations that were scheduled during it.
+            let started = match rate {
+                Some(rate) => {
+                    let scheduled = Duration::from_secs(turn) / rate;
+                    if scheduled >= time_limit {
+                        break;
+                    }
+                    sleep_until(begun, scheduled)?;
+                    scheduled
                 }
-                while let Some(early) = due.checked_sub(begun.elapsed()) {
-                    thread::sleep(early.min(TICK));
-                    interrupt::check()?;
-                }
-            }
-            let due = scheduled.unwrap_or_else(|| begun.elapsed());
+                None => begun.elapsed(),
+            };
             let is_found = self.perform(operation, key)?;
-            let now = begun.elapsed();
-            measured.record(operation, now - due, is_found);
-            if now >= time {
+            let ended = begun.elapsed();
+            measured.record(operation, ended - started, is_found);
+            if ended >= time_limit {
                 break;
             }
         }
-        measured.time = begun.elapsed().max(time);
+        // At a fixed rate, a client may end early. The throughput still counts over the whole time.
+        measured.time = begun.elapsed().max(time_limit);
         Ok(measured)
     }
 
-    /// Returns false if the row is missing.
+    /// Performs one operation. Returns false if it reads, and finds no row.
     fn perform(&self, operation: Operation, key: Vec<u8>) -> Result<bool> {
-        let is_found = match operation {
-            Operation::Read(_) => return self.table.get(&key),
-            Operation::Scan(_, rows) => return self.table.scan(&key, rows),
-            Operation::ReadModifyWrite(_) => self.table.get(&key)?,
-            Operation::Update(_) | Operation::Insert(_) => true,
-        };
-        self.table.put(&[key], self.value).map(|()| is_found)
+        match operation {
+            Operation::Read(_) => self.table.get(&key),
+            Operation::Scan(_, rows) => self.table.scan(&key, rows),
+            Operation::ReadModifyWrite(_) => {
+                let is_found = self.table.get(&key)?;
+                self.table.put(&[key], self.value)?;
+                Ok(is_found)
+            }
+            Operation::Update(_) | Operation::Insert(_) => {
+                self.table.put(&[key], self.value)?;
+                Ok(true)
+            }
+        }
     }
 
+    /// The key of the row with this number, in the shape that the user has chosen.
     fn key(&self, row: u64) -> Vec<u8> {
+        // These bits look random, and differ for every row.
         let bits = scramble(row);
         match self.arguments.keys {
             KeyShape::Random16 => [bits.to_be_bytes(), scramble(!row).to_be_bytes()].concat(),
@@ -140,4 +174,13 @@ impl Bench<'_> {
             }
         }
     }
+}
+
+/// Sleeps until the time `due` has passed since `begun`. Fails after Ctrl-C.
+fn sleep_until(begun: Instant, due: Duration) -> Result<()> {
+    while let Some(remaining) = due.checked_sub(begun.elapsed()) {
+        thread::sleep(remaining.min(TICK));
+        interrupt::check()?;
+    }
+    Ok(())
 }

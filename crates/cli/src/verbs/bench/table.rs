@@ -1,10 +1,14 @@
-//! The scratch table of a benchmark: a new directory, or a new namespace of a cluster or a bucket.
+//! The scratch table of `pentad bench`: a new directory, or a new namespace of a cluster or a bucket.
+//!
+//! [`with`] creates the table, lends it to the benchmark, and removes it afterwards, also after a failure.
+//! The clients of the benchmark call the methods of [`Table`].
 //!
 //! Invariant: a benchmark writes and removes only a directory or namespace that it has created.
 
 use std::fs;
 use std::hint::black_box;
 use std::io::ErrorKind;
+use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use pentad_engine::Durability;
@@ -18,6 +22,7 @@ use crate::session::{Access, Session};
 
 pub(super) struct Table<'p> {
     place: &'p Place,
+    /// The consistency of all reads.
     consistency: Consistency,
 }
 
@@ -36,19 +41,35 @@ pub(super) fn with<T>(
         session.check_directory("--no-sync")?;
         session.options = global.options().durability(Durability::Os);
     }
-    let Address::Directory(path) = &session.address else {
-        let name =
-            format!("bench-{}-{}", std::process::id(), UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos());
-        return session.open(Access::Create, |place| {
-            let result = work(&Table { place: &place.part(&name, true)?, consistency });
-            let mut batch = Batch::new();
-            batch.drop_namespace(&name);
-            if let Err(error) = place.commit_blocking(batch) {
-                warn(&format!("the rows may remain; `namespaces --drop {name}` removes them: {error}"));
-            }
-            result
-        });
-    };
+    let work_in = |place: &Place| work(&Table { place, consistency });
+    match &session.address {
+        Address::Directory(path) => in_new_directory(&session, path, work_in),
+        Address::Cluster(_) | Address::Bucket(_) => in_new_namespace(&session, work_in),
+    }
+}
+
+fn in_new_namespace<T>(session: &Session<'_>, work: impl FnOnce(&Place) -> Result<T>) -> Result<T> {
+    // The process id and the time keep the name apart from the namespaces of users and of other benchmarks.
+    let nanoseconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+    let name = format!("bench-{}-{nanoseconds}", std::process::id());
+    session.open(Access::Create, |place| {
+        let create = true;
+        let result = work(&place.part(&name, create)?);
+        let mut batch = Batch::new();
+        batch.drop_namespace(&name);
+        if let Err(error) = place.commit_blocking(batch) {
+            warn(&format!("the rows may remain; `namespaces --drop {name}` removes them: {error}"));
+        }
+        result
+    })
+}
+
+fn in_new_directory<T>(
+    session: &Session<'_>,
+    path: &Path,
+    work: impl FnOnce(&Place) -> Result<T>,
+) -> Result<T> {
+    // `create_dir` fails if the path exists. So the removal below cannot hit the user's files.
     fs::create_dir(path).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => Failure::Usage(format!(
             "{} exists; bench needs a new directory, which it removes at the end",
@@ -56,7 +77,7 @@ pub(super) fn with<T>(
         )),
         _ => Failure::io("create", path, error),
     })?;
-    let result = session.open(Access::Create, |place| work(&Table { place, consistency }));
+    let result = session.open(Access::Create, work);
     if let Err(error) = fs::remove_dir_all(path) {
         warn(&format!("cannot remove {}: {error}", path.display()));
     }
@@ -70,19 +91,22 @@ impl Table<'_> {
         for key in keys {
             batch.put(key, value);
         }
-        Ok(self.place.commit_blocking(batch).map(drop)?)
+        self.place.commit_blocking(batch)?;
+        Ok(())
     }
 
     /// Reads a value, and returns whether it exists.
     pub(super) fn get(&self, key: &[u8]) -> Result<bool> {
         let value = wait(self.place.get(Lookup::Key(key), self.consistency))?;
-        // The copy touches every byte, as a program would.
-        Ok(value.map(|value| black_box(value.to_vec())).is_some())
+        let Some(value) = value else { return Ok(false) };
+        // The copy touches every byte, as a program would. `black_box` keeps the compiler from removing it.
+        black_box(value.to_vec());
+        Ok(true)
     }
 
-    /// Reads at most `rows` rows, and returns whether there was one.
-    pub(super) fn scan(&self, from: &[u8], rows: u8) -> Result<bool> {
-        let scan = Scan { limit: rows.into(), ..Scan::new(KeyRange::new(from..)) };
+    /// Reads at most `limit` rows from the key `from` on, and returns whether there was one.
+    pub(super) fn scan(&self, from: &[u8], limit: u8) -> Result<bool> {
+        let scan = Scan { limit: limit.into(), ..Scan::new(KeyRange::new(from..)) };
         let (_, rows) = wait(self.place.scan(scan, self.consistency))?;
         let mut has_rows = false;
         for row in Blocking(rows) {
