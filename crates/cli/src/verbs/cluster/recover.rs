@@ -1,5 +1,11 @@
 //! `cluster recover`: makes a new cluster from a surviving node when the majority of the old one is lost.
 //!
+//! The verb works on the directory of a stopped node. The operator runs it twice:
+//!
+//! 1. Without `--yes`, it prints the node's last log entry and its old cluster, and fails with a warning. The
+//!    operator compares these entries to choose the survivor with the newest log.
+//! 2. With `--yes`, it makes the node the only member of a new cluster.
+//!
 //! Invariant: nothing is changed before the operator has confirmed that data may be missing.
 
 use pentad_client::wire::{LogId, MemberInfo, Membership};
@@ -11,24 +17,33 @@ use crate::error::{Failure, Result};
 use crate::output::Output;
 use crate::text::human::counted;
 
-/// Describes the data of the node, and makes the cluster if `yes` is set.
-pub(super) fn run(global: &Global, yes: bool) -> Result<()> {
+/// The node and its old cluster, before the recovery.
+struct NodeState {
+    id: u32,
+    membership: Membership,
+    last_entry: LogId,
+}
+
+/// Describes the data of the node, and makes the cluster if the operator has confirmed that with `--yes`.
+pub(super) fn run(global: &Global, is_confirmed: bool) -> Result<()> {
     let path = global.store()?;
     let survivor = Survivor::open(path)?;
     let id = survivor.id();
-    let membership = survivor.membership();
-    let last = survivor.last_entry();
+    let state = NodeState { id, membership: survivor.membership(), last_entry: survivor.last_entry() };
     if survivor.is_majority() {
         let text =
             format!("node {id} is the only voter of its cluster, so nothing needs to be recovered: start it");
         return Err(Failure::Refused(text));
     }
-    if !yes {
-        print_state(global, id, &membership, &last, false)?;
-        return Err(Failure::Refused(warning(id, &membership)));
+    if !is_confirmed {
+        let is_recovered = false;
+        print_state(global, &state, is_recovered)?;
+        return Err(Failure::Refused(warning(id, &state.membership)));
     }
+
     survivor.recover()?;
-    print_state(global, id, &membership, &last, true)?;
+    let is_recovered = true;
+    print_state(global, &state, is_recovered)?;
     if !global.json {
         let mut output = Output::new();
         output.line(&format!(
@@ -41,17 +56,15 @@ pub(super) fn run(global: &Global, yes: bool) -> Result<()> {
     Ok(())
 }
 
+/// During a change of membership there are two sets of voters. A member of either set is a voter.
 fn is_voter(membership: &Membership, member: &MemberInfo) -> bool {
     membership.voters.iter().any(|voters| voters.ids.contains(&member.id))
 }
 
-fn print_state(
-    global: &Global,
-    id: u32,
-    membership: &Membership,
-    last: &LogId,
-    is_recovered: bool,
-) -> Result<()> {
+/// Prints the last log entry and the members of the old cluster. Only JSON shows `is_recovered`.
+fn print_state(global: &Global, state: &NodeState, is_recovered: bool) -> Result<()> {
+    let id = state.id;
+    let NodeState { membership, last_entry, .. } = state;
     let mut output = Output::new();
     if global.json {
         let members = membership.members.iter().map(|member| {
@@ -59,8 +72,8 @@ fn print_state(
         });
         output.json(&json!({
             "node": id,
-            "term": last.term,
-            "last_log": last.index,
+            "term": last_entry.term,
+            "last_log": last_entry.index,
             "members": members.collect::<Vec<_>>(),
             "recovered": is_recovered,
         }))?;
@@ -68,16 +81,17 @@ fn print_state(
     }
     output.line(&format!(
         "node {id} has the log up to term {}, entry {}, of a cluster of",
-        last.term, last.index
+        last_entry.term, last_entry.index
     ))?;
     for member in &membership.members {
         let role = if is_voter(membership, member) { "voter" } else { "learner" };
-        let own = if member.id == id { ", this one" } else { "" };
-        output.line(&format!("  node {} at {}, {role}{own}", member.id, member.address))?;
+        let marker = if member.id == id { ", this one" } else { "" };
+        output.line(&format!("  node {} at {}, {role}{marker}", member.id, member.address))?;
     }
     output.finish()
 }
 
+/// The risks that the operator must know before passing `--yes`.
 fn warning(id: u32, membership: &Membership) -> String {
     let voters = membership.members.iter().filter(|member| is_voter(membership, member)).count() as u64;
     format!(

@@ -1,4 +1,10 @@
-//! Prints the answers of a cluster as lines or as JSON.
+//! Prints the answers that the `cluster` verbs have received, as lines for people or with `--json` as JSON.
+//!
+//! There is one function for each kind of answer: [`members`], [`status`], [`leader`] and [`snapshot`]. The
+//! lines of the first two begin with a sentence on whether the cluster accepts writes.
+//!
+//! The protocol sends an absent text as the empty string. `non_empty` turns it into `None`, and so into
+//! `null` in JSON.
 
 use std::fmt::Write as _;
 
@@ -8,11 +14,15 @@ use pentad_client::wire::complete::{
 };
 use serde_json::{Value, json};
 
-use super::writability;
+use super::writability::{self, Writability};
 use crate::args::Global;
 use crate::error::Result;
 use crate::output::Output;
 use crate::text::human::counted;
+
+/// The least widths of the first two columns in the table of members.
+const ID_WIDTH_MIN: usize = 5;
+const ADDRESS_WIDTH_MIN: usize = 24;
 
 fn role_word(role: Role) -> &'static str {
     match role {
@@ -58,39 +68,50 @@ fn non_empty(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }
 
+/// Prints all members of the cluster.
 pub(super) fn members(global: &Global, answer: &MembersResponse) -> Result<()> {
     let mut output = Output::new();
     if global.json {
-        let list = answer.members.iter().map(|member| {
-            let health = health_of(answer, member.id);
-            json!({
-                "id": member.id,
-                "address": member.address,
-                "role": role_word(member.role()),
-                "status": status_word(member.status()),
-                "applied": member.applied_index,
-                "matched": member.matched_index,
-                "reachable": member.reachable,
-                "version": non_empty(&health.version),
-                "lag_ms": health.lag_ms,
-                "problem": non_empty(&health.problem),
-            })
-        });
-        output.json(&Value::Array(list.collect()))?;
-        return output.finish();
+        output.json(&members_json(answer))?;
+    } else {
+        output.line(&writability::of(Ok(answer.clone())).sentence())?;
+        print_member_table(&mut output, answer)?;
     }
-    output.line(&writability::of(Ok(answer.clone())).sentence())?;
-    let ids = answer.members.iter().map(|member| member.id.to_string().len()).fold(5, usize::max);
-    let addresses = answer.members.iter().map(|member| member.address.len()).fold(24, usize::max);
+    output.finish()
+}
+
+fn members_json(answer: &MembersResponse) -> Value {
+    let objects = answer.members.iter().map(|member| {
+        let health = health_of(answer, member.id);
+        json!({
+            "id": member.id,
+            "address": member.address,
+            "role": role_word(member.role()),
+            "status": status_word(member.status()),
+            "applied": member.applied_index,
+            "matched": member.matched_index,
+            "reachable": member.reachable,
+            "version": non_empty(&health.version),
+            "lag_ms": health.lag_ms,
+            "problem": non_empty(&health.problem),
+        })
+    });
+    Value::Array(objects.collect())
+}
+
+fn print_member_table(output: &mut Output, answer: &MembersResponse) -> Result<()> {
+    let members = &answer.members;
+    let id_width = members.iter().map(|member| member.id.to_string().len()).fold(ID_WIDTH_MIN, usize::max);
+    let address_width = members.iter().map(|member| member.address.len()).fold(ADDRESS_WIDTH_MIN, usize::max);
     output.line(&format!(
-        "{:<ids$} {:<addresses$} {:<10} {:<11} {:<16} VERSION",
+        "{:<id_width$} {:<address_width$} {:<10} {:<11} {:<16} VERSION",
         "ID", "ADDRESS", "ROLE", "STATUS", "APPLIED"
     ))?;
-    for member in &answer.members {
+    for member in members {
         let applied =
             if member.reachable { or_dash(member.applied_index) } else { "does not answer".to_owned() };
         output.line(&format!(
-            "{:<ids$} {:<addresses$} {:<10} {:<11} {applied:<16} {}",
+            "{:<id_width$} {:<address_width$} {:<10} {:<11} {applied:<16} {}",
             member.id,
             member.address,
             role_word(member.role()),
@@ -98,62 +119,83 @@ pub(super) fn members(global: &Global, answer: &MembersResponse) -> Result<()> {
             non_empty(&health_of(answer, member.id).version).unwrap_or("-"),
         ))?;
     }
-    output.finish()
+    Ok(())
 }
 
+/// Prints the status of one node. The `members` of its cluster add the versions of all nodes, and whether the
+/// cluster accepts writes. The status is printed even if the request for the members has failed.
 pub(super) fn status(
     global: &Global,
     answer: &StatusResponse,
     members: Result<MembersResponse, Failure>,
 ) -> Result<()> {
     let health = members.as_ref().map(|members| members.health.clone()).unwrap_or_default();
-    let versions = || health.iter().map(|member| (member.id, non_empty(&member.version)));
     let writability = writability::of(members);
-    let node = answer.node.clone().unwrap_or_default();
-    let id = Some(node.node_id).filter(|id| *id != 0);
-    let cluster = Some(hex(&node.cluster_id)).filter(|id| !id.is_empty());
-    let leader_address = Some(&answer.leader_address).filter(|address| !address.is_empty());
     let mut output = Output::new();
     if global.json {
-        output.json(&json!({
-            "id": id,
-            "address": node.address,
-            "role": role_word(answer.role()),
-            "term": answer.term,
-            "leader": answer.leader_id,
-            "leader_address": leader_address,
-            "last_log": answer.last_log_index,
-            "committed": answer.committed_index,
-            "applied": answer.applied_index,
-            "snapshot": answer.snapshot_index,
-            "purged": answer.purged_index,
-            "snapshots_installed": answer.snapshots_installed,
-            "sequence": answer.applied_sequence,
-            "keys": answer.live_keys,
-            "version": answer.version,
-            "member": answer.is_member,
-            "cluster": cluster,
-            "writable": writability.is_writable,
-            "why_not": non_empty(&writability.why_not),
-            "warning": non_empty(&writability.warning),
-            "versions": Value::from_iter(versions().map(|(id, version)| (id.to_string(), version))),
-            "differing": answer.differing,
-        }))?;
-        return output.finish();
+        output.json(&status_json(answer, &health, &writability))?;
+    } else {
+        output.line(&writability.sentence())?;
+        print_status_lines(&mut output, answer, &health)?;
     }
-    let id = id.map_or_else(|| "in no cluster yet".to_owned(), |id| id.to_string());
-    let leader = match (answer.leader_id, leader_address) {
+    output.finish()
+}
+
+/// The id of a node; `None` for the id 0, which means that the node is in no cluster yet.
+fn assigned_id(node_id: u32) -> Option<u32> {
+    (node_id != 0).then_some(node_id)
+}
+
+fn status_json(answer: &StatusResponse, health: &[MemberHealth], writability: &Writability) -> Value {
+    let node = answer.node.clone().unwrap_or_default();
+    let cluster = hex(&node.cluster_id);
+    let version_by_id = health.iter().map(|member| (member.id.to_string(), non_empty(&member.version)));
+    json!({
+        "id": assigned_id(node.node_id),
+        "address": node.address,
+        "role": role_word(answer.role()),
+        "term": answer.term,
+        "leader": answer.leader_id,
+        "leader_address": non_empty(&answer.leader_address),
+        "last_log": answer.last_log_index,
+        "committed": answer.committed_index,
+        "applied": answer.applied_index,
+        "snapshot": answer.snapshot_index,
+        "purged": answer.purged_index,
+        "snapshots_installed": answer.snapshots_installed,
+        "sequence": answer.applied_sequence,
+        "keys": answer.live_keys,
+        "version": answer.version,
+        "member": answer.is_member,
+        "cluster": non_empty(&cluster),
+        "writable": writability.is_writable,
+        "why_not": non_empty(&writability.why_not),
+        "warning": non_empty(&writability.warning),
+        "versions": Value::from_iter(version_by_id),
+        "differing": answer.differing,
+    })
+}
+
+fn print_status_lines(output: &mut Output, answer: &StatusResponse, health: &[MemberHealth]) -> Result<()> {
+    let node = answer.node.clone().unwrap_or_default();
+    let cluster = hex(&node.cluster_id);
+    let id = match assigned_id(node.node_id) {
+        Some(id) => id.to_string(),
+        None => "in no cluster yet".to_owned(),
+    };
+    let leader = match (answer.leader_id, non_empty(&answer.leader_address)) {
         (Some(id), Some(address)) => format!("{id} at {address}"),
         (Some(id), None) => id.to_string(),
         (None, _) => "unknown".to_owned(),
     };
-    let versions = versions().map(|(id, version)| format!("node {id}: {}", version.unwrap_or("unknown")));
-    let versions = Vec::from_iter(versions).join(", ");
-    output.line(&writability.sentence())?;
+    let version_of = |member: &MemberHealth| {
+        format!("node {}: {}", member.id, non_empty(&member.version).unwrap_or("unknown"))
+    };
+    let versions = health.iter().map(version_of).collect::<Vec<_>>().join(", ");
     for (name, value) in [
         ("node", id),
         ("address", node.address),
-        ("cluster", cluster.unwrap_or_else(|| "-".to_owned())),
+        ("cluster", non_empty(&cluster).unwrap_or("-").to_owned()),
         ("role", role_word(answer.role()).to_owned()),
         ("term", answer.term.to_string()),
         ("leader", leader),
@@ -170,36 +212,38 @@ pub(super) fn status(
     ] {
         output.line(&format!("{name:<15} {value}"))?;
     }
-    for node in &answer.differing {
-        output
-            .line(&format!("{:<15} node {node} has diverged from the majority: see its log", "differing"))?;
+    for diverged_id in &answer.differing {
+        let text = format!("node {diverged_id} has diverged from the majority: see its log");
+        output.line(&format!("{:<15} {text}", "differing"))?;
     }
-    output.finish()
+    Ok(())
 }
 
+/// Prints the leader after a transfer of leadership.
 pub(super) fn leader(global: &Global, leader: Option<&LeaderHint>) -> Result<()> {
     let mut output = Output::new();
-    match (leader, global.json) {
-        (leader, true) => {
-            output.json(&json!({
-                "leader": leader.map(|leader| leader.id),
-                "address": leader.map(|leader| leader.address.clone()),
-            }))?;
-        }
-        (Some(leader), false) => {
-            output.line(&format!("node {} at {} is the leader", leader.id, leader.address))?
-        }
-        (None, false) => output.line("no leader is known")?,
+    if global.json {
+        output.json(&json!({
+            "leader": leader.map(|leader| leader.id),
+            "address": leader.map(|leader| leader.address.clone()),
+        }))?;
+    } else if let Some(leader) = leader {
+        output.line(&format!("node {} at {} is the leader", leader.id, leader.address))?;
+    } else {
+        output.line("no leader is known")?;
     }
     output.finish()
 }
 
+/// Prints the log index of a node's newest snapshot.
 pub(super) fn snapshot(global: &Global, index: Option<u64>) -> Result<()> {
     let mut output = Output::new();
-    match (index, global.json) {
-        (index, true) => output.json(&json!({ "index": index }))?,
-        (Some(index), false) => output.line(&format!("the newest snapshot is at entry {index}"))?,
-        (None, false) => output.line("there is nothing to take a snapshot of yet")?,
+    if global.json {
+        output.json(&json!({ "index": index }))?;
+    } else if let Some(index) = index {
+        output.line(&format!("the newest snapshot is at entry {index}"))?;
+    } else {
+        output.line("there is nothing to take a snapshot of yet")?;
     }
     output.finish()
 }
