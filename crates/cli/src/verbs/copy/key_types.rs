@@ -1,6 +1,18 @@
-//! Keeps the recorded key types of tables right, when rows arrive from another store.
+//! Keeps the recorded key types of tables right, when `copy`, `import` or `undo` writes rows.
 //!
-//! Invariant: the records change before the first row arrives, so an interrupted command leaves no wrong record.
+//! A *table* is the keys that begin with its name and a NUL. The *catalog*, an internal namespace, has one
+//! *record* for each table, with the name of its key type. A copy does not take the catalog as a whole.
+//! Instead, [`copy_key_types`]:
+//!
+//! 1. prepares a record for each table of the source that has rows to copy, and refuses the copy if the
+//!    target has rows of another key type in that table,
+//! 2. deletes the target's records of tables without rows, and
+//! 3. commits the prepared records.
+//!
+//! If the command may not use the catalog, it warns, and copies the rows without their key types.
+//!
+//! Invariant: the records change before the first row arrives, so an interrupted command leaves no wrong
+//! record.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -13,6 +25,7 @@ use crate::error::{Failure, Result};
 use crate::output::warn;
 use crate::place::Place;
 
+/// The warning if the catalog is out of reach.
 const WITHOUT_TYPES: &str = "the key types of any tables are left out";
 
 /// Whether a limited token or an older server keeps the command from an internal namespace.
@@ -20,13 +33,14 @@ fn is_withheld(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported)
 }
 
-/// Turns the error for withheld records into a default value, so that the rows move without those records. Warns of
-/// each kind of `loss` once.
+/// Passes on the result of an access to an internal namespace. If that namespace is withheld, warns of `loss`
+/// and returns the default value, so that the command can go on. The process warns of each `loss` only once.
 pub(super) fn or_warn<T: Default>(result: pentad_keyspace::Result<T>, loss: &'static str) -> Result<T> {
     static REPORTED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     match result {
         Err(error) if is_withheld(&error) => {
-            if REPORTED.lock().unwrap_or_else(PoisonError::into_inner).insert(loss) {
+            let is_first = REPORTED.lock().unwrap_or_else(PoisonError::into_inner).insert(loss);
+            if is_first {
                 warn(&format!("{loss}, because their records are out of reach: {error}"));
             }
             Ok(T::default())
@@ -38,37 +52,48 @@ pub(super) fn or_warn<T: Default>(result: pentad_keyspace::Result<T>, loss: &'st
 /// The tables of `namespace` that have rows in `range`, by name.
 pub(crate) fn tables_of(view: &dyn View, namespace: &str, range: &KeyRange) -> Result<Vec<TableInfo>> {
     let tables = wait(async {
-        let Some(view) = view.namespace(namespace).await? else { return Ok(Vec::new()) };
-        tables_in(&*view, namespace, range).await
+        let Some(namespace_view) = view.namespace(namespace).await? else { return Ok(Vec::new()) };
+        tables_in(&*namespace_view, namespace, range).await
     });
     or_warn(tables, WITHOUT_TYPES)
 }
 
-/// The puts that record the tables of `from` and of its namespaces `names`.
+/// A batch that records in `into` the tables of `from` and of its namespaces `names`. The caller commits it.
 pub(super) fn records(from: &Place, into: &Place, names: &[String]) -> Result<Batch> {
     let mut batch = Batch::new();
-    for (source, target) in names.iter().map(|name| (&**name, &**name)).chain([(from.name(), into.name())]) {
-        for table in tables_of(from.held()?, source, &from.range)? {
-            add_record(&mut batch, into, target, &table)?;
+    let mut add_tables = |source_namespace: &str, target_namespace: &str| -> Result<()> {
+        for table in tables_of(from.held()?, source_namespace, &from.range)? {
+            add_record(&mut batch, into, target_namespace, &table)?;
         }
+        Ok(())
+    };
+    // The namespaces keep their names. Only `from` itself may have another name in the target.
+    for name in names {
+        add_tables(name, name)?;
     }
+    add_tables(from.name(), into.name())?;
     Ok(batch)
 }
 
-/// Refuses a table that has rows of another key type in `into`.
+/// Adds the record of `table` to `batch`, unless `into` has that table with rows already.
+///
+/// # Errors
+///
+/// [`Failure::Refused`] if those rows have another key type.
 fn add_record(batch: &mut Batch, into: &Place, namespace: &str, table: &TableInfo) -> Result<()> {
     let TableInfo { name, key_type, .. } = table;
-    let start = format!("{name}\0");
-    let present = tables_of(&*wait(into.view(At::NOW))?, namespace, &KeyRange::prefix(&start))?;
-    match present.first() {
+    let key_prefix = format!("{name}\0");
+    let target_tables = tables_of(&*wait(into.view(At::NOW))?, namespace, &KeyRange::prefix(&key_prefix))?;
+    match target_tables.first() {
         None => {
-            batch.in_namespace(CATALOG).put(catalog_key(namespace, start.as_bytes()), key_type);
+            batch.in_namespace(CATALOG).put(catalog_key(namespace, key_prefix.as_bytes()), key_type);
         }
-        Some(present) if present == table => {}
-        Some(present) => {
+        Some(existing) if existing == table => {}
+        Some(existing) => {
             return Err(Failure::Refused(format!(
-                "cannot copy to {}: its table {name:?} has keys of the type {:?}, and the source has {key_type:?}",
-                into.shown, present.key_type
+                "cannot copy to {}: its table {name:?} has keys of the type {:?}, and the source has \
+                 {key_type:?}",
+                into.shown, existing.key_type
             )));
         }
     }
@@ -95,12 +120,13 @@ pub(crate) fn copy_key_types(from: &Place, into: &Place, names: &[String]) -> Re
     commit(into, records)
 }
 
-/// Commits a batch for the catalog.
+/// Commits a batch for the catalog, and creates the catalog if it is missing.
 fn commit(into: &Place, batch: Batch) -> Result<()> {
     if batch.is_empty() {
         return Ok(());
     }
-    let committed = wait(into.namespace(CATALOG, true)).and_then(|_| into.commit_blocking(batch));
+    let create = true;
+    let committed = wait(into.namespace(CATALOG, create)).and_then(|_| into.commit_blocking(batch));
     or_warn(committed.map(drop), WITHOUT_TYPES)
 }
 
@@ -112,18 +138,22 @@ pub(crate) fn forget_empty_tables(into: &Place) -> Result<()> {
     }
 }
 
+/// A batch that deletes the record of each table that has no rows.
 fn deletes_of_unused_records(place: &Place) -> pentad_keyspace::Result<Batch> {
     let mut batch = Batch::new();
     let view = wait(place.view(At::NOW))?;
     let Some(catalog) = wait(view.namespace(CATALOG))? else { return Ok(batch) };
     batch.in_namespace(CATALOG);
     for record in Blocking(catalog.scan(Scan::keys(KeyRange::ALL))) {
-        let key = record?.key;
-        let Some((namespace, start)) = split_catalog_key(&key) else { continue };
-        let scan = Scan { limit: 1, ..Scan::keys(KeyRange::prefix(start)) };
-        let row = wait(view.namespace(namespace))?.and_then(|view| Blocking(view.scan(scan)).next());
-        if row.transpose()?.is_none() {
-            batch.delete(&key);
+        let record_key = record?.key;
+        let Some((namespace, key_prefix)) = split_catalog_key(&record_key) else { continue };
+        let scan = Scan { limit: 1, ..Scan::keys(KeyRange::prefix(key_prefix)) };
+        let first_row = match wait(view.namespace(namespace))? {
+            Some(namespace_view) => Blocking(namespace_view.scan(scan)).next().transpose()?,
+            None => None,
+        };
+        if first_row.is_none() {
+            batch.delete(&record_key);
         }
     }
     Ok(batch)

@@ -1,9 +1,20 @@
-//! The steps of a copy: check the target, copy one view of the source, count, report.
+//! `pentad copy`: copies one view of a store into another store. `export` to a URL uses [`copy_store`] too.
 //!
-//! Invariants: the source is only read, unless an older commit returns into it. A refused copy writes nothing, and does not fence off the writer of a
-//! bucket.
+//! The source and the target are each a directory, a cluster or a bucket. The steps are:
+//!
+//! 1. Check the target as far as possible before it is opened for writing. That open creates a directory, and
+//!    *fences off* the current writer of a bucket: its later writes fail.
+//! 2. Open the target. Refuse it if it is the source, or if it has entries and `--force` is not given.
+//! 3. Copy the key types of tables, and then the entries of each keyspace. Keys with a lease of etcd and
+//!    expired entries are left out.
+//! 4. Count the entries of each keyspace in the target, and compare them with the source.
+//! 5. Report.
+//!
+//! Invariants: the source is only read, unless `--at` copies an older commit back into its own store. A
+//! refused copy writes nothing, and does not fence off the writer of a bucket.
 
 use std::collections::HashSet;
+use std::path::Path;
 use std::time::Instant;
 
 use pentad_client::security::TOKENS;
@@ -28,6 +39,10 @@ use crate::text::human::counted;
 /// The most entries in one commit.
 const BATCH_ROWS: u64 = 1_000;
 
+/// The advice after a copy that has failed half-way.
+const INCOMPLETE: &str = "the target is incomplete; repeat the command with --force, or with an empty target \
+                          if keys were deleted from the source since";
+
 /// The result of a copy.
 #[derive(Debug, Default)]
 pub(crate) struct Copied {
@@ -35,9 +50,10 @@ pub(crate) struct Copied {
     /// Bytes of keys and values.
     pub(crate) bytes: u64,
     pub(crate) namespaces: u64,
+    /// The entries that are stored by hash only, without a key.
     prehashed: u64,
     /// The entries of the target afterwards, in the same keyspaces.
-    found: u64,
+    target_entries: u64,
 }
 
 /// Copies a store, or the namespace of `--namespace`.
@@ -47,16 +63,17 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
     let begun = Instant::now();
     let as_of = AsOf { at: arguments.selection.at };
     let range = arguments.selection.range(global)?;
-    let is_whole = global.namespace().is_none() && !arguments.no_namespaces;
+    let with_namespaces = global.namespace().is_none() && !arguments.no_namespaces;
     let (copied, sequence, has_changed) = source.read(Reading::default(), as_of, |from| {
         let sequence = from.held()?.sequence();
         let from = &from.limited_to(range);
         let target = arguments.alignment.apply(target, from.store.as_ref().map(Store::alignment))?;
-        let copied = copy_store(from, &target, is_whole, arguments.force)?;
-        // The copy is complete, also if the source no longer answers.
+        let copied = copy_store(from, &target, with_namespaces, arguments.force)?;
+        // A failure of this last request is ignored, because the copy is complete.
         let has_changed = as_of.at.is_none() && from.extent().is_ok_and(|now| now.sequence > sequence);
         Ok((copied, sequence, has_changed))
     })?;
+
     let mut output = Output::new();
     if global.json {
         output.json(&json!({
@@ -65,7 +82,7 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
             "bytes": copied.bytes,
             "namespaces": copied.namespaces,
             "sequence": sequence,
-            "target_entries": copied.found,
+            "target_entries": copied.target_entries,
             "seconds": begun.elapsed().as_secs_f64(),
         }))?;
     } else {
@@ -75,13 +92,9 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
             human::bytes(copied.bytes),
             counted(copied.namespaces, "namespace", "namespaces"),
             human::duration(begun.elapsed()),
-            counted(copied.found, "entry", "entries"),
+            counted(copied.target_entries, "entry", "entries"),
         ))?;
-        output.line(match as_of.at {
-            None => "sequences, history and tokens are not copied; the source is unchanged",
-            Some(_) if !is_whole => "sequences and history are not copied",
-            Some(_) => "sequences, history and tokens are not copied; a namespace that was dropped since needs --namespace",
-        })?;
+        output.line(not_copied_note(as_of, with_namespaces))?;
     }
     output.finish()?;
     if has_changed {
@@ -90,72 +103,121 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
     Ok(())
 }
 
-/// Copies the view of `from` into `target`, with its namespaces if `is_whole`. `force` allows a target with entries.
-pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, force: bool) -> Result<Copied> {
+/// Tells the user what a copy leaves behind.
+fn not_copied_note(as_of: AsOf, with_namespaces: bool) -> &'static str {
+    if as_of.at.is_none() {
+        "sequences, history and tokens are not copied; the source is unchanged"
+    } else if with_namespaces {
+        "sequences, history and tokens are not copied; a namespace that was dropped since needs --namespace"
+    } else {
+        "sequences and history are not copied"
+    }
+}
+
+/// Copies the view of `from` into `target`. `force` allows a target that has entries.
+pub(crate) fn copy_store(
+    from: &Place,
+    target: &Session<'_>,
+    with_namespaces: bool,
+    force: bool,
+) -> Result<Copied> {
+    // This opens the view, so that all namespaces are read at the same commit.
     from.held()?;
-    let names = names_of(from, is_whole)?;
+    let names = names_of(from, with_namespaces)?;
     let leased = leased_keys_of(from, from.held()?, usize::MAX)?;
-    check_unopened_target(from, target, &names, is_whole, force)?;
+    check_unopened_target(from, target, &names, with_namespaces, force)?;
     target.open(Access::Create, |into| {
-        check_target(from, into, is_whole, force)?;
-        key_types::copy_key_types(from, into, &names)?;
-        let mut loader = Loader::new(into, BATCH_ROWS, None);
-        let progress = Progress::new("copying", None);
-        let now = wait(into.view(At::NOW))?.time();
-        let fed = copy_keyspaces(from, &names, &leased, now, &mut loader, &progress);
-        let loaded = loader.finish(fed);
-        progress.clear();
-        let (loaded, keyspaces) = loaded.map_err(|failure| failure.after(INCOMPLETE.to_owned()))?;
-        let mut copied = Copied {
-            entries: loaded.entries,
-            bytes: loaded.bytes,
-            namespaces: names.len() as u64,
-            ..Copied::default()
-        };
-        for CopiedKeyspace { name, source, entries, prehashed } in keyspaces {
-            let into = keyspace_of(into, name)?;
-            copied.found += check_count(&source, &into, entries, force, &loaded)?;
-            copied.prehashed += prehashed;
-        }
-        if let Some(example) = leased.iter().min() {
-            warn(&format!(
-                "left out {} with a lease of etcd, such as {}; a lease cannot be copied, so write them again",
-                counted(leased.len() as u64, "key", "keys"),
-                escape_key(example)
-            ));
-        }
+        check_target(from, into, with_namespaces, force)?;
+        let copied = copy_and_count(from, into, &names, &leased, force)?;
+        warn_of_leased_keys(&leased);
         Ok(copied)
     })
 }
 
-/// The checks before the target is opened for writing, which would create a directory or fence off a bucket's writer.
+/// Copies `from` and its namespaces `names` without the `leased` keys, and checks the counts in the target.
+fn copy_and_count(
+    from: &Place,
+    into: &Place,
+    names: &[String],
+    leased: &HashSet<Bytes>,
+    force: bool,
+) -> Result<Copied> {
+    key_types::copy_key_types(from, into, names)?;
+    let acknowledgements = None;
+    let mut loader = Loader::new(into, BATCH_ROWS, acknowledgements);
+    let progress = Progress::new("copying", None);
+    let target_time = wait(into.view(At::NOW))?.time();
+    let added = copy_keyspaces(from, names, leased, target_time, &mut loader, &progress);
+    let finished = loader.finish(added);
+    progress.clear();
+    let (loaded, keyspaces) = finished.map_err(|failure| failure.after(INCOMPLETE.to_owned()))?;
+
+    let mut copied = Copied {
+        entries: loaded.entries,
+        bytes: loaded.bytes,
+        namespaces: names.len() as u64,
+        ..Copied::default()
+    };
+    for CopiedKeyspace { name, source, entries, prehashed } in keyspaces {
+        let target = keyspace_of(into, name)?;
+        copied.target_entries += check_count(&source, &target, entries, force, &loaded)?;
+        copied.prehashed += prehashed;
+    }
+    Ok(copied)
+}
+
+fn warn_of_leased_keys(leased: &HashSet<Bytes>) {
+    if let Some(example) = leased.iter().min() {
+        warn(&format!(
+            "left out {} with a lease of etcd, such as {}; a lease cannot be copied, so write them again",
+            counted(leased.len() as u64, "key", "keys"),
+            escape_key(example)
+        ));
+    }
+}
+
+/// The checks before the target is opened for writing, which would create a directory or fence off a bucket's
+/// writer.
 fn check_unopened_target(
     from: &Place,
     target: &Session<'_>,
     names: &[String],
-    is_whole: bool,
+    with_namespaces: bool,
     force: bool,
 ) -> Result<()> {
-    let check_bucket = |into: &Place| {
-        check_target(from, into, is_whole, force)?;
-        key_types::records(from, into, names)
-    };
-    match (&target.address, from.directory()) {
-        (Address::Directory(path), Some(source))
-            if is_past(from) && real_path(path)? == real_path(source)? =>
-        {
-            Ok(())
+    match &target.address {
+        Address::Directory(path) => check_outside_source(from, path),
+        Address::Bucket(_) => {
+            // A reader fences nobody off, so the checks of the copy run once with a reader first.
+            let checked = target.open(Access::Read, |into| {
+                check_target(from, into, with_namespaces, force)?;
+                // This refuses a table of another key type. The batch is not committed.
+                key_types::records(from, into, names).map(drop)
+            });
+            match checked {
+                // The copy will create the store or the namespace.
+                Err(failure) if failure.is_missing() => Ok(()),
+                checked => checked,
+            }
         }
-        (Address::Directory(path), Some(source)) if real_path(path)?.starts_with(real_path(source)?) => {
-            let text = format!("cannot copy to {}: it is the source, or inside it", path.display());
-            Err(Failure::Refused(text))
-        }
-        (Address::Bucket(_), _) => match target.open(Access::Read, check_bucket) {
-            Err(failure) if failure.is_missing() => Ok(()),
-            checked => checked.map(drop),
-        },
-        _ => Ok(()),
+        Address::Cluster(_) => Ok(()),
     }
+}
+
+/// Refuses a target directory that is the directory of the source, or inside it. Only an older commit may
+/// return into its own directory.
+fn check_outside_source(from: &Place, target: &Path) -> Result<()> {
+    let Some(source) = from.directory() else { return Ok(()) };
+    let real_target = real_path(target)?;
+    let real_source = real_path(source)?;
+    if is_past(from) && real_target == real_source {
+        return Ok(());
+    }
+    if real_target.starts_with(real_source) {
+        let text = format!("cannot copy to {}: it is the source, or inside it", target.display());
+        return Err(Failure::Refused(text));
+    }
+    Ok(())
 }
 
 /// One keyspace whose entries have gone to the loader.
@@ -168,13 +230,13 @@ struct CopiedKeyspace<'n> {
     prehashed: u64,
 }
 
-/// Passes `from` and its namespaces `names` to the loader. Leaves out the `leased` keys of `from`, and all entries that
-/// have expired at `now`.
+/// Passes `from` and its namespaces `names` to the loader. Leaves out the `leased` keys of `from`, and all
+/// entries that have expired at `target_time`.
 fn copy_keyspaces<'n>(
     from: &Place,
     names: &'n [String],
     leased: &HashSet<Bytes>,
-    now: u64,
+    target_time: u64,
     loader: &mut Loader<'_>,
     progress: &Progress,
 ) -> Result<Vec<CopiedKeyspace<'n>>> {
@@ -182,16 +244,17 @@ fn copy_keyspaces<'n>(
     for name in [None].into_iter().chain(names.iter().map(Some)) {
         let source = keyspace_of(from, name)?;
         loader.enter(name.cloned())?;
-        let mut keys = 0;
+        let mut keyed = 0;
+        // The closure returns whether to copy a row, and counts the rows that have no lease.
         let prehashed = copy_entries(&source, loader, progress, &mut |row| {
             if name.is_none() && leased.contains(&row.key) {
                 return false;
             }
-            keys += 1;
+            keyed += 1;
             // An expired entry would replace a later value of its key, and so delete it.
-            row.deadline.is_none_or(|deadline| deadline > now)
+            row.deadline.is_none_or(|deadline| deadline > target_time)
         })?;
-        keyspaces.push(CopiedKeyspace { name, source, entries: keys + prehashed, prehashed });
+        keyspaces.push(CopiedKeyspace { name, source, entries: keyed + prehashed, prehashed });
     }
     Ok(keyspaces)
 }
@@ -199,12 +262,17 @@ fn copy_keyspaces<'n>(
 /// The existing namespace `name` of `place`, or without a name `place` itself.
 fn keyspace_of(place: &Place, name: Option<&String>) -> Result<Place> {
     match name {
-        Some(name) => place.part(name, false),
+        Some(name) => existing_namespace(place, name),
         None => Ok(place.clone()),
     }
 }
 
-/// The keys of `from` that have a lease of etcd. Only the main keyspace has leases.
+fn existing_namespace(place: &Place, name: &str) -> Result<Place> {
+    let create = false;
+    place.part(name, create)
+}
+
+/// At most `limit` keys of `from` that have a lease of etcd in `view`. Only the main keyspace has leases.
 ///
 /// A copy of such a key would have no lease, so a lock would stay locked.
 pub(crate) fn leased_keys_of(from: &Place, view: &dyn View, limit: usize) -> Result<HashSet<Bytes>> {
@@ -215,19 +283,21 @@ pub(crate) fn leased_keys_of(from: &Place, view: &dyn View, limit: usize) -> Res
     key_types::or_warn(leased, "if a key has a lease of etcd, it loses that lease and never expires")
 }
 
-const INCOMPLETE: &str = "the target is incomplete; repeat the command with --force, or with an empty target if keys \
-                          were deleted from the source since";
-
-/// The namespaces of `place`, or none unless `is_whole`. The tokens of one cluster must not open another one,
-/// and a revoked lease must not return.
-pub(crate) fn names_of(place: &Place, is_whole: bool) -> Result<Vec<String>> {
-    let Namespaces { mut names, fault } = if is_whole {
+/// The names of the namespaces of `place` that a copy takes; none unless `with_namespaces`.
+///
+/// The internal namespaces are left out: the tokens of one cluster must not open another cluster, a revoked
+/// lease must not return, and the key types of tables are copied separately. Fails if damage may hide a name.
+pub(crate) fn names_of(place: &Place, with_namespaces: bool) -> Result<Vec<String>> {
+    let Namespaces { mut names, fault } = if with_namespaces {
         wait(place.namespaces(place.consistency()))?.of_users()
     } else {
         Namespaces::default()
     };
     names.retain(|name| name != TOKENS && name != LEASES);
-    fault.map_or(Ok(names), |fault| Err(Failure::Damage(fault)))
+    match fault {
+        Some(fault) => Err(Failure::Damage(fault)),
+        None => Ok(names),
+    }
 }
 
 /// Whether the source is an older commit. Such a commit may be copied into its own store.
@@ -236,17 +306,18 @@ fn is_past(from: &Place) -> bool {
 }
 
 /// Refuses a target that is the source, and without `force` a target that has entries.
-fn check_target(from: &Place, into: &Place, is_whole: bool, force: bool) -> Result<()> {
+fn check_target(from: &Place, into: &Place, with_namespaces: bool, force: bool) -> Result<()> {
     let refused = |why: &str| Err(Failure::Refused(format!("cannot copy to {}: {why}", into.shown)));
-    if from.store_id() == into.store_id() && from.name() == into.name() && !is_past(from) {
+    let is_same_keyspace = from.store_id() == into.store_id() && from.name() == into.name();
+    if is_same_keyspace && !is_past(from) {
         return refused("it is the source");
     }
     if force {
         return Ok(());
     }
     let mut entries = into.extent()?.entries;
-    for name in names_of(into, is_whole)? {
-        entries += into.part(&name, false)?.extent()?.entries;
+    for name in names_of(into, with_namespaces)? {
+        entries += existing_namespace(into, &name)?.extent()?.entries;
     }
     if entries == 0 {
         return Ok(());
@@ -254,18 +325,17 @@ fn check_target(from: &Place, into: &Place, is_whole: bool, force: bool) -> Resu
     refused(&format!("it has {} already; --force adds to them", counted(entries, "entry", "entries")))
 }
 
-/// Counts the entries of `into`. Fails if there are fewer than the `copied` entries that have not expired, or, without
-/// `force`, more than `copied`.
+/// Returns the number of entries in `into` after a copy of the `copied` entries of `from`.
+///
+/// Fails if entries are missing that have not expired. Without `force` the target was empty, so surplus
+/// entries fail the check too.
 fn check_count(from: &Place, into: &Place, copied: u64, force: bool, loaded: &Loaded) -> Result<u64> {
     let found = into.extent()?.entries;
-    let mut expired = 0;
-    if found < copied {
-        let now = wait(into.view(At::NOW))?.time();
-        for row in from.rows(Scan { deadlines: true, ..Scan::keys(from.range.clone()) })? {
-            expired += u64::from(row?.deadline.is_some_and(|deadline| deadline <= now));
-        }
-    }
-    if found + expired >= copied && (force || found <= copied) {
+    // Counting the expired entries takes a scan, so it happens only if entries seem to be missing.
+    let expired = if found < copied { count_expired(from, into)? } else { 0 };
+    let has_too_few = found + expired < copied;
+    let has_too_many = !force && found > copied;
+    if !has_too_few && !has_too_many {
         return Ok(found);
     }
     let within = match into.name() {
@@ -283,6 +353,18 @@ fn check_count(from: &Place, into: &Place, copied: u64, force: bool, loaded: &Lo
         counted(found, "entry", "entries"),
         human::count(copied)
     )))
+}
+
+/// The number of entries in `from` that have expired by the clock of `into`.
+fn count_expired(from: &Place, into: &Place) -> Result<u64> {
+    let target_time = wait(into.view(At::NOW))?.time();
+    let mut expired = 0;
+    for row in from.rows(Scan { deadlines: true, ..Scan::keys(from.range.clone()) })? {
+        if row?.deadline.is_some_and(|deadline| deadline <= target_time) {
+            expired += 1;
+        }
+    }
+    Ok(expired)
 }
 
 #[cfg(test)]
@@ -307,19 +389,30 @@ mod tests {
             batch.put_expiring(key, "", Duration::from_secs(seconds));
             place.commit_blocking(batch).unwrap();
         };
+
+        // The scan opens the view of the source, which then keeps both entries.
         put(&from, "lasting", 3_600);
         put(&from, "brief", 600);
         assert_eq!(from.rows(Scan::keys(KeyRange::ALL)).unwrap().count(), 2);
+
+        // The clocks of both stores advance by 1,000 seconds, so only "brief" expires.
         for store in stores {
             let mut later = pentad_engine::Batch::new();
             later.always().at(pentad_engine::Timestamp(store.now().0 + 1_000 * 1_000_000_000));
             store.commit(later).unwrap();
         }
+
+        // The results of the check after a copy of two entries, without and with `force`.
         let counts =
             || [false, true].map(|force| check_count(&from, &into, 2, force, &Loaded::default()).ok());
+        // "lasting" is missing, and has not expired.
         assert_eq!(counts(), [None, None]);
+
+        // Only the expired entry is missing.
         put(&into, "lasting", 3_600);
         assert_eq!(counts(), [Some(1), Some(1)]);
+
+        // The target has more entries than were copied, which only `force` allows.
         for key in ["a", "b"] {
             put(&into, key, 3_600);
         }
