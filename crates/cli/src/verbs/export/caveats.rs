@@ -1,4 +1,12 @@
-//! Finds the entries of an export that an import or a spreadsheet would change.
+//! Finds the entries of an export that an import or a spreadsheet would change, and warns of them.
+//!
+//! An export writes exact bytes. An import by default reads its input as text: it guesses encoding, separator
+//! and header, and removes carriage returns and the quotes of spreadsheets. Some exports therefore come back
+//! unchanged only with options such as `--exact`. [`Caveats`] finds these options in three steps:
+//!
+//! 1. [`Caveats::record`] keeps the beginning of the output, from which an import makes its guesses.
+//! 2. [`Caveats::see`] examines each entry, and counts the entries that need each option.
+//! 3. [`Caveats::warnings`] tries an import on the recorded beginning, and names the options.
 //!
 //! Invariant: `import` restores the keys and values of an export, given the options that the warnings name.
 
@@ -19,13 +27,14 @@ pub(super) struct Caveats {
     /// The length of the complete rows in `start`.
     rows_bytes: usize,
     /// The number of entries that need `import --exact`.
-    exact: u64,
+    exact_entries: u64,
     /// The number of entries that need `import --escaped`.
-    escaped: u64,
-    /// The number of entries that need `import --formulas-as-text`.
-    marked: u64,
+    escaped_entries: u64,
+    /// The number of entries that need `import --formulas-as-text`, because the export has *marked* their
+    /// formulas as text with an apostrophe.
+    marked_entries: u64,
     /// The number of entries with formulas that are not marked as text.
-    formulas: u64,
+    formula_entries: u64,
     /// The key of the first entry with an unmarked formula.
     first_formula: Option<String>,
 }
@@ -37,10 +46,10 @@ impl Caveats {
             dialect,
             start: Vec::new(),
             rows_bytes: 0,
-            exact: 0,
-            escaped: 0,
-            marked: 0,
-            formulas: 0,
+            exact_entries: 0,
+            escaped_entries: 0,
+            marked_entries: 0,
+            formula_entries: 0,
             first_formula: None,
         }
     }
@@ -52,77 +61,108 @@ impl Caveats {
 
     /// Examines the key and value that were just written. `is_marked` says that they got apostrophes.
     pub(super) fn see(&mut self, key: &[u8], value: &[u8], is_marked: bool) {
+        // As long as `start` is not full, it ends with the row that was just written.
         if self.start.len() < START_BYTES {
             self.rows_bytes = self.start.len();
         }
-        let is_changed = |field: &[u8]| escape(field).len() != field.len();
-        // Without --escaped, an import would also remove these quotes.
-        let is_quoted = || self.format == Format::Tsv && is_enclosed(key, value);
-        self.escaped +=
-            u64::from(self.dialect.escaped && (is_changed(key) || is_changed(value) || is_quoted()));
-        self.exact += u64::from(self.needs_exact(key, value));
-        self.marked += u64::from(is_marked);
+        self.escaped_entries += u64::from(self.needs_escaped(key, value));
+        self.exact_entries += u64::from(self.needs_exact(key, value));
+        self.marked_entries += u64::from(is_marked);
         let formulas = Formulas::of(self.format, self.dialect.escaped);
         if formulas.is_some_and(|formulas| formulas.are_in(key) || formulas.are_in(value)) {
-            self.formulas += 1;
+            self.formula_entries += 1;
             self.first_formula.get_or_insert_with(|| shown(key));
         }
     }
 
-    /// Whether a reader of text would change this entry, at any position.
+    /// Whether this entry of an escaped export would change in an import without `--escaped`.
+    fn needs_escaped(&self, key: &[u8], value: &[u8]) -> bool {
+        if !self.dialect.escaped {
+            return false;
+        }
+        let has_escapes = |field: &[u8]| escape(field).len() != field.len();
+        if has_escapes(key) || has_escapes(value) {
+            return true;
+        }
+        // Without `--escaped`, an import also removes quotes that look like those of a spreadsheet.
+        self.format == Format::Tsv && is_enclosed(key, value)
+    }
+
+    /// Whether an import without `--exact` would change or refuse this entry, on whichever line it stands.
     fn needs_exact(&self, key: &[u8], value: &[u8]) -> bool {
-        let is_text = |bytes| str::from_utf8(bytes).is_ok();
-        let is_changed = |value: &[u8]| value.ends_with(b"\r") || str::from_utf8(value).is_err();
-        match (self.format, self.dialect.escaped) {
-            (Format::Tsv, true) => !key.is_empty() && key.iter().all(|byte| *byte == b' '),
-            (Format::Tsv, false) => {
-                let is_blank = !key.is_empty() && key.trim_ascii().is_empty();
-                is_blank || !is_text(key) || is_changed(value) || is_enclosed(key, value)
+        let is_utf8 = |bytes: &[u8]| str::from_utf8(bytes).is_ok();
+        // The value ends its line, where a reader of text removes carriage returns.
+        let is_value_changed = || value.ends_with(b"\r") || !is_utf8(value);
+        match self.format {
+            // A reader of text takes a key of white space for a missing key. Of all white space, only spaces
+            // have no escape.
+            Format::Tsv if self.dialect.escaped => !key.is_empty() && key.iter().all(|byte| *byte == b' '),
+            Format::Tsv => {
+                let is_key_blank = !key.is_empty() && key.trim_ascii().is_empty();
+                let is_key_changed = is_key_blank || !is_utf8(key);
+                is_key_changed || is_value_changed() || is_enclosed(key, value)
             }
-            (Format::Lines, false) => is_changed(value),
+            Format::Lines if !self.dialect.escaped => is_value_changed(),
             _ => false,
         }
     }
 
     /// The warnings for the complete export.
     pub(super) fn warnings(&self) -> Vec<String> {
-        let is_misread = |header| {
-            let dialect = Dialect { header, ..self.dialect };
-            self.format.can_be_escaped()
-                && !reads_as_written(self.format, self.dialect, dialect, &self.start, self.rows_bytes)
-        };
-        let has_no_header = self.dialect.header == Some(false);
+        self.import_warning().into_iter().chain(self.formula_warning()).collect()
+    }
+
+    /// Names the options that an import needs; `None` if it needs none.
+    fn import_warning(&self) -> Option<String> {
         // If an import would misread the beginning of the output, that counts as one entry.
-        let needs_exact = self.exact.max(u64::from(is_misread(self.dialect.header)));
-        let needs_no_header = u64::from(has_no_header && is_misread(None));
-        let needed = [
-            (needs_exact, "--exact"),
-            (needs_no_header, "--no-header"),
-            (self.escaped, "--escaped"),
-            (self.marked, "--formulas-as-text"),
-        ];
-        let options: Vec<_> =
-            needed.iter().filter(|(entries, _)| *entries > 0).map(|(_, option)| *option).collect();
-        let mut warnings = Vec::new();
-        if let Some(entries @ 1..) = needed.iter().map(|(entries, _)| *entries).max() {
-            let entries = counted(entries, "entry is", "entries are");
-            let at_least = if options.len() > 1 { "at least " } else { "" };
-            warnings.push(format!(
-                "{at_least}{entries} imported unchanged only with `import {}`",
-                options.join(" ")
-            ));
+        let exact_entries = self.exact_entries.max(u64::from(self.is_start_misread(self.dialect.header)));
+        let has_no_header = self.dialect.header == Some(false);
+        let needs_no_header = has_no_header && self.is_start_misread(None);
+
+        let mut options = Vec::new();
+        let mut entries_max = 0;
+        for (option, entries) in [
+            ("--exact", exact_entries),
+            ("--no-header", u64::from(needs_no_header)),
+            ("--escaped", self.escaped_entries),
+            ("--formulas-as-text", self.marked_entries),
+        ] {
+            if entries > 0 {
+                options.push(option);
+                entries_max = entries.max(entries_max);
+            }
         }
-        if let Some(key) = &self.first_formula {
-            warnings.push(format!(
-                "{} a cell that a spreadsheet would run as a formula, the first under the key {key}; --formulas-as-text \
-                 puts an apostrophe before such cells",
-                counted(self.formulas, "entry has", "entries have")
-            ));
+        if options.is_empty() {
+            return None;
         }
-        warnings
+        // One entry may need several options, so the largest count is only a lower bound then.
+        let at_least = if options.len() > 1 { "at least " } else { "" };
+        let entries = counted(entries_max, "entry is", "entries are");
+        Some(format!("{at_least}{entries} imported unchanged only with `import {}`", options.join(" ")))
+    }
+
+    /// Whether an import of text would find other entries in the recorded beginning than the export wrote.
+    /// `header` tells that import whether there is a header; with `None` it guesses.
+    fn is_start_misread(&self, header: Option<bool>) -> bool {
+        // The formats that can be escaped are `lines`, `tsv` and `csv`. JSON needs no such trial.
+        if !self.format.can_be_escaped() {
+            return false;
+        }
+        let import_dialect = Dialect { header, ..self.dialect };
+        !reads_as_written(self.format, self.dialect, import_dialect, &self.start, self.rows_bytes)
+    }
+
+    fn formula_warning(&self) -> Option<String> {
+        let key = self.first_formula.as_ref()?;
+        Some(format!(
+            "{} a cell that a spreadsheet would run as a formula, the first under the key {key}; \
+             --formulas-as-text puts an apostrophe before such cells",
+            counted(self.formula_entries, "entry has", "entries have")
+        ))
     }
 }
 
+/// Writes to `out`, and copies the first `START_BYTES` of the output to `start`.
 struct Recorder<'w> {
     start: &'w mut Vec<u8>,
     out: &'w mut dyn Write,
@@ -131,7 +171,8 @@ struct Recorder<'w> {
 impl Write for Recorder<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.out.write(bytes)?;
-        self.start.extend_from_slice(&bytes[..written.min(START_BYTES - self.start.len())]);
+        let room = START_BYTES - self.start.len();
+        self.start.extend_from_slice(&bytes[..written.min(room)]);
         Ok(written)
     }
 
@@ -190,7 +231,7 @@ mod tests {
         prop::collection::vec(prop::sample::select(&PIECES[..]), 0..3).prop_map(|pieces| pieces.concat())
     }
 
-    /// The output and its warnings; `None` if the format refuses an entry.
+    /// The output, and the warning that names options of `import`; `None` if the format refuses an entry.
     fn export(format: Format, dialect: Dialect, pairs: &Pairs) -> Option<(Vec<u8>, String)> {
         let mut rows = writer(format, dialect).unwrap();
         let mut out = Vec::new();
@@ -207,6 +248,13 @@ mod tests {
         rows.end(&mut out).unwrap();
         let advice = caveats.warnings().into_iter().filter(|warning| warning.contains("`import"));
         Some((out, advice.collect()))
+    }
+
+    /// The warning that names options of `import`, for an export with default options; empty if there is
+    /// none.
+    fn advice_for(format: Format, pairs: &Pairs) -> String {
+        let (_, advice) = export(format, Dialect::EXACT, pairs).unwrap();
+        advice
     }
 
     /// Reads `bytes` as `import` does with the options in `advice`.
@@ -234,8 +282,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(400))]
 
-        /// A tsv export with a quoted value, a blank key or the first entry `Key` came back changed, without a
-        /// warning.
+        /// The hard cases include tsv with a quoted value, a blank key, or `Key` as the first entry.
         #[test]
         fn every_export_comes_back_with_the_options_that_it_names(
             entries in prop::collection::btree_map(field(), field(), 0..4),
@@ -244,7 +291,10 @@ mod tests {
             for format in [Format::Lines, Format::Tsv, Format::Csv, Format::Jsonl, Format::Json] {
                 let mut pairs: Pairs = entries.clone().into_iter().collect();
                 if format == Format::Lines {
-                    for ((key, _), line) in pairs.iter_mut().zip(1..) { *key = format!("{line:012}").into(); }
+                    // This format holds only line numbers as keys.
+                    for ((key, _), line) in pairs.iter_mut().zip(1..) {
+                        *key = format!("{line:012}").into();
+                    }
                 }
                 let escaped = escaped && format.can_be_escaped();
                 let dialect = Dialect {
@@ -255,7 +305,8 @@ mod tests {
                 };
                 let Some((bytes, advice)) = export(format, dialect, &pairs) else { continue };
                 let shown = bytes.escape_ascii().to_string();
-                prop_assert_eq!(import(format, &bytes, &advice), Ok(pairs), "{:?}, {}: {}", format, advice, shown);
+                let imported = import(format, &bytes, &advice);
+                prop_assert_eq!(imported, Ok(pairs), "{:?}, {}: {}", format, advice, shown);
             }
         }
     }
@@ -266,7 +317,7 @@ mod tests {
             .map(|(key, value)| (key.into(), value.into()))
             .into();
         for format in [Format::Tsv, Format::Csv, Format::Jsonl, Format::Json] {
-            assert_eq!(export(format, Dialect::EXACT, &pairs).unwrap().1, "", "{format:?}");
+            assert_eq!(advice_for(format, &pairs), "", "{format:?}");
         }
     }
 
@@ -274,8 +325,8 @@ mod tests {
     fn a_first_row_longer_than_the_examined_start_is_judged_too() {
         let long = |piece: &str| vec![(b"k".to_vec(), piece.repeat(START_BYTES).into_bytes())];
         for format in [Format::Tsv, Format::Csv] {
-            assert_eq!(export(format, Dialect::EXACT, &long("é")).unwrap().1, "", "{format:?}");
+            assert_eq!(advice_for(format, &long("é")), "", "{format:?}");
         }
-        assert!(export(Format::Tsv, Dialect::EXACT, &long("\ra")).unwrap().1.contains("--exact"));
+        assert!(advice_for(Format::Tsv, &long("\ra")).contains("--exact"));
     }
 }

@@ -1,7 +1,18 @@
-//! Writes the entries of one keyspace, or of all, as rows.
+//! Writes the entries of an export as rows, into a file or to standard output.
+//!
+//! [`write_rows`] opens the output, and writes the keyspace of the place in key order. With
+//! `--all-namespaces`, every namespace follows. Each row passes these steps:
+//!
+//! 1. Its value is read. With `--skip-damaged`, a damaged entry is counted and left out.
+//! 2. With `--table`, the key and the value are converted for the typed table.
+//! 3. The writer of the format writes the row. If the format cannot hold it, the export fails.
+//! 4. [`Caveats`] examines the row, for the warnings about a later import.
+//!
+//! A regular file gets its name only when the export is complete.
 
 use std::borrow::Cow;
 use std::io::Write;
+use std::path::Path;
 
 use pentad_engine::Timestamp;
 use pentad_keyspace::tables::{CATALOG, split_catalog_key};
@@ -17,18 +28,28 @@ use crate::place::Place;
 use crate::progress::Progress;
 use crate::real_path::real_path;
 use crate::verbs::export::caveats::Caveats;
-use crate::verbs::export::run::is_standard;
+use crate::verbs::export::run::is_standard_output;
 use crate::verbs::keys::tables::TableRows;
+
+/// The writer of a format, and the settings with which it was made.
+pub(super) struct RowFormat {
+    pub(super) writer: Box<dyn WriteRows>,
+    pub(super) format: Format,
+    pub(super) dialect: Dialect,
+}
 
 /// An export of rows in progress.
 struct Export<'e> {
-    rows: Box<dyn WriteRows>,
+    writer: Box<dyn WriteRows>,
     format: Format,
     dialect: Dialect,
+    /// The typed table of `--table`.
     table: Option<&'e TableRows>,
+    /// The output.
     target: Target,
     policy: Policy,
     progress: &'e Progress,
+    /// The counts so far.
     exported: Unpacked,
     caveats: Caveats,
 }
@@ -37,29 +58,19 @@ struct Export<'e> {
 pub(super) fn write_rows(
     place: &Place,
     table: Option<&TableRows>,
-    rows: Box<dyn WriteRows>,
-    (format, dialect): (Format, Dialect),
+    row_format: RowFormat,
     arguments: &ExportArgs,
     policy: Policy,
     progress: &Progress,
 ) -> Result<Unpacked> {
-    let path = &arguments.path;
-    let target = if is_standard(path) {
-        Target::standard()
-    } else {
-        if let Some(directory) = place.directory()
-            && real_path(path)?.starts_with(real_path(directory)?)
-        {
-            let text = format!("cannot export to {}: it is inside the store", path.display());
-            return Err(Failure::Refused(text));
-        }
-        Target::file(path, policy.force)?
-    };
+    let RowFormat { writer, format, dialect } = row_format;
+    let target = open_target(place, &arguments.path, policy.force)?;
     let exported = Unpacked::default();
     let caveats = Caveats::new(format, dialect);
-    let mut export = Export { rows, format, dialect, table, target, policy, progress, exported, caveats };
+    let mut export = Export { writer, format, dialect, table, target, policy, progress, exported, caveats };
     match export.write_all(place, arguments.all_namespaces) {
         Ok(()) => {}
+        // The reader of the output has left, as `head` does, so the state needs no description.
         Err(Failure::ClosedPipe) => return Err(Failure::ClosedPipe),
         Err(failure) => {
             let mut state = export.target.abandon(export.exported.entries);
@@ -73,79 +84,134 @@ pub(super) fn write_rows(
     Ok(Unpacked { warnings: export.caveats.warnings(), ..export.exported })
 }
 
+/// Opens standard output or the file at `path`. Refuses a file inside the directory of the store.
+fn open_target(place: &Place, path: &Path, force: bool) -> Result<Target> {
+    if is_standard_output(path) {
+        return Ok(Target::standard());
+    }
+    if let Some(directory) = place.directory()
+        && real_path(path)?.starts_with(real_path(directory)?)
+    {
+        let text = format!("cannot export to {}: it is inside the store", path.display());
+        return Err(Failure::Refused(text));
+    }
+    Target::file(path, force)
+}
+
 impl Export<'_> {
     fn write_all(&mut self, place: &Place, all_namespaces: bool) -> Result<()> {
         let Namespaces { names, fault } =
             if all_namespaces { wait(place.namespaces(place.consistency()))? } else { Namespaces::default() };
+        // A fault means that damage may hide some namespaces.
         if let Some(fault) = fault {
             self.exported.leave_out(Failure::Damage(fault), self.policy, self.progress)?;
         }
-        let begun = self.rows.begin(&mut self.caveats.record(self.target.stream()));
+        let begun = self.writer.begin(&mut self.caveats.record(self.target.stream()));
         begun.map_err(|error| self.target.failure(error))?;
         self.write_keyspace(place, None)?;
         for name in &names {
-            let before = self.exported.entries;
-            self.write_keyspace(&place.part(name, false)?, Some(name))?;
-            if self.exported.entries == before {
-                let written = self.rows.write_namespace(name, self.target.stream());
-                written.map_err(|error| self.target.failure(error))?;
-            }
-            self.exported.namespaces += 1;
+            self.write_namespace(place, name)?;
         }
-        self.rows.end(self.target.stream()).map_err(|error| self.target.failure(error))
+        self.writer.end(self.target.stream()).map_err(|error| self.target.failure(error))
     }
 
-    fn write_keyspace(&mut self, place: &Place, namespace: Option<&str>) -> Result<()> {
-        let holds_deadlines = matches!(self.format, Format::Jsonl | Format::Json);
-        let mut listed = 0;
-        for row in
-            place.rows(Scan { values: Values::Short, deadlines: true, ..Scan::new(place.range.clone()) })?
-        {
-            interrupt::check()?;
-            listed += 1;
-            let format = self.format.name();
-            let refused = |key: &[u8], why: &str| {
-                let within =
-                    namespace.map(|name| format!(" of the namespace {}", escape_key(name.as_bytes())));
-                let key = escape_key(key);
-                let within = within.unwrap_or_default();
-                Failure::Refused(format!("{format} cannot hold key {key}{within}: {why}"))
-            };
-            let row = row.map_err(Failure::from).and_then(|row| Ok((value_of(place, &row, &refused)?, row)));
-            let (value, Row { key, deadline, .. }) = match row {
-                Ok(row) => row,
-                // The rows after a damaged one still follow.
-                Err(failure) => {
-                    self.exported.leave_out(failure, self.policy, self.progress)?;
-                    continue;
-                }
-            };
-            if namespace == Some(CATALOG) && is_of_dropped_namespace(place, &key)? {
-                continue;
-            }
-            let (key, value) = match self.table {
-                Some(table) => table.exported(&key, value).map_err(|why| refused(&key, why))?,
-                None => (key, value),
-            };
-            let entry = Entry { key: &key, value: &value, deadline: deadline.map(Timestamp), namespace };
-            match write_entry(&mut *self.rows, self.dialect, entry, &mut self.caveats, self.target.stream()) {
-                Ok(()) => {}
-                Err(WriteError::Io(error)) => return Err(self.target.failure(error)),
-                Err(WriteError::Refused(why)) => return Err(refused(&key, &why)),
-            }
-            let bytes = (key.len() + value.len()) as u64;
-            self.exported.entries += 1;
-            self.exported.bytes += bytes;
-            self.exported.lost_deadlines += u64::from(deadline.is_some() && !holds_deadlines);
-            self.progress.add(bytes);
+    fn write_namespace(&mut self, place: &Place, name: &str) -> Result<()> {
+        let entries_before = self.exported.entries;
+        let create = false;
+        self.write_keyspace(&place.part(name, create)?, Some(name))?;
+        // A namespace without entries gets a row of its own, so that an import creates it too.
+        if self.exported.entries == entries_before {
+            let written = self.writer.write_namespace(name, self.target.stream());
+            written.map_err(|error| self.target.failure(error))?;
         }
-        self.exported.count_unnamed(place, listed)
+        self.exported.namespaces += 1;
+        Ok(())
+    }
+
+    /// Writes the entries of `place`. Each row names `namespace`, if there is one.
+    fn write_keyspace(&mut self, place: &Place, namespace: Option<&str>) -> Result<()> {
+        let mut scanned_rows = 0;
+        let scan = Scan { values: Values::Short, deadlines: true, ..Scan::new(place.range.clone()) };
+        for row in place.rows(scan)? {
+            interrupt::check()?;
+            scanned_rows += 1;
+            let with_value = row.map_err(Failure::from).and_then(|row| {
+                let value = self.value_of(place, namespace, &row)?;
+                Ok((row, value))
+            });
+            match with_value {
+                Ok((row, value)) => self.write_row(place, namespace, row, value)?,
+                // `leave_out` returns the failure, unless it is damage that the user wants to skip.
+                Err(failure) => self.exported.leave_out(failure, self.policy, self.progress)?,
+            }
+        }
+        // A scan does not show the entries that are stored by hash only. They are counted for a warning.
+        self.exported.count_unnamed(place, scanned_rows)
+    }
+
+    /// The whole value of a row. The scan may have left out a long value, which is then read here. A value
+    /// that is too long for a row is refused before it is read.
+    fn value_of(&self, place: &Place, namespace: Option<&str>, row: &Row) -> Result<Bytes> {
+        let view = place.held()?;
+        let lookup = Lookup::Key(&row.key);
+        let length = match &row.value {
+            Some(value) => value.len() as u64,
+            None => wait(view.info(lookup))?.map_or(0, |info| info.length),
+        };
+        if length > ROW_VALUE_BYTES_MAX {
+            let why = format!(
+                "its value has {length} bytes, and the limit for rows is {ROW_VALUE_BYTES_MAX}; use dir"
+            );
+            return Err(self.refusal(namespace, &row.key, &why));
+        }
+        let value = if row.value.is_some() { row.value.clone() } else { wait(view.get(lookup))? };
+        value.ok_or_else(|| {
+            Failure::Damage(format!("key {} is listed, but has no value", escape_key(&row.key)))
+        })
+    }
+
+    /// Writes one row with its whole `value`, and counts it.
+    fn write_row(&mut self, place: &Place, namespace: Option<&str>, row: Row, value: Bytes) -> Result<()> {
+        let Row { key, deadline, .. } = row;
+        if namespace == Some(CATALOG) && is_of_dropped_namespace(place, &key)? {
+            return Ok(());
+        }
+        let (key, value) = match self.table {
+            Some(table) => table.exported(&key, value).map_err(|why| self.refusal(namespace, &key, why))?,
+            None => (key, value),
+        };
+        let entry = Entry { key: &key, value: &value, deadline: deadline.map(Timestamp), namespace };
+        match write_entry(&mut *self.writer, self.dialect, entry, &mut self.caveats, self.target.stream()) {
+            Ok(()) => {}
+            Err(WriteError::Io(error)) => return Err(self.target.failure(error)),
+            Err(WriteError::Refused(why)) => return Err(self.refusal(namespace, &key, &why)),
+        }
+
+        let bytes = (key.len() + value.len()) as u64;
+        let holds_deadlines = matches!(self.format, Format::Jsonl | Format::Json);
+        self.exported.entries += 1;
+        self.exported.bytes += bytes;
+        self.exported.lost_deadlines += u64::from(deadline.is_some() && !holds_deadlines);
+        self.progress.add(bytes);
+        Ok(())
+    }
+
+    /// The failure for an entry that the format cannot hold.
+    fn refusal(&self, namespace: Option<&str>, key: &[u8], why: &str) -> Failure {
+        let format = self.format.name();
+        let key = escape_key(key);
+        let within = match namespace {
+            Some(name) => format!(" of the namespace {}", escape_key(name.as_bytes())),
+            None => String::new(),
+        };
+        Failure::Refused(format!("{format} cannot hold key {key}{within}: {why}"))
     }
 }
 
-/// Whether a catalog record belongs to a namespace that no longer exists.
+/// Whether a catalog record belongs to a namespace that no longer exists. The *catalog* is the internal
+/// namespace that records the key type of each table.
 ///
-/// Versions before 0.1.3 and `pentad-engine` leave the records of tables behind when they drop a namespace.
+/// `pentad-engine`, and all versions before 0.1.3, leave those records behind when they drop a namespace.
 fn is_of_dropped_namespace(place: &Place, record: &[u8]) -> Result<bool> {
     let Some((namespace, _)) = split_catalog_key(record) else { return Ok(false) };
     match wait(place.held()?.namespace(namespace)) {
@@ -155,34 +221,22 @@ fn is_of_dropped_namespace(place: &Place, record: &[u8]) -> Result<bool> {
     }
 }
 
-/// The value of a row. A value that is too long for a row is refused before it is read.
-fn value_of(place: &Place, row: &Row, refused: &dyn Fn(&[u8], &str) -> Failure) -> Result<Bytes> {
-    let view = place.held()?;
-    let lookup = Lookup::Key(&row.key);
-    let length = match &row.value {
-        Some(value) => value.len() as u64,
-        None => wait(view.info(lookup))?.map_or(0, |info| info.length),
-    };
-    if length > ROW_VALUE_BYTES_MAX {
-        let why =
-            format!("its value has {length} bytes, and the limit for rows is {ROW_VALUE_BYTES_MAX}; use dir");
-        return Err(refused(&row.key, &why));
-    }
-    let value = if row.value.is_some() { row.value.clone() } else { wait(view.get(lookup))? };
-    value.ok_or_else(|| Failure::Damage(format!("key {} is listed, but has no value", escape_key(&row.key))))
-}
-
-/// Writes one entry, with its formulas marked if the dialect says so, and shows it to `caveats`.
+/// Writes one entry, and shows it to `caveats`. With `--formulas-as-text`, it first *marks* each cell that a
+/// spreadsheet would run as a formula, with a leading apostrophe.
 pub(super) fn write_entry(
-    rows: &mut dyn WriteRows,
+    writer: &mut dyn WriteRows,
     dialect: Dialect,
     entry: Entry<'_>,
     caveats: &mut Caveats,
     out: &mut dyn Write,
 ) -> Result<(), WriteError> {
-    let [key, value] = [entry.key, entry.value]
-        .map(|field| dialect.marked_formulas.map_or(Cow::Borrowed(field), |formulas| formulas.mark(field)));
-    rows.write_row(Entry { key: &key, value: &value, ..entry }, &mut caveats.record(out))?;
-    caveats.see(&key, &value, key.len() + value.len() > entry.key.len() + entry.value.len());
+    let [key, value] = [entry.key, entry.value].map(|field| match dialect.marked_formulas {
+        Some(formulas) => formulas.mark(field),
+        None => Cow::Borrowed(field),
+    });
+    writer.write_row(Entry { key: &key, value: &value, ..entry }, &mut caveats.record(out))?;
+    // Marking only adds bytes.
+    let is_marked = key.len() + value.len() > entry.key.len() + entry.value.len();
+    caveats.see(&key, &value, is_marked);
     Ok(())
 }

@@ -1,4 +1,12 @@
-//! The steps of an export: select the format, write one view, report.
+//! `pentad export`: writes one view of a store to a file of rows, a directory tree, or another store.
+//!
+//! 1. [`run`] checks the options, and chooses the output. A URL names another store, which gets a copy. Any
+//!    other path gets the format of `--format`, or the format that its extension suggests.
+//! 2. `export` opens one view of the store, and passes it to `write_store` or `write_files`.
+//! 3. `export` prints a summary, and warns of everything that the output lacks, such as deadlines, leases,
+//!    the key types of tables, and other namespaces.
+//!
+//! If `--skip-damaged` has left out entries, the command fails at the end, although the output is usable.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -19,66 +27,85 @@ use crate::session::{self, Session};
 use crate::text::human;
 use crate::text::json::insert_bytes;
 use crate::verbs::copy::{Copied, copy_store, leased_keys_of, tables_of};
-use crate::verbs::export::rows::write_rows;
+use crate::verbs::export::rows::{RowFormat, write_rows};
 use crate::verbs::keys::tables::{Table, TableRows};
 
 /// Writes all entries.
 pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
     if arguments.skip_damaged && matches!(global.address()?, Address::Bucket(_)) {
-        // A scan of such a store cannot continue after a damaged block.
+        // A scan of a bucket cannot continue after a damaged block. So this call refuses the option.
         Session::of(global)?.check_directory("--skip-damaged")?;
     }
     if arguments.all_namespaces && global.namespace().is_some() {
         return Err(Failure::Usage("--all-namespaces and --namespace cannot be used together".to_owned()));
     }
     if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::resolve(&arguments.path)? {
+        // `--namespace` selects only the source.
         let target = Session { namespace: None, ..Session::new(global, address) };
         return export(global, arguments, |place, _| write_store(place, &target, arguments));
     }
     check_compression(arguments)?;
     let format = select_format(arguments)?;
     check_options(arguments, format)?;
+    export(global, arguments, |place, table| write_files(place, table, format, arguments))
+}
+
+/// Writes `place`, or its `table`, as rows or as a directory tree.
+fn write_files(
+    place: &Place,
+    table: Option<Table>,
+    format: Format,
+    arguments: &ExportArgs,
+) -> Result<Unpacked> {
+    let dialect = dialect_of(arguments, format);
+    let policy = Policy { force: arguments.force, skip_damaged: arguments.skip_damaged };
+    let table = table.map(|table| TableRows::of(place, table)).transpose()?;
+    let progress = Progress::new("exporting", None);
+    let result = match writer(format, dialect) {
+        Some(writer) => {
+            let row_format = RowFormat { writer, format, dialect };
+            write_rows(place, table.as_ref(), row_format, arguments, policy, &progress)
+        }
+        // The format `dir` has no rows. It writes one file for each entry.
+        None => unpack(place, &arguments.path, policy, &progress),
+    };
+    progress.clear();
+
+    let mut exported = result?;
+    exported.warnings.extend(lost_leases(place));
+    if table.is_none() {
+        exported.warnings.extend(lost_types(place, arguments.all_namespaces));
+    }
+    if !arguments.drop_keys
+        && let (Some(table), Some(name)) = (&table, &arguments.table)
+    {
+        exported.warnings.push(table.import_note(name));
+    }
+    Ok(exported)
+}
+
+/// The options of the format that the arguments select.
+fn dialect_of(arguments: &ExportArgs, format: Format) -> Dialect {
     let marked_formulas =
         if arguments.formulas_as_text { Formulas::of(format, arguments.escaped) } else { None };
-    let dialect = Dialect {
+    Dialect {
         escaped: arguments.escaped,
         header: arguments.no_header.then_some(false),
         drop_keys: arguments.drop_keys,
         marked_formulas,
         ..Dialect::EXACT
-    };
-    let policy = Policy { force: arguments.force, skip_damaged: arguments.skip_damaged };
-    export(global, arguments, |place, table| {
-        let table = table.map(|table| TableRows::of(place, table)).transpose()?;
-        let progress = Progress::new("exporting", None);
-        let exported = match writer(format, dialect) {
-            None => unpack(place, &arguments.path, policy, &progress),
-            Some(rows) => {
-                write_rows(place, table.as_ref(), rows, (format, dialect), arguments, policy, &progress)
-            }
-        };
-        progress.clear();
-        let mut exported = exported?;
-        exported.warnings.extend(lost_leases(place));
-        if table.is_none() {
-            exported.warnings.extend(lost_types(place, arguments.all_namespaces));
-        }
-        if !arguments.drop_keys
-            && let (Some(table), Some(name)) = (&table, &arguments.table)
-        {
-            exported.warnings.push(table.import_note(name));
-        }
-        Ok(exported)
-    })
+    }
 }
 
-/// Warns of the keys that have a lease of etcd, because no file keeps it.
+/// A warning if some keys have a lease of etcd, because no file keeps leases.
 fn lost_leases(place: &Place) -> Option<String> {
-    match place.held().and_then(|view| leased_keys_of(place, view, 1)) {
+    // One key suffices as an example.
+    let limit = 1;
+    match place.held().and_then(|view| leased_keys_of(place, view, limit)) {
         Ok(leased) => leased.iter().next().map(|example| {
             format!(
-                "keys with a lease of etcd, such as {}, would never expire after an import; `pentad backup` keeps \
-                 the leases",
+                "keys with a lease of etcd, such as {}, would never expire after an import; `pentad backup` \
+                 keeps the leases",
                 escape_key(example)
             )
         }),
@@ -87,35 +114,39 @@ fn lost_leases(place: &Place) -> Option<String> {
     }
 }
 
-/// Names the tables whose rows are in the file without their key types.
-fn lost_types(place: &Place, has_namespaces: bool) -> Option<String> {
-    let tables = || {
-        let mut names = vec![place.name().to_owned()];
-        if has_namespaces {
-            let all = wait(place.namespaces(place.consistency()))?;
-            if place.range == KeyRange::ALL && all.names.iter().any(|name| name == CATALOG) {
-                return Ok(Vec::new());
-            }
-            names.extend(all.of_users().names);
-        }
-        let mut tables = Vec::new();
-        for name in names {
-            tables.extend(tables_of(place.held()?, &name, &place.range)?.into_iter().map(|table| table.name));
-        }
-        Ok::<_, Failure>(tables)
-    };
-    match tables() {
+/// A warning that names the tables whose rows are in the output without their key types.
+fn lost_types(place: &Place, all_namespaces: bool) -> Option<String> {
+    match tables_without_types(place, all_namespaces) {
         Ok(tables) if tables.is_empty() => None,
         Ok(tables) => Some(format!(
-            "this export lacks the key types of its tables: {}; --table NAME writes typed rows, and `pentad copy` or \
-             an export of everything with --all-namespaces keeps the types",
+            "this export lacks the key types of its tables: {}; --table NAME writes typed rows, and \
+             `pentad copy` or an export of everything with --all-namespaces keeps the types",
             human::first_names(&tables)
         )),
         Err(failure) => Some(format!("cannot tell whether exported rows belong to tables: {failure}")),
     }
 }
 
-/// Runs `write` on one view, and reports the result.
+fn tables_without_types(place: &Place, all_namespaces: bool) -> Result<Vec<String>> {
+    let mut keyspace_names = vec![place.name().to_owned()];
+    if all_namespaces {
+        let namespaces = wait(place.namespaces(place.consistency()))?;
+        // The catalog is the namespace that records the key types. An export of everything includes it.
+        let has_catalog = namespaces.names.iter().any(|name| name == CATALOG);
+        if place.range == KeyRange::ALL && has_catalog {
+            return Ok(Vec::new());
+        }
+        keyspace_names.extend(namespaces.of_users().names);
+    }
+    let mut table_names = Vec::new();
+    for keyspace_name in keyspace_names {
+        let tables = tables_of(place.held()?, &keyspace_name, &place.range)?;
+        table_names.extend(tables.into_iter().map(|table| table.name));
+    }
+    Ok(table_names)
+}
+
+/// Runs `write` on one view, which is limited to the selected keys. Then reports the result.
 fn export(
     global: &Global,
     arguments: &ExportArgs,
@@ -124,34 +155,30 @@ fn export(
     interrupt::watch()?;
     let begun = Instant::now();
     let range = arguments.selection.range(global)?;
-    let (exported, sequence, Namespaces { names: others, fault }) =
-        session::read(global, arguments.reading, AsOf { at: arguments.selection.at }, |place| {
-            let sequence = place.held()?.sequence();
-            let table = arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()?;
-            let Selection { prefix, from_key, to_key, .. } = &arguments.selection;
-            let range = match &table {
-                Some(table) => table.range(prefix.as_deref(), from_key.as_deref(), to_key.as_deref())?,
-                None => range,
-            };
-            let exported = write(&place.limited_to(range), table)?;
-            let omits_others =
-                global.namespace().is_none() && !arguments.all_namespaces && arguments.table.is_none();
-            let others = if omits_others {
-                wait(place.namespaces(place.consistency()))?.of_users()
-            } else {
-                Namespaces::default()
-            };
-            Ok((exported, sequence, others))
-        })?;
+    let as_of = AsOf { at: arguments.selection.at };
+    let (exported, sequence, omitted) = session::read(global, arguments.reading, as_of, |place| {
+        let sequence = place.held()?.sequence();
+        let table = arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()?;
+        // With `--table`, the prefix and the bounds are typed keys of that table.
+        let Selection { prefix, from_key, to_key, .. } = &arguments.selection;
+        let range = match &table {
+            Some(table) => table.range(prefix.as_deref(), from_key.as_deref(), to_key.as_deref())?,
+            None => range,
+        };
+        let exported = write(&place.limited_to(range), table)?;
+        let omitted = omitted_namespaces(global, arguments, place)?;
+        Ok((exported, sequence, omitted))
+    })?;
+
     // If the rows go to standard output, nothing else may be written there.
-    if !is_standard(&arguments.path) {
+    if !is_standard_output(&arguments.path) {
         report(global, arguments, &exported, sequence, begun.elapsed())?;
     }
-    let unknown = fault.map(|fault| format!("namespaces may be missing from this export: {fault}"));
-    let notes = exported.warnings.iter().cloned().chain(losses(&exported));
-    for note in notes.chain(namespaces_left_out(&others)).chain(unknown) {
-        warn(&note);
+    for warning in &exported.warnings {
+        warn(warning);
     }
+    warn_of_losses(&exported);
+    warn_of_omitted_namespaces(&omitted);
     match exported.damaged {
         0 => Ok(()),
         entries => {
@@ -161,34 +188,48 @@ fn export(
     }
 }
 
-/// Names the data that no option of `import` restores.
-fn losses(exported: &Unpacked) -> impl Iterator<Item = String> {
-    [
-        (
-            exported.lost_deadlines,
-            "lost the time to live and would never expire after an import; jsonl and json keep it",
-        ),
-        (
-            exported.unnamed,
-            "stored by hash only cannot be exported without a key; `pentad backup` includes everything",
-        ),
-    ]
-    .into_iter()
-    .filter(|(entries, _)| *entries > 0)
-    .map(|(entries, loss)| format!("{} {loss}", human::counted(entries, "entry", "entries")))
+/// The namespaces that the user may expect in the output, and that it lacks. There are none if the user has
+/// chosen a namespace, all namespaces, or a table.
+fn omitted_namespaces(global: &Global, arguments: &ExportArgs, place: &Place) -> Result<Namespaces> {
+    let has_chosen = global.namespace().is_some() || arguments.all_namespaces || arguments.table.is_some();
+    if has_chosen {
+        return Ok(Namespaces::default());
+    }
+    Ok(wait(place.namespaces(place.consistency()))?.of_users())
 }
 
-/// Names the namespaces that are missing from an export of the main keyspace.
-fn namespaces_left_out(names: &[String]) -> Option<String> {
-    (!names.is_empty()).then(|| {
-        format!(
-            "{} not in this export: {}; --all-namespaces writes all to jsonl, and --namespace NAME exports one",
-            human::counted(names.len() as u64, "namespace is", "namespaces are"),
-            human::first_names(names)
-        )
-    })
+/// Warns of the data that no option of `import` restores.
+fn warn_of_losses(exported: &Unpacked) {
+    if exported.lost_deadlines > 0 {
+        warn(&format!(
+            "{} lost the time to live and would never expire after an import; jsonl and json keep it",
+            human::counted(exported.lost_deadlines, "entry", "entries")
+        ));
+    }
+    if exported.unnamed > 0 {
+        warn(&format!(
+            "{} stored by hash only cannot be exported without a key; `pentad backup` includes everything",
+            human::counted(exported.unnamed, "entry", "entries")
+        ));
+    }
 }
 
+fn warn_of_omitted_namespaces(omitted: &Namespaces) {
+    if !omitted.names.is_empty() {
+        warn(&format!(
+            "{} not in this export: {}; --all-namespaces writes all to jsonl, and \
+             --namespace NAME exports one",
+            human::counted(omitted.names.len() as u64, "namespace is", "namespaces are"),
+            human::first_names(&omitted.names)
+        ));
+    }
+    // Damage may hide further namespaces.
+    if let Some(fault) = &omitted.fault {
+        warn(&format!("namespaces may be missing from this export: {fault}"));
+    }
+}
+
+/// Prints the summary, as a line or as JSON. `sequence` is the commit of the view.
 fn report(
     global: &Global,
     arguments: &ExportArgs,
@@ -215,28 +256,28 @@ fn report(
 
 /// Refuses a path that promises a compressor other than gzip. With `--format`, it only warns.
 fn check_compression(arguments: &ExportArgs) -> Result<()> {
-    if let Some(extension) = other_compression(&arguments.path)
-        && arguments.format != Some(Format::Dir)
-        && !arguments.path.is_dir()
-    {
-        let path = arguments.path.display();
-        let advice = format!(
-            "export writes .gz, but not .{extension}; pipe `export - --format FORMAT` into the compressor"
-        );
-        if arguments.format.is_none() {
-            return Err(Failure::Usage(format!("cannot export to {path}: {advice}")));
-        }
-        // Existing scripts rely on such a file, for example as their backup.
-        warn(&format!("{path} will not be compressed: {advice}"));
+    let Some(extension) = other_compression(&arguments.path) else { return Ok(()) };
+    // A directory may have any name.
+    if arguments.format == Some(Format::Dir) || arguments.path.is_dir() {
+        return Ok(());
     }
+    let path = arguments.path.display();
+    let advice = format!(
+        "export writes .gz, but not .{extension}; pipe `export - --format FORMAT` into the compressor"
+    );
+    if arguments.format.is_none() {
+        return Err(Failure::Usage(format!("cannot export to {path}: {advice}")));
+    }
+    // A refusal would break the scripts that rely on such a file, for example as their backup.
+    warn(&format!("{path} will not be compressed: {advice}"));
     Ok(())
 }
 
 /// The format that `--format` names, or else the format that the path suggests.
 fn select_format(arguments: &ExportArgs) -> Result<Format> {
-    let standard = is_standard(&arguments.path);
+    let is_stdout = is_standard_output(&arguments.path);
     let format = match arguments.format {
-        Some(Format::Dir) if standard => {
+        Some(Format::Dir) if is_stdout => {
             return Err(Failure::Usage(
                 "a directory cannot be written to standard output; name its path".to_owned(),
             ));
@@ -245,23 +286,28 @@ fn select_format(arguments: &ExportArgs) -> Result<Format> {
             return Err(Failure::Usage("simd-r-drive is a format of import, not of export".to_owned()));
         }
         Some(format) => format,
-        None if standard => {
+        None if is_stdout => {
             let text = "standard output has no file extension; name the output format with --format";
             return Err(Failure::Usage(text.to_owned()));
         }
-        None => match Format::of_extension(&arguments.path) {
-            Some(format) => format,
-            None if is_other_file(&arguments.path) => {
-                let path = arguments.path.display();
-                return Err(Failure::Usage(format!(
-                    "cannot infer the format of {path}: --format lines, tsv, csv, jsonl or json writes a \
-                     file, --format dir a directory of that name"
-                )));
-            }
-            None => Format::Dir,
-        },
+        None => infer_format(&arguments.path)?,
     };
     Ok(format)
+}
+
+/// The format that the extension of `path` suggests. A path that does not look like a file means a directory.
+fn infer_format(path: &Path) -> Result<Format> {
+    if let Some(format) = Format::of_extension(path) {
+        return Ok(format);
+    }
+    if is_unsupported_file(path) {
+        let path = path.display();
+        return Err(Failure::Usage(format!(
+            "cannot infer the format of {path}: --format lines, tsv, csv, jsonl or json writes a file, \
+             --format dir a directory of that name"
+        )));
+    }
+    Ok(Format::Dir)
 }
 
 /// Refuses the options that do not apply to `format`.
@@ -292,32 +338,29 @@ fn check_options(arguments: &ExportArgs, format: Format) -> Result<()> {
 }
 
 /// Whether `path` has the extension of an unsupported file type. The user then does not expect a directory.
-fn is_other_file(path: &Path) -> bool {
+fn is_unsupported_file(path: &Path) -> bool {
     const EXTENSIONS: [&str; 25] = [
         "avro", "bin", "bson", "cbor", "dat", "db", "gz", "gzip", "htm", "html", "ini", "log", "md", "ods",
         "parquet", "pdf", "sql", "sqlite", "tar", "toml", "xls", "xlsx", "xml", "yaml", "yml",
     ];
     let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
-    !path.is_dir() && EXTENSIONS.iter().any(|other| extension.eq_ignore_ascii_case(other))
+    !path.is_dir() && EXTENSIONS.iter().any(|unsupported| extension.eq_ignore_ascii_case(unsupported))
 }
 
-pub(super) fn is_standard(path: &Path) -> bool {
+pub(super) fn is_standard_output(path: &Path) -> bool {
     path == Path::new("-")
 }
 
 /// Copies the entries into another store.
 fn write_store(place: &Place, target: &Session<'_>, arguments: &ExportArgs) -> Result<Unpacked> {
-    let ExportArgs {
-        format: None,
-        escaped: false,
-        no_header: false,
-        drop_keys: false,
-        formulas_as_text: false,
-        ..
-    } = arguments
-    else {
+    let has_format_option = arguments.format.is_some()
+        || arguments.escaped
+        || arguments.no_header
+        || arguments.drop_keys
+        || arguments.formulas_as_text;
+    if has_format_option {
         return Err(Failure::Usage("a URL names a store, so format options do not apply".to_owned()));
-    };
+    }
     if arguments.skip_damaged {
         return Err(Failure::Usage("--skip-damaged is not available for an export to a URL".to_owned()));
     }
