@@ -159,7 +159,7 @@ async fn a_write_that_never_left_is_not_of_unknown_outcome() {
 
 /// 500 concurrent writes and then 500 concurrent reads share one client, and each gets its reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_that_are_made_together_travel_together() {
+async fn each_of_many_concurrent_calls_gets_its_reply() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await;
