@@ -1,4 +1,7 @@
-//! Counts client calls by kind: their durations and failures.
+//! Counts the calls of clients by kind: their durations and their failures.
+//!
+//! The server starts a `Timer` when a call arrives, and passes it to `Calls::finished` with the result.
+//! Counting takes no lock. The metrics and the status page read the counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -39,18 +42,22 @@ pub(crate) enum CallKind {
     Turn,
 }
 
-/// Above the number of failure kinds. A higher number counts as 0, which is unspecified.
+/// The number of failure counters for each kind of call. It exceeds every number that the protocol gives to a
+/// `FailureKind`. A failure with a number out of this range counts as kind 0, `Unspecified`.
 const FAILURES_MAX: usize = 32;
 
 /// The calls that a node has answered.
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
+    /// Indexed by `CallKind`.
     kinds: [Kind; CALLS.len()],
 }
 
+/// The counters of one kind of call.
 #[derive(Debug, Default)]
 struct Kind {
     durations: Durations,
+    /// Indexed by the number of the `FailureKind`.
     failures: [AtomicU64; FAILURES_MAX],
 }
 
@@ -71,11 +78,11 @@ impl Timer {
 impl Calls {
     /// Counts a call that has just finished.
     pub(crate) fn finished(&self, timer: Timer, failure: Option<&Failure>) {
-        let kind = &self.kinds[timer.kind as usize];
-        kind.durations.record(timer.begun.elapsed());
+        let counters = &self.kinds[timer.kind as usize];
+        counters.durations.record(timer.begun.elapsed());
         if let Some(failure) = failure {
             let number = usize::try_from(failure.kind).ok().filter(|number| *number < FAILURES_MAX);
-            kind.failures[number.unwrap_or(0)].fetch_add(1, Ordering::Relaxed);
+            counters.failures[number.unwrap_or(0)].fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -84,12 +91,13 @@ impl Calls {
         std::array::from_fn(|kind| self.kinds[kind].durations.read())
     }
 
-    /// The failures so far: the kind of the call, the kind of the failure, and the number.
+    /// The failures so far, each as the name of the call, the name of the failure, and a count above zero.
     pub(crate) fn failures(&self) -> impl Iterator<Item = (&'static str, String, u64)> {
-        CALLS.iter().zip(&self.kinds).flat_map(|(call, kind)| {
-            let counts = kind.failures.iter().enumerate();
-            let counts = counts.map(|(number, count)| (number, count.load(Ordering::Relaxed)));
-            counts.filter(|(_, count)| *count > 0).map(|(number, count)| (*call, failure_name(number), count))
+        CALLS.iter().zip(&self.kinds).flat_map(|(call, counters)| {
+            counters.failures.iter().enumerate().filter_map(move |(number, counter)| {
+                let count = counter.load(Ordering::Relaxed);
+                if count > 0 { Some((*call, failure_name(number), count)) } else { None }
+            })
         })
     }
 }
@@ -107,6 +115,7 @@ pub(crate) fn name_of(call: &call::Kind) -> &'static str {
 }
 
 impl CallKind {
+    /// The kind under which `call` is counted.
     pub(crate) fn of(call: &call::Kind) -> Self {
         use within_request::Kind as Within;
         match call {
@@ -121,6 +130,7 @@ impl CallKind {
             call::Kind::PruneBatches(_) => Self::PruneBatches,
             call::Kind::View(_) => Self::View,
             call::Kind::Turn(_) => Self::Turn,
+            // `Within` wraps a read in a namespace. A read of an unknown kind counts as a get.
             call::Kind::Within(within) => match within.kind {
                 None | Some(Within::Get(_)) => Self::Get,
                 Some(Within::GetMulti(_)) => Self::GetMulti,
@@ -142,14 +152,18 @@ mod tests {
     #[test]
     fn calls_are_counted_by_kind_and_failures_by_reason() {
         let calls = Calls::default();
+
+        // A range in a namespace succeeds.
         let within = within_request::Kind::Range(wire::RangeRequest::default());
         let range = call::Kind::Within(wire::WithinRequest { kind: Some(within), ..Default::default() });
         calls.finished(Timer::start(CallKind::of(&range)), None);
+
+        // Two writes fail, the second with a kind of failure that this version does not know.
         let write = call::Kind::Write(wire::WriteRequest::default());
         let full = wire::Failure { kind: FailureKind::DiskFull.into(), ..Default::default() };
         calls.finished(Timer::start(CallKind::of(&write)), Some(&full));
-        let newer = wire::Failure { kind: 1_000, ..Default::default() };
-        calls.finished(Timer::start(CallKind::of(&write)), Some(&newer));
+        let unknown = wire::Failure { kind: 1_000, ..Default::default() };
+        calls.finished(Timer::start(CallKind::of(&write)), Some(&unknown));
 
         let count = |name| calls.durations()[CALLS.iter().position(|call| *call == name).unwrap()].count();
         assert_eq!([count("range"), count("write"), count("get")], [1, 2, 0]);

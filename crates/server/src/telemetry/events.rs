@@ -1,4 +1,6 @@
-//! Events for operators: each is logged once, and the newest are kept for the status page.
+//! Events for operators, such as a full disk. The server and its backend report them here.
+//!
+//! Each event is logged once. The newest events also stay in memory, for the status page.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -29,6 +31,7 @@ pub struct Event {
 /// The newest events.
 #[derive(Debug, Default)]
 pub struct Events {
+    /// At most `EVENTS_MAX` events, with the oldest at the front.
     newest: Mutex<VecDeque<Event>>,
 }
 
@@ -43,6 +46,7 @@ impl Events {
         self.add(Severity::Warning, text.into());
     }
 
+    /// Logs an event with its full text, and keeps it in place of the oldest event if the list is full.
     pub fn add(&self, severity: Severity, mut text: String) {
         match severity {
             Severity::Info => tracing::info!("{text}"),
@@ -72,7 +76,9 @@ mod tests {
         for number in 0..EVENTS_MAX + 5 {
             events.info(format!("event {number}"));
         }
+        // Each letter has two bytes, so this text is twice as long as the limit.
         events.warn("ü".repeat(TEXT_BYTES_MAX));
+
         let kept = events.newest();
         assert_eq!(kept.len(), EVENTS_MAX);
         assert_eq!((kept[0].severity, kept[0].text.len()), (Severity::Warning, TEXT_BYTES_MAX));

@@ -1,4 +1,12 @@
-//! The last minute: rates and durations of calls, and the rate of applied entries.
+//! The recent activity of a server, for the status page: the rates and durations of calls, and the rate of
+//! commits.
+//!
+//! The counters of a server only grow. A task of the HTTP listener therefore copies them into a *sample*
+//! every two seconds, and `Recent` keeps the samples of the last minute. Each figure is the difference
+//! between the present counters and one sample:
+//!
+//! - Durations use the oldest sample, so they cover up to a minute.
+//! - Rates use the *baseline*, a sample that is about ten seconds old.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -9,7 +17,7 @@ use super::durations::Counted;
 
 /// The interval between samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
-/// The number of samples: a minute's worth.
+/// The number of samples that are kept. Their 30 intervals span a minute.
 const SAMPLES: usize = 31;
 /// The period for a rate: short enough to show changes, long enough to be steady.
 const RATE_PERIOD: Duration = Duration::from_secs(10);
@@ -17,23 +25,27 @@ const RATE_PERIOD: Duration = Duration::from_secs(10);
 /// Regular samples of the counters.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
+    /// The oldest sample is at the front.
     samples: Mutex<VecDeque<Sample>>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     at: Instant,
+    /// The histogram of each kind of call, in the order of `CALLS`.
     calls: [Counted; CALLS.len()],
+    /// The sequence of the last commit that the server had.
     applied: u64,
 }
 
 /// The recent activity of one kind of call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallRate {
+    /// The name of the kind, such as `get`.
     pub(crate) call: &'static str,
     pub(crate) per_second: f64,
     /// The durations of the last minute.
-    pub(crate) counted: Counted,
+    pub(crate) durations: Counted,
 }
 
 impl Recent {
@@ -50,11 +62,11 @@ impl Recent {
         samples.push_back(Sample { at: now, calls: calls.durations(), applied });
     }
 
-    /// The recent rate of commits per second.
+    /// The recent rate of commits per second. `applied` is the last commit that the server has.
     pub(crate) fn applied_per_second(&self, applied: u64) -> f64 {
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
-        baseline(&samples)
-            .map_or(0.0, |sample| rate(applied.saturating_sub(sample.applied), sample.at.elapsed()))
+        let Some(baseline) = baseline(&samples) else { return 0.0 };
+        rate(applied.saturating_sub(baseline.applied), baseline.at.elapsed())
     }
 
     /// The kinds of calls that occurred in the last minute.
@@ -63,17 +75,21 @@ impl Recent {
         let (Some(oldest), Some(baseline)) = (samples.front(), baseline(&samples)) else {
             return Vec::new();
         };
-        let now = calls.durations();
-        let kinds = CALLS.iter().enumerate().map(|(kind, call)| CallRate {
-            call,
-            per_second: rate(now[kind].since(&baseline.calls[kind]).count(), baseline.at.elapsed()),
-            counted: now[kind].since(&oldest.calls[kind]),
-        });
-        kinds.filter(|kind| kind.counted.count() > 0).collect()
+        let present = calls.durations();
+        let mut rates = Vec::new();
+        for (kind, call) in CALLS.into_iter().enumerate() {
+            let since_baseline = present[kind].since(&baseline.calls[kind]);
+            let per_second = rate(since_baseline.count(), baseline.at.elapsed());
+            let durations = present[kind].since(&oldest.calls[kind]);
+            if durations.count() > 0 {
+                rates.push(CallRate { call, per_second, durations });
+            }
+        }
+        rates
     }
 }
 
-/// The newest sample that is old enough for a rate, or else the oldest one.
+/// The newest sample that is at least `RATE_PERIOD` old, or else the oldest sample.
 fn baseline(samples: &VecDeque<Sample>) -> Option<&Sample> {
     samples.iter().rev().find(|sample| sample.at.elapsed() >= RATE_PERIOD).or(samples.front())
 }

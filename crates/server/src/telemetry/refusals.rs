@@ -1,7 +1,10 @@
-//! Counts and logs refused clients and refused connections.
+//! Counts and logs refused requests and refused connections.
 //!
-//! Invariant: every refusal is counted, but each reason causes at most one warning a minute. No client can
-//! flood the log.
+//! The listeners, the checks of tokens and the memory budget report each refusal with its `Reason`. The
+//! metrics show the total of each reason.
+//!
+//! Invariant: every refusal is counted, but each reason causes at most one warning a minute. Further refusals
+//! are logged at the debug level, so no client can flood the log.
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,20 +16,25 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The reason for a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
+    /// The client needs a token, and has sent none.
     NoToken,
     /// The token is malformed, unknown, revoked or expired.
     InvalidToken,
     /// The token lacks a scope, or does not cover a key.
     NotPermitted,
+    /// The token has made too many calls per second.
     RateLimit,
-    /// The budget has no room for the call.
+    /// The server's memory budget has no room for the call.
     Memory,
+    /// The port has its maximum number of connections.
     ConnectionLimit,
     /// The process has too few file descriptors left.
     Descriptors,
     /// The TLS handshake failed.
     Handshake,
+    /// The client did not use TLS on an encrypted port.
     NotEncrypted,
+    /// The client speaks a different protocol than the port.
     WrongProtocol,
     /// The client showed no valid token in time.
     Unauthenticated,
@@ -71,6 +79,7 @@ impl Reason {
 /// The refusals since the start of the node.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
+    /// Indexed by `Reason`. Every reason is in exactly one of the two lists.
     by_reason: [Mutex<Counter>; Reason::OF_CLIENTS.len() + Reason::OF_CONNECTIONS.len()],
 }
 
@@ -84,12 +93,13 @@ impl Refusals {
     /// Counts a refusal and logs it. `why` must contain no secret.
     pub(crate) fn record(&self, reason: Reason, from: Option<SocketAddr>, why: &str) {
         let what = if Reason::OF_CLIENTS.contains(&reason) { "a client" } else { "a connection" };
-        let (total, warns) = self.counter(reason).add(Instant::now());
+        let (total, is_warning_due) = self.counter(reason).add(Instant::now());
         let reason = reason.label();
         let from = from.map(tracing::field::display);
-        match warns {
-            true => tracing::warn!(reason, from, total, "{what} was refused: {why}"),
-            false => tracing::debug!(reason, from, total, "{what} was refused: {why}"),
+        if is_warning_due {
+            tracing::warn!(reason, from, total, "{what} was refused: {why}");
+        } else {
+            tracing::debug!(reason, from, total, "{what} was refused: {why}");
         }
     }
 
@@ -109,14 +119,14 @@ impl Refusals {
 }
 
 impl Counter {
-    /// Returns the new total, and whether a warning is due.
+    /// Counts one refusal. Returns the new total, and whether the caller should log a warning.
     fn add(&mut self, now: Instant) -> (u64, bool) {
         self.total += 1;
-        let warns = self.last_warning.is_none_or(|last| now >= last + WARNING_INTERVAL);
-        if warns {
+        let is_warning_due = self.last_warning.is_none_or(|last| now >= last + WARNING_INTERVAL);
+        if is_warning_due {
             self.last_warning = Some(now);
         }
-        (self.total, warns)
+        (self.total, is_warning_due)
     }
 }
 
@@ -128,6 +138,7 @@ mod tests {
     fn f24_every_refusal_counts_and_one_a_minute_warns() {
         let mut counter = Counter::default();
         let start = Instant::now();
+        // The first refusal warns, and so does the first one that comes 60 s after that warning.
         let added = [0, 1, 59, 60, 61].map(|seconds| counter.add(start + Duration::from_secs(seconds)));
         assert_eq!(added, [(1, true), (2, false), (3, false), (4, true), (5, false)]);
     }
