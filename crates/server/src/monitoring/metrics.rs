@@ -1,9 +1,13 @@
-//! The metrics of a node. Names and units follow the conventions of Prometheus: seconds, bytes, and `_total`
-//! for counters.
+//! Lists the metrics of a server. The HTTP route `/metrics` calls `text` for each scrape.
+//!
+//! Each function here reads the present values of one group of metrics, and appends them to an `Exposition`,
+//! which writes the text format of Prometheus. A *family* is one metric with its header and any number of
+//! samples. Names and units follow the conventions of Prometheus: seconds, bytes, and `_total` for counters.
 //!
 //! Invariant: a published name never changes its meaning, because dashboards and alerts depend on it.
 
 use crate::access::Service;
+use crate::backend::Backend;
 use crate::host::Host;
 use crate::telemetry::{CALLS, Exposition, Process, Reason};
 
@@ -12,11 +16,18 @@ pub(super) fn text(Service { host, backend, .. }: &Service) -> String {
     let mut out = Exposition::default();
     let version = env!("CARGO_PKG_VERSION");
     out.gauges("pentad_build_info", "The version of the running program.").sample(&[("version", version)], 1);
-    calls(&mut out, host);
-    refusals(&mut out, host);
-    certificates(&mut out, host);
-    backup(&mut out, host);
-    let telemetry = &host.telemetry;
+    add_calls(&mut out, host);
+    add_refusals(&mut out, host);
+    add_certificates(&mut out, host);
+    add_backup(&mut out, host);
+    add_client_load(&mut out, host);
+    add_backend(&mut out, &**backend);
+    add_process(&mut out);
+    out.finish()
+}
+
+/// Adds the load that clients cause: connections, memory, slow calls and watches.
+fn add_client_load(out: &mut Exposition, host: &Host) {
     let connections = host.accounts.count();
     out.gauge("pentad_connections", "Open connections of clients and other nodes.", connections);
     out.gauge(
@@ -29,22 +40,31 @@ pub(super) fn text(Service { host, backend, .. }: &Service) -> String {
         "Client calls that took a second or more.",
         host.accounts.slow_calls(),
     );
-    out.gauge("pentad_watches", "Open change streams of clients.", telemetry.watches.count());
+    out.gauge("pentad_watches", "Open change streams of clients.", host.telemetry.watches.count());
+}
+
+/// Adds the metrics of the backend, and those of its store if this process has the files of the store.
+fn add_backend(out: &mut Exposition, backend: &dyn Backend) {
     let source = backend.current();
     let is_member = source.is_ok() || backend.status().is_member;
     out.gauge("pentad_is_member", "Whether the node belongs to a cluster.", u8::from(is_member));
-    backend.metrics(&mut out);
-    if let Some(files) = source.as_ref().ok().and_then(|source| source.keyspace.files()) {
-        files.metrics(&mut |name, help, value| match name.ends_with("_total") {
-            true => out.counter(name, help, value),
-            false => out.gauge(name, help, value),
+    backend.metrics(out);
+    if let Ok(source) = &source
+        && let Some(files) = source.keyspace.files()
+    {
+        // The store does not report the type of a metric, so the name decides.
+        files.metrics(&mut |name, help, value| {
+            if name.ends_with("_total") {
+                out.counter(name, help, value)
+            } else {
+                out.gauge(name, help, value)
+            }
         });
     }
-    process(&mut out);
-    out.finish()
 }
 
-fn calls(out: &mut Exposition, host: &Host) {
+/// Adds the durations and the failures of each kind of client call.
+fn add_calls(out: &mut Exposition, host: &Host) {
     let calls = &host.telemetry.calls;
     let mut family =
         out.histograms("pentad_call_duration_seconds", "Time to answer a client call on this node.");
@@ -53,12 +73,13 @@ fn calls(out: &mut Exposition, host: &Host) {
     }
     let mut family =
         out.counters("pentad_call_failures_total", "Client calls that failed on this node, by reason.");
-    for (call, kind, count) in calls.failures() {
-        family.sample(&[("call", call), ("kind", &kind)], count);
+    for (call, failure_kind, count) in calls.failures() {
+        family.sample(&[("call", call), ("kind", &failure_kind)], count);
     }
 }
 
-fn refusals(out: &mut Exposition, host: &Host) {
+/// Adds the refused requests and the refused connections, each with one sample for every reason.
+fn add_refusals(out: &mut Exposition, host: &Host) {
     for (name, help, reasons) in [
         (
             "pentad_clients_refused_total",
@@ -79,14 +100,17 @@ fn refusals(out: &mut Exposition, host: &Host) {
 }
 
 /// Adds the metrics of the certificates. A node without certificates has no samples of them.
-fn certificates(out: &mut Exposition, host: &Host) {
+fn add_certificates(out: &mut Exposition, host: &Host) {
     let credentials = &host.peers.credentials;
     let mut family = out.gauges(
         "pentad_certificate_expiry_timestamp_seconds",
         "Expiry of the first certificate in a file, in seconds since 1970.",
     );
-    for (path, end) in credentials.iter().flat_map(|credentials| credentials.expiries()) {
-        family.sample(&[("file", &path.file_name().unwrap_or_default().to_string_lossy())], end);
+    if let Some(credentials) = credentials {
+        for (path, expiry) in credentials.expiries() {
+            let file_name = path.file_name().unwrap_or_default().to_string_lossy();
+            family.sample(&[("file", &file_name)], expiry);
+        }
     }
     let mut family =
         out.gauges("pentad_certificate_is_accepted", "Whether clients accept the certificate of the node.");
@@ -96,7 +120,7 @@ fn certificates(out: &mut Exposition, host: &Host) {
 }
 
 /// Adds the metrics of the continuous backup. A server without such a backup has no samples of them.
-fn backup(out: &mut Exposition, host: &Host) {
+fn add_backup(out: &mut Exposition, host: &Host) {
     let state = host.telemetry.backup.get().map(|monitor| monitor.state());
     let mut family = out.gauges("pentad_backup_is_active", "Whether this node keeps the continuous backup.");
     if let Some(state) = &state {
@@ -104,7 +128,9 @@ fn backup(out: &mut Exposition, host: &Host) {
     }
     let mut family =
         out.gauges("pentad_backup_lag_seconds", "The backup has every commit that is older than this.");
-    if let Some(state) = state.as_ref().filter(|state| state.is_active) {
+    if let Some(state) = &state
+        && state.is_active
+    {
         family.sample(&[], state.lag.as_secs_f64());
     }
     let mut family = out.counters(
@@ -116,8 +142,8 @@ fn backup(out: &mut Exposition, host: &Host) {
     }
 }
 
-/// Metrics of the process, under the names that all exporters use.
-fn process(out: &mut Exposition) {
+/// Adds the metrics of the process, under the names that all exporters use.
+fn add_process(out: &mut Exposition) {
     let process = Process::now();
     if let Some(seconds) = process.processor_seconds {
         out.counter("process_cpu_seconds_total", "Processor time of the process.", seconds);

@@ -1,4 +1,7 @@
-//! Collects the data for the status page from this node and the other members.
+//! Collects the data for the status page. The HTTP route `/` calls `PageData::gather` for each request.
+//!
+//! It first asks the backend for the status of all members, which can take network calls. Then it reads the
+//! figures of this server from its backend, its telemetry and its process.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -16,24 +19,32 @@ use crate::telemetry::{BackupState, CallRate, Event, Process};
 #[derive(Debug)]
 pub(super) struct PageData {
     pub(super) now: SystemTime,
+    /// The id and the address of this server.
     pub(super) me: wire::NodeIdentity,
+    /// Whether the server serves a cluster, a directory or a bucket.
     pub(super) place: Place,
+    /// Whether writes are accepted, with the reason or a warning.
     pub(super) writability: Writability,
     pub(super) members: Vec<Member>,
     /// Nodes whose replicas hold other data than the majority, as far as any member knows.
     pub(super) differing: Vec<u32>,
     /// The highest index in the log of any member.
-    pub(super) last_log: u64,
+    pub(super) highest_log_index: u64,
+    /// The recent rate of commits on this server.
     pub(super) applied_per_second: f64,
+    /// The kinds of calls that this server has answered in the last minute.
     pub(super) calls: Vec<CallRate>,
-    /// `None` for a server without the files of a store.
+    /// The figures of the store; `None` for a server without the files of a store.
     pub(super) stats: Option<Report>,
-    /// `None` without a size bound.
+    /// The size of the store and its bound; `None` without a size bound.
     pub(super) size: Option<SizeReport>,
     pub(super) disk_free_bytes: Option<u64>,
+    /// The store refuses puts while less than this is free on the disk.
     pub(super) disk_kept_bytes: Option<u64>,
+    /// `None` without a continuous backup.
     pub(super) backup: Option<BackupState>,
     pub(super) process: Process,
+    /// Newest first.
     pub(super) events: Vec<Event>,
 }
 
@@ -41,32 +52,31 @@ pub(super) struct PageData {
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) member: wire::Member,
+    /// The member's own report; `None` if it has not answered.
     pub(super) status: Option<wire::StatusResponse>,
+    /// The version of the member, and its problem if it has one.
     pub(super) health: wire::MemberHealth,
 }
 
 impl PageData {
     /// Asks all members for their status. Members that do not respond in time are shown as such.
     pub(super) async fn gather(service: &Arc<Service>) -> Self {
-        let refuses = |why_not: String| Writability { why_not, ..Writability::default() };
-        let (members, mut writability) = match service.backend.members().await {
-            Ok((reported, answers)) => {
-                let members = reported.members.into_iter().zip(answers).zip(reported.health);
-                let members =
-                    members.map(|((member, status), health)| Member { member, status, health }).collect();
-                (members, reported.writability.unwrap_or_default())
-            }
-            Err(error) => (Vec::new(), refuses(error.to_string())),
-        };
-        // A member that only lags still passes writes on.
+        let (members, mut writability) = ask_members(service).await;
+        // A member that was removed from its cluster (`Stopped`) accepts no writes, whatever the cluster
+        // does. Other errors do not count, because a member that only lags still forwards writes.
         if let Err(error) = service.backend.check_member()
             && error.kind() == FailureKind::Stopped
         {
-            writability = refuses(error.to_string());
+            writability = not_writable(error.to_string());
         }
-        let last_log = |member: &Member| member.status.as_ref().and_then(|status| status.last_log_index);
-        let differing = members.iter().filter_map(|member| member.status.as_ref());
-        let differing = differing.flat_map(|status| status.differing.iter().copied()).collect();
+
+        let mut differing = Vec::new();
+        let mut highest_log_index = 0;
+        for status in members.iter().filter_map(|member| member.status.as_ref()) {
+            differing.extend_from_slice(&status.differing);
+            highest_log_index = status.last_log_index.unwrap_or(0).max(highest_log_index);
+        }
+
         let telemetry = &service.host.telemetry;
         Self {
             differing,
@@ -74,11 +84,11 @@ impl PageData {
             me: service.backend.identity(),
             place: service.backend.place(),
             writability,
-            last_log: members.iter().filter_map(last_log).max().unwrap_or(0),
+            highest_log_index,
             members,
             applied_per_second: telemetry.recent.applied_per_second(service.backend.sequence()),
             calls: telemetry.recent.calls(&telemetry.calls),
-            stats: service.backend.current().ok().and_then(|source| Some(source.keyspace.files()?.report())),
+            stats: store_report(service),
             size: service.backend.size(),
             disk_free_bytes: service.backend.status().disk_free_bytes,
             disk_kept_bytes: service.backend.reserved_bytes(),
@@ -87,4 +97,29 @@ impl PageData {
             events: telemetry.events.newest(),
         }
     }
+}
+
+/// The members with their answers, and whether they accept writes. If the backend cannot list the members,
+/// its error becomes the reason why no writes are accepted.
+async fn ask_members(service: &Service) -> (Vec<Member>, Writability) {
+    let (response, statuses) = match service.backend.members().await {
+        Ok(answer) => answer,
+        Err(error) => return (Vec::new(), not_writable(error.to_string())),
+    };
+    // The three lists have one item for each member, in the same order.
+    let mut members = Vec::new();
+    for ((member, status), health) in response.members.into_iter().zip(statuses).zip(response.health) {
+        members.push(Member { member, status, health });
+    }
+    (members, response.writability.unwrap_or_default())
+}
+
+fn not_writable(why_not: String) -> Writability {
+    Writability { why_not, ..Writability::default() }
+}
+
+fn store_report(service: &Service) -> Option<Report> {
+    let source = service.backend.current().ok()?;
+    let files = source.keyspace.files()?;
+    Some(files.report())
 }

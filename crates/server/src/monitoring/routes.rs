@@ -1,4 +1,11 @@
-//! Maps each path to its response.
+//! Maps each path of the HTTP port to its response. The HTTP listener calls `answer` for every request.
+//!
+//! | path | response |
+//! | --- | --- |
+//! | `/` | the status page, for people |
+//! | `/metrics` | the metrics, for Prometheus |
+//! | `/livez` | 200, or 503 if only a restart helps the node |
+//! | `/readyz` | 200, or 503 if clients should not be sent to the node at present |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +21,10 @@ use crate::access::Service;
 use crate::error::{FailureKind, Result, failure};
 use crate::host::random_id;
 
-/// How long the readiness check may take.
+/// How long the readiness check waits for this node to catch up with the acknowledged writes.
 const READY_MAX: Duration = Duration::from_secs(2);
 
+// The content types of the responses.
 const TEXT: &str = "text/plain; charset=utf-8";
 const HTML: &str = "text/html; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -31,22 +39,28 @@ pub(super) async fn answer(service: &Arc<Service>, method: &Method, path: &str) 
     match path {
         "/" => status_page(service).await,
         "/metrics" => respond(StatusCode::OK, METRICS, metrics::text(service)),
-        "/livez" => verdict(lives(service), "the node is running"),
-        "/readyz" => verdict(ready(service).await, "the node is ready"),
+        "/livez" => probe_response(check_live(service), "the node is running"),
+        "/readyz" => probe_response(check_ready(service).await, "the node is ready"),
         _ => text(StatusCode::NOT_FOUND, "not found; the pages are /, /metrics, /livez and /readyz"),
     }
 }
 
-/// Whether the node works, even if it has no leader or lags behind.
-fn lives(service: &Service) -> Result<()> {
+/// Fails if only a restart helps the node. A node without a leader, or one that lags behind, passes.
+fn check_live(service: &Service) -> Result<()> {
     service.host.check_not_failed()?;
     service.backend.check_live()
 }
 
-/// Whether a linearizable read would succeed now: a majority confirms the leader, and this node has applied
-/// all earlier writes. The leader must also commit writes, but a full disk does not count: clients have to reach
-/// a node to delete. Clients must accept the certificate of this node.
-async fn ready(service: &Service) -> Result<()> {
+/// Passes if all of these hold:
+///
+/// 1. The node is not shutting down.
+/// 2. Clients accept its certificate.
+/// 3. A linearizable read would succeed now: a majority confirms the leader, and this node has applied all
+///    earlier writes.
+/// 4. The leader commits writes.
+///
+/// A full disk does not fail the check, because clients have to reach a node to delete keys.
+async fn check_ready(service: &Service) -> Result<()> {
     if service.host.is_closing() {
         return Err(failure(FailureKind::Stopped, "the node is shutting down"));
     }
@@ -69,8 +83,8 @@ async fn status_page(service: &Arc<Service>) -> Response<Full<Bytes>> {
     let html = page::render(&PageData::gather(service).await, &nonce);
     let mut response = respond(StatusCode::OK, HTML, html);
     let policy = format!(
-        "default-src 'none'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; connect-src 'self'; base-uri 'none'; form-action \
-         'none'; frame-ancestors 'none'"
+        "default-src 'none'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; connect-src 'self'; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     );
     if let Ok(policy) = HeaderValue::try_from(policy) {
         response.headers_mut().insert("content-security-policy", policy);
@@ -78,22 +92,26 @@ async fn status_page(service: &Arc<Service>) -> Response<Full<Bytes>> {
     response
 }
 
-fn verdict(found: Result<()>, well: &str) -> Response<Full<Bytes>> {
-    match found {
-        Ok(()) => text(StatusCode::OK, well),
+/// The response to `/livez` or `/readyz`: 200 with `healthy_text`, or 503 with the error of the check.
+fn probe_response(check: Result<()>, healthy_text: &str) -> Response<Full<Bytes>> {
+    match check {
+        Ok(()) => text(StatusCode::OK, healthy_text),
         Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
     }
 }
 
-fn text(status: StatusCode, text: &str) -> Response<Full<Bytes>> {
-    respond(status, TEXT, format!("{text}\n"))
+/// A response with one line of plain text.
+fn text(status: StatusCode, line: &str) -> Response<Full<Bytes>> {
+    respond(status, TEXT, format!("{line}\n"))
 }
 
-fn respond(status: StatusCode, kind: &'static str, body: String) -> Response<Full<Bytes>> {
+/// A response with the headers that all pages share: browsers must not cache it, guess its type, or send a
+/// referrer from it.
+fn respond(status: StatusCode, content_type: &'static str, body: String) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
     for (name, value) in [
-        (CONTENT_TYPE, kind),
+        (CONTENT_TYPE, content_type),
         (CACHE_CONTROL, "no-store"),
         (HeaderName::from_static("x-content-type-options"), "nosniff"),
         (HeaderName::from_static("referrer-policy"), "no-referrer"),
