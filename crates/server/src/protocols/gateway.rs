@@ -1,7 +1,15 @@
-//! The types that the server of another protocol works with.
+//! The types with which another crate serves its own protocol, such as Redis or etcd, on a port of the
+//! server.
 //!
-//! Invariant: its clients pass the same checks as all others. A server with certificates encrypts their connections,
-//! and checks the scopes and the rate of the token for each call.
+//! 1. The crate implements `Protocol`, and passes it to `Server::serve_protocol`.
+//! 2. The server accepts and encrypts each connection, and calls `Protocol::serve` with the `Connection` and
+//!    a `Gateway`.
+//! 3. The protocol reads the client's token in its own format, and passes it to `Gateway::admit`.
+//! 4. That call returns a `Guest`: the keyspace with the rights of this client. The protocol runs the
+//!    client's commands on it.
+//!
+//! Invariant: the clients of such a protocol pass the same checks as all others. A server with certificates
+//! encrypts their connections, and checks the scopes and the rate of the token for each call.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,7 +38,8 @@ pub trait Protocol: Send + Sync + 'static {
     /// Serves one connection until it ends.
     fn serve(&self, connection: Connection, gateway: Gateway) -> impl Future<Output = ()> + Send;
 
-    /// Work that the protocol has to do without being asked, for as long as the node runs. Nothing by default.
+    /// The background work of the protocol. The server starts it once, and it may run as long as the node.
+    /// Does nothing by default.
     fn work(&self, gateway: Gateway) -> impl Future<Output = ()> + Send {
         drop(gateway);
         std::future::ready(())
@@ -46,7 +55,10 @@ pub struct Connection {
 impl Connection {
     /// Whether the client has chosen HTTP/2 in its TLS handshake.
     pub fn is_http2(&self) -> bool {
-        matches!(&self.stream.socket, Socket::Encrypted(stream) if stream.get_ref().1.alpn_protocol() == Some(CLIENT_PROTOCOL))
+        let Socket::Encrypted(stream) = &self.stream.socket else { return false };
+        let (_socket, session) = stream.get_ref();
+        // `CLIENT_PROTOCOL` is the ALPN name of HTTP/2.
+        session.alpn_protocol() == Some(CLIENT_PROTOCOL)
     }
 
     /// The address of the client.
@@ -92,10 +104,14 @@ impl std::fmt::Debug for Connection {
 /// Lets the client of a connection make calls, once it has shown its token.
 #[derive(Clone)]
 pub struct Gateway {
+    /// The state that all ports of the server share.
     pub(super) service: Arc<Service>,
-    /// The account of the connection, or the server's own for the work of the protocol.
+    /// Counts the memory and the traffic of the connection. The gateway of `Protocol::work` has no
+    /// connection, and uses the server's own account.
     pub(super) account: Arc<Account>,
+    /// The owner of the client's certificate, or the reason for refusing it; `None` without a certificate.
     pub(super) identity: Option<Arc<Identity>>,
+    /// The host and port at which clients reach this protocol.
     pub(super) address: Arc<str>,
 }
 
@@ -116,17 +132,18 @@ impl Gateway {
         self.identity.is_some()
     }
 
-    /// The host and port at which clients reach this protocol. If it listens on all interfaces, the host is the
-    /// node's advertised one.
+    /// The host and port at which clients reach this protocol. If it listens on all interfaces, the host is
+    /// the node's advertised one.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Asks the leader whether it commits.
+    /// Checks that the leader commits writes.
     ///
     /// # Errors
     ///
-    /// There is no leader, it does not answer, or no majority has answered it for some seconds.
+    /// There is no leader, the leader does not answer, or no majority has answered the leader for some
+    /// seconds.
     pub async fn check_leader(&self) -> Result<(), Failure> {
         self.service.backend.check_leader().await
     }
@@ -162,6 +179,7 @@ impl Gateway {
         }
     }
 
+    /// The account that counts the memory and the traffic of this connection.
     #[doc(hidden)]
     pub fn account(&self) -> &Arc<Account> {
         &self.account
@@ -186,13 +204,13 @@ impl Gateway {
         Ok(Guest::admitted(&self.service, access, &self.account))
     }
 
-    /// Counts and logs a request that the protocol has refused itself, because no token came before it.
+    /// Counts and logs a request that the protocol has refused itself, because the client had sent no token.
     /// Refusals by [`Gateway::admit`] and by a [`Guest`] need no report.
     pub fn report_missing_token(&self) {
         self.service.host.telemetry.refusals.record(Reason::NoToken, self.account.peer(), NO_TOKEN);
     }
 
-    /// Counts and logs a connection that the protocol closes because its client speaks another one.
+    /// Counts and logs a connection that the protocol closes because its client speaks a different protocol.
     pub fn report_wrong_protocol(&self, why: &str) {
         self.service.host.telemetry.refusals.record(Reason::WrongProtocol, self.account.peer(), why);
     }
