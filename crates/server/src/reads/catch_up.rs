@@ -1,15 +1,20 @@
-//! `CatchUpWatch`: a watch that reads the log on other threads while it is far behind.
+//! `CatchUpWatch`: wraps a watch of a local store, and reads the log on another thread while that watch is
+//! far behind. Otherwise a watch from an old commit would hold up a thread that answers calls.
 //!
-//! A watch that is more than 64 KiB of the log behind reads on other threads. It reads 64 KiB of events or
-//! one longer event, and goes on when its client has taken them. A paused client therefore keeps no thread
-//! and no queue. Values stay in the files, unless they are compressed.
+//! Each poll does the first of these that applies:
 //!
-//! The wire protocol reads a large commit in parts: 4,096 changes, or a quarter of those already sent if that
-//! is more. The other protocols, listings of the log and watches with previous values hold the keys of one
-//! whole commit.
+//! 1. It returns the next event of the last batch.
+//! 2. If the inner watch is more than 64 KiB of the log behind, it moves that watch to a thread. The thread
+//!    reads a *batch* of about 64 KiB of events, or one longer event, and then hands the watch back.
+//! 3. It polls the inner watch directly.
 //!
-//! Invariant: the watch reads one batch of events at a time, and only when its caller has taken the last batch. A
-//! pending poll therefore does not mean that the watch has caught up; [`Watch::resume_at`] says so.
+//! Invariant: the watch reads one batch at a time, and only when its caller has taken the last batch. A
+//! paused client therefore keeps no thread and no queue. A pending poll does not mean that the watch has
+//! caught up; only [`Watch::resume_at`] shows that.
+//!
+//! The inner watch decides how large one event is. Its values stay in the files, unless they are compressed.
+//! For the wire protocol it reads a large commit in parts: 4,096 changes, or a quarter of those already sent
+//! if that is more. For other protocols, and with previous values, an event holds the keys of a whole commit.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -21,24 +26,36 @@ use pentad_keyspace::{Change, Event, Result, Watch};
 
 use super::threads::{LongRead, ReadThreads};
 
-/// A batch ends at this size. Each event and each change counts [`OVERHEAD_BYTES`] more.
+/// A batch ends when its events have reached this size.
 const BATCH_BYTES: usize = 64 << 10;
+/// Each event and each change counts this much in a batch, beside its key and its values.
 const OVERHEAD_BYTES: usize = 256;
 
-/// Events, each with the position of the watch before it.
-type Events = VecDeque<(u64, Result<Event>)>;
+/// An event that a thread has read, and that the caller has not taken yet.
+struct BufferedEvent {
+    /// The `resume_at` of the inner watch before this event.
+    position: u64,
+    event: Result<Event>,
+}
+
+type Events = VecDeque<BufferedEvent>;
 
 pub(crate) struct CatchUpWatch {
     threads: Arc<ReadThreads>,
     state: State,
+    /// The remaining events of the last batch.
     events: Events,
-    /// The position at which the last batch began.
+    /// The position at which the last batch began. It stands in for the inner watch while a thread has that.
     batch_start: u64,
 }
 
+/// Who has the inner watch.
 enum State {
+    /// The caller's task has it.
     InTask(Box<dyn Watch>),
+    /// A thread reads a batch with it, and will return both.
     OnThread(LongRead<(Box<dyn Watch>, Events)>),
+    /// It is lost, because the read on a thread could not start or has failed. The stream has ended.
     Failed,
 }
 
@@ -53,8 +70,8 @@ impl Stream for CatchUpWatch {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
-            if let Some((_, event)) = self.events.pop_front() {
-                return Poll::Ready(Some(event));
+            if let Some(buffered) = self.events.pop_front() {
+                return Poll::Ready(Some(buffered.event));
             }
             // The state stays `Failed` if one of the arms returns an error.
             match std::mem::replace(&mut self.state, State::Failed) {
@@ -66,7 +83,8 @@ impl Stream for CatchUpWatch {
                     }
                     self.batch_start = watch.resume_at();
                     self.state = State::OnThread(self.threads.spawn(|| read_batch(watch))?);
-                    // The new thread may finish first, again and again. Other tasks must run even then.
+                    // Yield before looking at the result. If the thread finished first each time, this stream
+                    // would always be ready, and would keep other tasks from running.
                     context.waker().wake_by_ref();
                     return Poll::Pending;
                 }
@@ -87,14 +105,14 @@ impl Stream for CatchUpWatch {
 impl Watch for CatchUpWatch {
     fn resume_at(&self) -> u64 {
         match (self.events.front(), &self.state) {
-            (Some((position, _)), _) => *position,
+            (Some(next), _) => next.position,
             (None, State::InTask(watch)) => watch.resume_at(),
             (None, State::OnThread(_) | State::Failed) => self.batch_start,
         }
     }
 }
 
-/// Reads until the batch is full, or the watch yields or ends.
+/// Runs on a thread. Reads until the batch is full, or until the watch is pending or has ended.
 fn read_batch(mut watch: Box<dyn Watch>) -> (Box<dyn Watch>, Events) {
     let mut events = Events::new();
     let mut bytes = 0;
@@ -107,7 +125,7 @@ fn read_batch(mut watch: Box<dyn Watch>) -> (Box<dyn Watch>, Events) {
             Ok(Event::Expired { key, .. }) => bytes += key.len(),
             _ => {}
         }
-        events.push_back((position, event));
+        events.push_back(BufferedEvent { position, event });
     }
     (watch, events)
 }

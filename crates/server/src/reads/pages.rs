@@ -1,9 +1,14 @@
-//! Reads ranges page by page.
+//! Answers a request for a range, and opens the views that the other reads use too.
+//!
+//! A client lists a long range page by page. Each page but the last has a *page token* with its last key. The
+//! client sends that token with its next request, to any node, and the scan continues after that key. A
+//! *view* is a snapshot at one commit and one store time. Each page takes a new view, unless the request sets
+//! `one_view`: the token then names the view of the first page too.
 //!
 //! Invariants:
 //! - A page reflects one view. It has at most 1 MiB of rows, unless it is a single row.
 //! - All pages of a listing together have every key that existed the whole time exactly once, in order.
-//! - With `one_view` all pages use the view of the first one, including its time: keys that had expired then
+//! - With `one_view` all pages use the view of the first page, including its time: keys that had expired then
 //!   are omitted, even if the commit is older than their deadline.
 
 use std::sync::Arc;
@@ -21,47 +26,55 @@ use super::{ReadThreads, page_token, range_of};
 
 /// The number of rows whose average size stands for a range.
 const SAMPLE_ROWS: usize = 100;
+/// How long a page from a bucket may take.
+const PAGE_SECONDS_MAX: u64 = 2;
 
-/// Ends a page after two seconds, so that a slow download does not reach the deadline of its call.
+/// Ends a page after two seconds, so that a slow download from a bucket does not reach the deadline of its
+/// call. It holds the start of the page, or `None` if the page has no time limit.
 #[derive(Default)]
 pub(crate) struct PageTimer(pub(crate) Option<tokio::time::Instant>);
 
 impl PageTimer {
-    /// A keyspace with estimates has its index at hand, and needs no timer.
+    /// Starts the timer. A keyspace that makes estimates has its index in this process, and gets no time
+    /// limit.
     pub(crate) fn start(keyspace: &dyn Keyspace) -> Self {
         Self((!keyspace.capabilities().estimates).then(tokio::time::Instant::now))
     }
 
     pub(crate) fn is_over(&self) -> bool {
-        self.0.is_some_and(|start| start.elapsed().as_secs() >= 2)
+        self.0.is_some_and(|start| start.elapsed().as_secs() >= PAGE_SECONDS_MAX)
     }
 }
 
+/// A view of the commit `at`. Without `at`, a view of the newest commit that the keyspace has now.
 pub(super) async fn view(keyspace: &dyn Keyspace, at: Option<u64>) -> Result<Arc<dyn View>> {
     keyspace.view(at.map_or(At::Now(Consistency::Eventual), At::Commit)).await
 }
 
-/// The view with this sequence and this time, from the history.
+/// Opens a view again from the history of the store, at exactly this sequence and this time. A client needs
+/// that when the server or the store that held its view is gone.
 pub(crate) async fn retained(keyspace: &dyn Keyspace, sequence: u64, time: u64) -> Result<Arc<dyn View>> {
     if !keyspace.capabilities().history {
         let text = "the server that held this view is gone, and a bucket keeps no older states; read again";
         return Err(Error::new(ErrorKind::NotRetained, text));
     }
-    // The store may have the commit only at a later time, when more entries have expired.
     let view = view(keyspace, Some(sequence)).await?;
-    match view.later(time) {
-        Some(later) if view.time() <= time || sequence == 0 => Ok(later),
-        _ => {
-            let text = format!(
-                "the store as of commit {sequence} is not kept at the time of the view, usually because its server has \
-             restarted; begin a new snapshot or transaction"
-            );
-            Err(Error::new(ErrorKind::NotRetained, text))
-        }
+    // The store may have the commit only at a later time, when more entries have expired. Such a view cannot
+    // go back in time. That does not matter for sequence 0, which has no entries.
+    if let Some(view_at_time) = view.later(time)
+        && (view.time() <= time || sequence == 0)
+    {
+        return Ok(view_at_time);
     }
+    let text = format!(
+        "the store as of commit {sequence} is not kept at the time of the view, usually because its server \
+         has restarted; begin a new snapshot or transaction"
+    );
+    Err(Error::new(ErrorKind::NotRetained, text))
 }
 
-/// An estimate that depends on no key outside of `range`.
+/// An estimate that depends on no key outside of `range`, for a client whose token covers only some keys. It
+/// counts the keys, and multiplies that count by the average size of the first rows.
 pub(crate) async fn sampled_estimate(
     threads: &ReadThreads,
     view: &Arc<dyn View>,
@@ -71,7 +84,9 @@ pub(crate) async fn sampled_estimate(
     let sample = view.scan(Scan { limit: SAMPLE_ROWS, ..Scan::new(range) }).map_ok(Row::into_pair);
     let lengths: Vec<_> =
         sample.map_ok(|(key, value)| (key.len() + value.len()) as u64).try_collect().await?;
-    let bytes = keys.saturating_mul(lengths.iter().sum()) / (lengths.len() as u64).max(1);
+    let sample_bytes: u64 = lengths.iter().sum();
+    let sample_rows = (lengths.len() as u64).max(1);
+    let bytes = keys.saturating_mul(sample_bytes) / sample_rows;
     Ok(Estimate { keys, bytes })
 }
 
@@ -84,6 +99,8 @@ async fn view_of_page(
     let Some((sequence, time)) = token.and_then(|token| token.view) else {
         return view(keyspace, request.at_sequence).await;
     };
+    // A bucket cannot go back to the commit of the first page. Its view serves only if it is still at that
+    // commit.
     let at = if keyspace.capabilities().history { Some(sequence) } else { request.at_sequence };
     let view = view(keyspace, at).await?;
     if view.sequence() != sequence {
@@ -95,7 +112,9 @@ async fn view_of_page(
 }
 
 /// Answers a request for a range: with its count, its estimate, or one page of its rows.
-pub(super) async fn page(
+///
+/// `is_restricted` says that the client may read only some keys, so an estimate must not reveal the others.
+pub(super) async fn answer_range(
     threads: &ReadThreads,
     keyspace: &dyn Keyspace,
     request: &wire::RangeRequest,
@@ -104,9 +123,9 @@ pub(super) async fn page(
     let mut range = range_of(request.bounds.as_ref())?;
     let token = page_token::decode(request, &range)?;
     let view = view_of_page(keyspace, request, token.as_ref()).await?;
-    let mut page = wire::RangeResponse { applied_sequence: view.sequence(), ..Default::default() };
+    let empty = wire::RangeResponse { applied_sequence: view.sequence(), ..Default::default() };
     if request.count_only {
-        return Ok(wire::RangeResponse { count: threads.count(&view, range).await?, ..page });
+        return Ok(wire::RangeResponse { count: threads.count(&view, range).await?, ..empty });
     }
     if request.estimate_only {
         let Estimate { keys, bytes } = if is_restricted {
@@ -114,36 +133,52 @@ pub(super) async fn page(
         } else {
             view.estimate(range).await?
         };
-        return Ok(wire::RangeResponse { estimate: Some(wire::Estimate { keys, bytes }), ..page });
+        return Ok(wire::RangeResponse { estimate: Some(wire::Estimate { keys, bytes }), ..empty });
     }
     if let Some(token) = token {
+        // Skip the keys of the earlier pages.
         range.pass(token.key, request.descending);
     }
+    fill_page(empty, keyspace, &view, range, request).await
+}
+
+/// Adds the first rows of `range` to `page`, and a token if further rows follow.
+async fn fill_page(
+    mut page: wire::RangeResponse,
+    keyspace: &dyn Keyspace,
+    view: &Arc<dyn View>,
+    range: KeyRange,
+    request: &wire::RangeRequest,
+) -> Result<wire::RangeResponse> {
     let values = if request.keys_only { Values::None } else { Values::All };
-    let rows = view.scan(Scan {
+    let scan = view.scan(Scan {
         reverse: request.descending,
         values,
         deadlines: request.deadlines,
-        // One more row shows whether another page follows.
+        // A limit of 0 means no limit. Otherwise one more row shows whether another page follows.
         limit: if request.limit == 0 { usize::MAX } else { (request.limit as usize).saturating_add(1) },
         range,
     });
-    let mut rows = yielding(rows, |_| 0);
+    // The scan of a directory is always ready, so it is made to yield to other tasks. A row has no extra
+    // cost.
+    let mut rows = yielding(scan, |_| 0);
     let mut bytes = 0;
-    // A caller with a limit may read one page only. The next page of one view fails after any commit.
+    // The timer must not shorten a page in two cases. A caller with a limit may read only this page. And with
+    // `one_view`, the next page from a bucket fails after any commit.
     let may_end_early = request.limit == 0 && !request.one_view;
     let timer = PageTimer::start(keyspace);
     while let Some(Row { key, value, deadline }) = rows.try_next().await? {
         let row = wire::Row { key, value: value.unwrap_or_default(), deadline_ns: deadline };
         bytes += bytes_of(&row);
-        if let Some(last) = page.rows.last()
-            && (bytes > PAGE_BYTES_MAX
-                || page.rows.len() == request.limit as usize
-                || (may_end_early && timer.is_over()))
-        {
-            let view = request.one_view.then(|| (view.sequence(), view.time()));
-            page.token = page_token::encode(&PageToken { key: last.key.clone(), view }, request);
-            break;
+        // The first row always goes into the page, however long it is.
+        if let Some(last) = page.rows.last() {
+            let is_full = bytes > PAGE_BYTES_MAX || page.rows.len() == request.limit as usize;
+            if is_full || (may_end_early && timer.is_over()) {
+                let shared_view = request.one_view.then(|| (view.sequence(), view.time()));
+                let token = PageToken { key: last.key.clone(), view: shared_view };
+                page.token = page_token::encode(&token, request);
+                break;
+            }
         }
         check_answer("a row", bytes)?;
         page.rows.push(row);

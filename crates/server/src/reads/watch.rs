@@ -1,10 +1,24 @@
-//! Turns a watch of the keyspace into a stream of messages.
+//! Answers a watch request of the wire protocol with a stream of messages.
+//!
+//! `watch` checks the request and its first commit, and then takes its events from one of two sources:
+//!
+//! - Usually from a watch of the keyspace, which also waits for new commits.
+//! - From the batch log, if the request ends at the newest commit (`until_now`), and either asks for commits
+//!   without changes too (`whole_log`) or goes to a bucket.
+//!
+//! The stream has these messages:
+//!
+//! | message | meaning |
+//! | --- | --- |
+//! | `WatchingFrom` | comes first, and names the first commit |
+//! | `Commit`, `Expired` | a commit or a part of it; an expired key |
+//! | `ResumeAt` | the commits before this sequence are no longer retained, and the stream continues there |
+//! | `ToldBefore` | all commits before this sequence were sent |
 //!
 //! Invariants:
-//! - An event is taken from the keyspace only when the receiver is ready for it. A receiver that does not read
-//!   therefore occupies only the memory for the handles of one event.
+//! - An event is taken from the keyspace only when the receiver is ready for it. A receiver that does not
+//!   read therefore occupies only the memory for the handles of one event.
 //! - A large commit is split into consecutive messages. A long change has a message to itself.
-//! - If the log no longer has the receiver's position, the stream reports that and continues.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -13,7 +27,7 @@ use std::task::Poll;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_keyspace::budget::yielding;
 use pentad_keyspace::{
-    Consistency, Error, ErrorKind, Event, Items, Keyspace, Result, Watch, WatchFilter, WatchRequest,
+    Commit, Consistency, Error, ErrorKind, Event, Items, Keyspace, Result, Watch, WatchFilter, WatchRequest,
 };
 use pentad_protocol::wire::{
     self, Change, WatchedCommit, watch_request::Filter, watch_response::Event as Message,
@@ -22,7 +36,8 @@ use pentad_protocol::{Failure, PAGE_BYTES_MAX};
 
 use super::sizes::bytes_of;
 
-/// The delete of a larger range reaches a client in events of this many changes.
+/// A client collects the parts of a commit into one event. The delete of a range can have any number of
+/// changes, so the server ends the client's event after this many.
 const EVENT_CHANGES_MAX: usize = 1 << 20;
 
 /// Streams the messages for a watch request. `open` opens a watch of the keyspace that reports its progress.
@@ -32,8 +47,11 @@ pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
     open: impl FnOnce(WatchRequest) -> F,
 ) -> Result<Items<wire::WatchResponse>> {
     let has_history = keyspace.capabilities().history;
-    if whole_log && has_history && !(until_now && !previous && filter.is_none()) {
-        let text = "a watch of the whole log must end at the newest commit, cover all keys, and omit previous values";
+    let can_read_log = until_now && !previous;
+    let allows_whole_log = can_read_log && filter.is_none();
+    if whole_log && has_history && !allows_whole_log {
+        let text = "a watch of the whole log must end at the newest commit, cover all keys, and omit \
+                    previous values";
         return Err(Failure::invalid(text).into());
     }
     let filter = match filter {
@@ -41,29 +59,35 @@ pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
         Some(Filter::Key(key)) => WatchFilter::Key(key),
         Some(Filter::Prefix(prefix)) => WatchFilter::Prefix(prefix),
     };
+
     let LogEnds { oldest, end } = log_ends(&*keyspace).await?;
+    // The first commit of a store has the sequence 1.
     let first = from.unwrap_or(end).max(1);
     let request = WatchRequest { filter: filter.clone(), from: Some(first), previous, skip_lost: false };
     if !(oldest.min(end)..=end).contains(&first) {
-        // Another replica may have the commit, and this one may get it soon. The store has the better words.
-        let own = format!("a watch can begin at the commits {oldest} to {end}, and not at {first}");
-        let text = keyspace.watch(request).await.err().map_or(own, String::from);
+        // The kind is always `NotRetained`: another replica may have the commit, and this one may get it
+        // soon. The watch is opened only for the text of its error, because the store explains the cause
+        // better.
+        let fallback = format!("a watch can begin at the commits {oldest} to {end}, and not at {first}");
+        let text = keyspace.watch(request).await.err().map_or(fallback, String::from);
         return Err(Error::new(ErrorKind::NotRetained, text));
     }
-    let messages = if until_now && !previous && (whole_log || !has_history) {
-        messages_from_log(logged(keyspace, first, end).await?, filter, whole_log)
+
+    let messages_by_event = if can_read_log && (whole_log || !has_history) {
+        messages_from_log(events_of_log(keyspace, first, end).await?, filter, whole_log)
     } else {
         let watch = open(WatchRequest { skip_lost: true, ..request }).await?;
-        watched(watch, if until_now { end } else { u64::MAX })
+        messages_from_watch(watch, if until_now { end } else { u64::MAX })
     };
-    let messages = messages.map_ok(|messages| stream::iter(messages).map(Ok)).try_flatten();
-    let messages = stream::iter([Ok(Message::WatchingFrom(first))]).chain(messages);
+    let event_messages = messages_by_event.map_ok(|messages| stream::iter(messages).map(Ok)).try_flatten();
+    let messages = stream::iter([Ok(Message::WatchingFrom(first))]).chain(event_messages);
     Ok(messages.map_ok(|event| wire::WatchResponse { event: Some(event) }).boxed())
 }
 
-/// The messages for each event of the log that matches `filter`. With `whole_log`, a commit is reported even if
-/// none of its changes match.
+/// The messages for each event of the log that matches `filter`. With `whole_log`, a commit is reported even
+/// if none of its changes match.
 fn messages_from_log(events: Items<Event>, filter: WatchFilter, whole_log: bool) -> Items<Vec<Message>> {
+    // The log of a directory is always ready, so the stream is made to yield. Each change counts as work.
     let events = yielding(events, |event| match event {
         Event::Commit(commit) => commit.changes.len(),
         _ => 0,
@@ -74,9 +98,12 @@ fn messages_from_log(events: Items<Event>, filter: WatchFilter, whole_log: bool)
         let is_reported = whole_log || !commit.changes.is_empty();
         ready(Ok(is_reported.then_some(event)))
     });
-    events.map_ok(|event| messages_of(event, false)).boxed()
+    // The log has whole commits.
+    let is_continued = false;
+    events.map_ok(move |event| messages_of(event, is_continued)).boxed()
 }
 
+/// The range of commits in the batch log.
 struct LogEnds {
     /// The oldest retained commit, or `end` if the log is empty.
     oldest: u64,
@@ -85,74 +112,108 @@ struct LogEnds {
 }
 
 async fn log_ends(keyspace: &dyn Keyspace) -> Result<LogEnds> {
-    // A namespace would count its keys.
+    // All namespaces share the log. Ask the main keyspace, because the status of a namespace counts its keys.
     let main = keyspace.find_namespace("", Consistency::Eventual).await?;
     let status = main.as_deref().unwrap_or(keyspace).status(Consistency::Eventual).await?;
     let end = status.sequence + 1;
     Ok(LogEnds { oldest: status.oldest_commit.unwrap_or(end), end })
 }
 
-/// The messages for each event of a watch, until it has reached `end` and would have to wait.
-fn watched(watch: Box<dyn Watch>, end: u64) -> Items<Vec<Message>> {
-    let mut open = Some(watch);
-    // The changes that the client holds of an incomplete event.
-    let mut sent = 0_usize;
+/// The messages for each event of a watch. The stream ends with a `ToldBefore` when the watch has ended, or
+/// has reached `end` and would have to wait.
+///
+/// The watch may report a large commit in several events.
+fn messages_from_watch(watch: Box<dyn Watch>, end: u64) -> Items<Vec<Message>> {
+    // `None` once the stream has returned its last item.
+    let mut open_watch = Some(watch);
+    // The number of changes that the client has got of an event that is not complete yet.
+    let mut unfinished_changes = 0_usize;
     Box::pin(stream::poll_fn(move |context| {
-        let Some(watch) = &mut open else { return Poll::Ready(None) };
-        let last = match watch.poll_next_unpin(context) {
-            Poll::Pending if watch.resume_at() < end || sent > 0 => return Poll::Pending,
+        let Some(watch) = &mut open_watch else { return Poll::Ready(None) };
+        let last_item = match watch.poll_next_unpin(context) {
+            Poll::Pending if watch.resume_at() < end || unfinished_changes > 0 => return Poll::Pending,
             Poll::Pending | Poll::Ready(None) => Ok(vec![Message::ToldBefore(watch.resume_at())]),
             Poll::Ready(Some(Err(error))) => Err(error),
-            // A client discards these changes only with its stream. The next stream reports the loss.
-            Poll::Ready(Some(Ok(Event::Lost(_)))) if sent > 0 => {
+            // A client discards an unfinished event only when its stream fails. Its next stream reports the
+            // loss.
+            Poll::Ready(Some(Ok(Event::Lost(_)))) if unfinished_changes > 0 => {
                 Err(Error::new(ErrorKind::Unavailable, "the rest of a commit is no longer retained"))
             }
             Poll::Ready(Some(Ok(event))) => {
                 if let Event::Commit(commit) = &event {
-                    sent += commit.changes.len();
-                    let only_deletes = commit.changes.iter().all(|change| change.value.is_none());
-                    if watch.resume_at() > commit.sequence
-                        || (only_deletes && sent.is_multiple_of(EVENT_CHANGES_MAX))
-                    {
-                        sent = 0;
+                    unfinished_changes += commit.changes.len();
+                    if ends_client_event(commit, unfinished_changes, watch.resume_at()) {
+                        unfinished_changes = 0;
                     }
                 }
-                return Poll::Ready(Some(Ok(messages_of(event, sent > 0))));
+                let is_continued = unfinished_changes > 0;
+                return Poll::Ready(Some(Ok(messages_of(event, is_continued))));
             }
         };
-        open = None;
-        Poll::Ready(Some(last))
+        open_watch = None;
+        Poll::Ready(Some(last_item))
     }))
 }
 
-/// The retained commits from `first` up to `end`, also those without changes.
-async fn logged(keyspace: Arc<dyn Keyspace>, first: u64, end: u64) -> Result<Items<Event>> {
-    let start = Some((keyspace.commits(first).await?, keyspace, first));
-    let events = stream::try_unfold(start, move |state| async move {
-        let Some((mut commits, keyspace, next)) = state else { return Ok(None) };
-        let item = if next < end { commits.next().await } else { None };
-        // Unless the log continues with the commit `next`, it has lost the commits before `oldest`.
+/// Whether `part` completes the client's event, which has `changes` changes with it. `resume_at` is the
+/// position of the watch after this part.
+fn ends_client_event(part: &Commit, changes: usize, resume_at: u64) -> bool {
+    let only_deletes = part.changes.iter().all(|change| change.value.is_none());
+    let is_last_part = resume_at > part.sequence;
+    is_last_part || (only_deletes && changes.is_multiple_of(EVENT_CHANGES_MAX))
+}
+
+/// The retained commits from `first` up to `end`, including those without changes. A gap in the log becomes
+/// an `Event::Lost`, and the last event is an `Event::Progress`.
+async fn events_of_log(keyspace: Arc<dyn Keyspace>, first: u64, end: u64) -> Result<Items<Event>> {
+    let commits = keyspace.commits(first).await?;
+    let start = Some(LogReader { commits, keyspace, next: first, end });
+    let events = stream::try_unfold(start, |reader| async move {
+        let Some(reader) = reader else { return Ok(None) };
+        reader.next_event().await.map(Some)
+    });
+    Ok(events.boxed())
+}
+
+/// The position of `events_of_log`.
+struct LogReader {
+    commits: Items<Commit>,
+    keyspace: Arc<dyn Keyspace>,
+    /// The sequence that the next commit has, unless the log has lost it.
+    next: u64,
+    end: u64,
+}
+
+impl LogReader {
+    /// Returns the next event, and the reader for the events after it unless it is the last.
+    async fn next_event(mut self) -> Result<(Event, Option<Self>)> {
+        let item = if self.next < self.end { self.commits.next().await } else { None };
+        // The arms that do not return have found a gap: the log has lost the commits before `oldest`.
         let oldest = match item {
-            None => return Ok(Some((Event::Progress(next.max(end)), None))),
-            Some(Ok(commit)) if commit.sequence <= next => {
-                return Ok(Some((Event::Commit(commit), Some((commits, keyspace, next + 1)))));
+            None => return Ok((Event::Progress(self.next.max(self.end)), None)),
+            Some(Ok(commit)) if commit.sequence <= self.next => {
+                self.next += 1;
+                return Ok((Event::Commit(commit), Some(self)));
             }
             Some(Ok(commit)) => commit.sequence,
             Some(Err(error)) if error.kind() == ErrorKind::NotRetained => {
-                let LogEnds { oldest, .. } = log_ends(&*keyspace).await?;
-                if oldest <= next {
+                let LogEnds { oldest, .. } = log_ends(&*self.keyspace).await?;
+                // If the log still has the commit, no gap explains the error.
+                if oldest <= self.next {
                     return Err(error);
                 }
                 oldest
             }
             Some(Err(error)) => return Err(error),
         };
-        let remaining = keyspace.commits(oldest).await?;
-        Ok(Some((Event::Lost(oldest), Some((remaining, keyspace, oldest)))))
-    });
-    Ok(events.boxed())
+        let remaining = self.keyspace.commits(oldest).await?;
+        self.commits = remaining;
+        self.next = oldest;
+        Ok((Event::Lost(oldest), Some(self)))
+    }
 }
 
+/// The messages of one event. `is_continued` says that a later event has more changes of the same commit.
 fn messages_of(event: Event, is_continued: bool) -> Vec<Message> {
     let change = |pentad_keyspace::Change { key, value, deadline, previous }| Change {
         key,
@@ -161,9 +222,12 @@ fn messages_of(event: Event, is_continued: bool) -> Vec<Message> {
         previous,
     };
     match event {
-        Event::Commit(commit) => {
-            in_parts(commit.sequence, commit.time, commit.changes.into_iter().map(change), is_continued)
-        }
+        Event::Commit(commit) => messages_of_commit(
+            commit.sequence,
+            commit.time,
+            commit.changes.into_iter().map(change),
+            is_continued,
+        ),
         Event::Expired { key, deadline, sequence } => {
             vec![Message::Expired(wire::WatchedExpiry { key, sequence, deadline_ns: deadline })]
         }
@@ -172,11 +236,12 @@ fn messages_of(event: Event, is_continued: bool) -> Vec<Message> {
     }
 }
 
-/// The messages of a commit.
-fn in_parts(
+/// Splits the changes of a commit into messages of at most `PAGE_BYTES_MAX`, or of one longer change. All
+/// messages but the last are marked as continued, and `is_continued` is the mark of the last.
+fn messages_of_commit(
     sequence: u64,
     time_ns: u64,
-    all: impl Iterator<Item = Change>,
+    all_changes: impl Iterator<Item = Change>,
     is_continued: bool,
 ) -> Vec<Message> {
     let part =
@@ -184,7 +249,7 @@ fn in_parts(
     let mut parts = Vec::new();
     let mut changes = Vec::new();
     let mut bytes = 0;
-    for change in all {
+    for change in all_changes {
         let length = bytes_of(&change);
         if !changes.is_empty() && bytes + length > PAGE_BYTES_MAX {
             parts.push(part(std::mem::take(&mut changes), true));

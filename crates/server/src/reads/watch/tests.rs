@@ -1,4 +1,8 @@
 //! Tests of watches of a real store, message by message.
+//!
+//! `Event` here is the message of the wire protocol. A stream begins with `WatchingFrom`. `ToldBefore(n)`
+//! says that all commits before `n` were sent, and `ResumeAt(n)` that the commits before `n` are lost. The
+//! first commit of a store has the sequence 1.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,6 +21,7 @@ use crate::standalone::owner_of;
 
 type Watching = futures_util::stream::BoxStream<'static, Result<WatchResponse>>;
 
+/// Opens a watch of the wire protocol on the namespace of `store`, for a client with all rights.
 async fn watch(store: &Store, request: WatchRequest) -> Result<Watching> {
     let name = store.namespace_name().unwrap_or_default();
     Ok(owner_of(&store.own_keyspace()).watch(&name, request).await?.boxed())
@@ -48,6 +53,8 @@ fn a_watch_reports_past_commits_and_then_new_ones() {
         assert_eq!(next(&mut watching).await, Event::WatchingFrom(1));
         let Event::Commit(commit) = next(&mut watching).await else { panic!("no commit") };
         assert_eq!((commit.sequence, commit.changes[0].previous.clone()), (1, None));
+
+        // Commit 2 is outside of the prefix, so the next message has the new commit 3.
         store.put("user:1", "Grace").unwrap();
         let Event::Commit(commit) = next(&mut watching).await else { panic!("no commit") };
         let change = &commit.changes[0];
@@ -79,6 +86,7 @@ fn a_watch_of_what_is_there_ends_with_how_far_it_is() {
 fn f24_a_large_commit_goes_in_parts() {
     let (_directory, store) = store();
     let mut batch = Batch::new();
+    // A message has at most 1 MiB, and so holds two of these five values.
     for number in 0..5_u8 {
         batch.put([number], vec![number; 500_000]);
     }
@@ -108,6 +116,8 @@ fn f12_a_watch_that_falls_behind_learns_where_it_continues() {
         let mut watching =
             watch(&store, WatchRequest { from: Some(1), ..WatchRequest::default() }).await.unwrap();
         next(&mut watching).await;
+
+        // The log drops at least the commits before 8 while the watch is still at commit 1.
         for _ in 0..9 {
             store.put("a", "").unwrap();
         }
@@ -115,6 +125,8 @@ fn f12_a_watch_that_falls_behind_learns_where_it_continues() {
         let Event::ResumeAt(sequence) = next(&mut watching).await else { panic!("nothing was lost") };
         let Event::Commit(commit) = next(&mut watching).await else { panic!("no commit") };
         assert!(sequence >= 8 && commit.sequence == sequence);
+
+        // A new watch can begin neither at a dropped commit nor at a future one.
         let failure =
             watch(&store, WatchRequest { from: Some(1), ..WatchRequest::default() }).await.err().unwrap();
         assert_eq!(failure.kind(), FailureKind::Pruned);
@@ -136,11 +148,11 @@ fn an_idle_watch_reports_its_progress() {
     });
 }
 
-/// Regression: listing the log of a cluster omitted commits that changed nothing, although a local store
-/// shows them.
+/// A listing of the log over the network has the same commits as one of a local store.
 #[test]
 fn the_whole_log_has_the_commits_too_that_changed_nothing() {
     let (_directory, store) = store();
+    // Commits 1 and 4 change the main keyspace, commit 2 the namespace "n", and commit 3 nothing.
     store.put("a", "1").unwrap();
     store.namespace("n").unwrap().put("k", "2").unwrap();
     let mut batch = Batch::new();
@@ -149,6 +161,7 @@ fn the_whole_log_has_the_commits_too_that_changed_nothing() {
     store.delete("a").unwrap();
     let whole = WatchRequest { from: Some(1), until_now: true, whole_log: true, ..WatchRequest::default() };
     runtime().block_on(async {
+        // Describes a stream as text. A commit appears as its sequence and its number of changes.
         let sent = async |store: &Store, request: &WatchRequest| {
             let events: Vec<_> = watch(store, request.clone()).await.unwrap().collect().await;
             let event = |event: Result<WatchResponse, Failure>| match event.unwrap().event.unwrap() {
@@ -160,13 +173,15 @@ fn the_whole_log_has_the_commits_too_that_changed_nothing() {
             events.into_iter().map(event).collect::<Vec<_>>().join(", ")
         };
         assert_eq!(sent(&store, &whole).await, "from 1, 1 1, 2 0, 3 0, 4 1, before 5");
-        let n = store.find_namespace("n").unwrap().unwrap();
-        assert_eq!(sent(&n, &whole).await, "from 1, 1 0, 2 1, 3 0, 4 0, before 5");
+        let namespace = store.find_namespace("n").unwrap().unwrap();
+        assert_eq!(sent(&namespace, &whole).await, "from 1, 1 0, 2 1, 3 0, 4 0, before 5");
         let ended = WatchRequest { from: Some(5), ..whole.clone() };
         assert_eq!(sent(&store, &ended).await, "from 5, before 5");
         let without = WatchRequest { whole_log: false, ..whole.clone() };
         assert_eq!(sent(&store, &without).await, "from 1, 1 1, 4 1, before 5");
     });
+
+    // The whole log is refused without an end, with previous values, and with a filter.
     for request in [
         WatchRequest { until_now: false, ..whole.clone() },
         WatchRequest { previous: true, ..whole.clone() },
@@ -177,6 +192,7 @@ fn the_whole_log_has_the_commits_too_that_changed_nothing() {
     }
 }
 
+/// A waker that counts its calls.
 #[derive(Default)]
 struct WakeCount(AtomicUsize);
 
@@ -186,7 +202,7 @@ impl Wake for WakeCount {
     }
 }
 
-/// The sequences of the commits that a watch has ready.
+/// Polls a watch until it is pending, and returns the sequences of its commits. Later wakes count in `wakes`.
 fn drain(watch: &mut Box<dyn Watch>, wakes: &Arc<WakeCount>) -> Vec<u64> {
     let waker = Arc::clone(wakes).into();
     let mut sequences = Vec::new();
@@ -197,13 +213,17 @@ fn drain(watch: &mut Box<dyn Watch>, wakes: &Arc<WakeCount>) -> Vec<u64> {
     sequences
 }
 
-/// Every commit used to wake every watch, which then read the commit.
+/// A watch that is woken reads the commit, so needless wakes would make many watches expensive.
 #[tokio::test]
 async fn f33_a_commit_wakes_only_the_watches_of_its_keys() {
     // Without threads, a commit has woken its watches when it returns.
     let environment = Environment { background: false, ..Environment::real() };
     let store = Options::new().environment(environment).retention(Retention::All).open_in_memory().unwrap();
     let guest = owner_of(&store);
+
+    // Each key gets three watches: of the key, of its prefix, and of the range from it up to "bb". The first
+    // `drain` finds no commit, and registers the waker.
+    let reports_progress = false;
     let mut watches = Vec::new();
     let keys = ["a", "aa", "aab", "ab", "abc", "b", "ba"];
     for key in keys {
@@ -213,12 +233,16 @@ async fn f33_a_commit_wakes_only_the_watches_of_its_keys() {
             (WatchFilter::All, KeyRange::new(key.."bb")),
         ] {
             let request = keyspace::WatchRequest { filter, from: Some(1), ..Default::default() };
-            let mut watch = guest.watch_range(request.clone(), range.clone(), false).await.unwrap();
+            let mut watch =
+                guest.watch_range(request.clone(), range.clone(), reports_progress).await.unwrap();
             let wakes = Arc::default();
-            watches.push((drain(&mut watch, &wakes), watch, wakes, request, range));
+            let seen = drain(&mut watch, &wakes);
+            watches.push((seen, watch, wakes, request, range));
         }
     }
-    let mut all = guest.watch_range(Default::default(), KeyRange::ALL, false).await.unwrap();
+
+    // Each put wakes exactly the watches whose range has its key, yet all watches move past its commit.
+    let mut all = guest.watch_range(Default::default(), KeyRange::ALL, reports_progress).await.unwrap();
     for (sequence, key) in (1..).zip(keys.into_iter().chain(["0", "aaa", "abd", "ac", "c", "a"])) {
         store.put(key, "").unwrap();
         assert_eq!(drain(&mut all, &Arc::default()), [sequence]);
@@ -229,23 +253,30 @@ async fn f33_a_commit_wakes_only_the_watches_of_its_keys() {
             seen.extend(expected);
         }
     }
+
+    // A watch that begins afterwards finds the same commits in the log.
     for (seen, _, wakes, request, range) in watches {
-        assert_eq!(drain(&mut guest.watch_range(request, range, false).await.unwrap(), &wakes), seen);
+        let mut replay = guest.watch_range(request, range, reports_progress).await.unwrap();
+        assert_eq!(drain(&mut replay, &wakes), seen);
     }
 }
 
-/// A watch from an old commit used to read the whole log on a thread that answers calls.
+/// A watch from an old commit must not read the whole log on a thread that answers calls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn f35_a_watch_catches_up_on_other_threads() {
     let directory = tempfile::tempdir().unwrap();
     let store = Options::new().durability(Durability::Os).open(directory.path().join("store")).unwrap();
+    // The log gets about 2 MB. Its odd commits, 1 to 1,999, write "a".
     for key in ["a", "b"].repeat(1_000) {
         store.put(key, vec![0; 1_000]).unwrap();
     }
     let request = keyspace::WatchRequest { from: Some(1), ..Default::default() };
+
+    // `steps::take` returns and resets the number of commits that this thread has read.
     steps::take();
     let mut watch = owner_of(&store).watch_range(request, KeyRange::only("a".into()), false).await.unwrap();
     for sequence in (1..=2_001).step_by(2) {
+        // Commit 2,001 is written only when the watch has caught up.
         if sequence == 2_001 {
             store.put("a", "").unwrap();
         }
@@ -257,7 +288,7 @@ async fn f35_a_watch_catches_up_on_other_threads() {
     assert!(commits_read_here < 100, "{commits_read_here}");
 }
 
-/// The watch of a paused client used to hold all changes of its next commit.
+/// The watch reads a commit of 9,000 changes in parts of 4,096, and each part only when its client asks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn f35_a_paused_watch_holds_only_a_part_of_a_commit() {
     let (_directory, store) = store();
@@ -266,6 +297,8 @@ async fn f35_a_paused_watch_holds_only_a_part_of_a_commit() {
         batch.put(number.to_be_bytes(), "");
     }
     store.commit(batch).unwrap();
+
+    // The number of changes and the flag `is_continued` of the next part, or the kind of the failure.
     let next_part = async |watching: &mut Watching| loop {
         if let Some(Event::Commit(part)) = watching.next().await.unwrap().map_err(|it| it.kind())?.event {
             break Ok((part.changes.len(), part.is_continued));
@@ -276,6 +309,8 @@ async fn f35_a_paused_watch_holds_only_a_part_of_a_commit() {
     for expected in [(4_096, true), (4_096, true), (808, false)] {
         assert_eq!(next_part(&mut reading).await, Ok(expected));
     }
+
+    // A prune takes the remaining parts from a paused watch, which shows that the watch did not hold them.
     let mut paused = watch(&store, request).await.unwrap();
     assert_eq!(next_part(&mut paused).await, Ok((4_096, true)));
     store.prune(Sequence(2)).unwrap();
