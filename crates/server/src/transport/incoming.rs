@@ -1,10 +1,16 @@
-//! Accepts connections. Limits their number, and the time until they send their first bytes.
+//! The stream of incoming connections for the gRPC server, which clients and other nodes share.
 //!
-//! Invariants:
-//! - A connection counts from its acceptance until it is closed.
-//! - Clients cannot use up the connections of other nodes. The purpose of a connection is known only after
-//!   its first request, so the node accepts some more than clients may have. It closes one of those if a
-//!   client uses it, or if no node uses it in time.
+//! 1. The listener accepts a connection, and gives it a permit.
+//! 2. If the server has certificates, a separate task makes the TLS handshake.
+//! 3. The gRPC server reads from the `Connection`. The read fails unless the HTTP/2 *preface*, the fixed
+//!    first 24 bytes of a client, arrives within 5 s.
+//!
+//! Clients must not use up the connections of other nodes, but only the first request shows who uses a
+//! connection. So the server accepts some more connections than clients may have, and marks these as
+//! *reserved* for nodes. It closes a reserved connection if a client uses it, or if no node uses it within
+//! the same 5 s.
+//!
+//! Invariant: a connection holds its permit from its acceptance until it is closed.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,9 +36,11 @@ use super::stream::{Socket, Transport};
 use crate::accounts::{Account, Accounts};
 use crate::limits::Limits;
 
-/// Additional connections for other nodes only: several for each, including old ones that are not closed yet.
+/// The number of reserved connections. It allows several for each node, including old ones that are not
+/// closed yet.
 const NODES_MAX: usize = 64;
-/// How long a connection may take to send its complete preface, and a reserved one its first request.
+/// How long a connection may take for its TLS handshake, and then again for its complete preface. A reserved
+/// connection must also bring the request of a node within that second period.
 const SILENT_MAX: Duration = Duration::from_secs(5);
 /// The length of the HTTP/2 connection preface.
 const PREFACE_BYTES: usize = 24;
@@ -47,38 +55,43 @@ pub(crate) fn incoming(
 ) -> Pin<Box<dyn Stream<Item = io::Result<Connection>> + Send>> {
     let permits = [(Purpose::Clients, limits.connections), (Purpose::Nodes, NODES_MAX)];
     let listener = Listener::new(listener, &permits, Arc::clone(&accounts.refusals));
-    let accepted =
+    let sockets =
         stream::unfold(listener, |mut listener| async move { Some((listener.accept().await, listener)) });
     let registry = Arc::clone(accounts);
-    let accepted = accepted.map(move |accepted| Connection::new(accepted, &registry));
-    let Some(credentials) = credentials else { return accepted.map(Ok).boxed() };
+    let connections = sockets.map(move |accepted| Connection::new(accepted, &registry));
+    let Some(credentials) = credentials else { return connections.map(Ok).boxed() };
+
     let handshakes = Arc::new(Handshakes::new(credentials, Arc::clone(&accounts.refusals)));
-    // A task for each handshake, so that none delays another. There are never more handshakes than
-    // connections.
-    let encrypted = accepted.map(move |connection| {
+    // Each handshake gets a task, so that none delays another.
+    let running_handshakes = connections.map(move |connection| {
         let handshakes = Arc::clone(&handshakes);
         async move {
-            tokio::spawn(connection.encrypt(handshakes, limits.asks_for_tokens))
-                .await
-                .map_err(io::Error::other)
+            let task = tokio::spawn(connection.encrypt(handshakes, limits.asks_for_tokens));
+            task.await.map_err(io::Error::other)
         }
     });
-    let encrypted = encrypted.buffer_unordered(limits.connections.saturating_add(NODES_MAX));
-    encrypted.filter_map(async |connection| connection.transpose()).boxed()
+    // There are never more handshakes than permits.
+    let outcomes = running_handshakes.buffer_unordered(limits.connections.saturating_add(NODES_MAX));
+    // A failed handshake yields `Ok(None)`, and is left out of the stream.
+    outcomes.filter_map(async |outcome| outcome.transpose()).boxed()
 }
 
-/// The purpose of a connection. All its requests have this among their extensions.
+/// The facts about a connection that the router needs. Each request has a clone among its extensions.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionInfo {
     /// Present if the connection is reserved for nodes.
     reserved: Option<Arc<Reserved>>,
+    /// Whether the TLS handshake has shown a client or a node.
     side: Side,
+    /// The owner of the peer's certificate, if the peer has presented one.
     identity: Option<Arc<Identity>>,
     peer: SocketAddr,
+    /// Lists the connection on the server, and counts its memory and its traffic.
     pub(crate) account: Arc<Account>,
 }
 
-/// The requests so far on a connection that is reserved for nodes.
+/// Who has sent requests on a reserved connection. The router sets the flags, and `Connection::poll_read`
+/// acts on them.
 #[derive(Debug, Default)]
 struct Reserved {
     has_node_request: AtomicBool,
@@ -101,7 +114,8 @@ impl ConnectionInfo {
         self.peer
     }
 
-    fn has_ended(&self) -> bool {
+    /// Whether a client has sent a request on a reserved connection, which therefore has to end.
+    fn is_taken_by_client(&self) -> bool {
         self.reserved.as_ref().is_some_and(|reserved| reserved.has_client_request.load(Ordering::Relaxed))
     }
 
@@ -110,7 +124,8 @@ impl ConnectionInfo {
         self.reserved.as_ref().is_some_and(|reserved| !reserved.has_node_request.load(Ordering::Relaxed))
     }
 
-    /// Notes the request of a node, so that a reserved connection stays open.
+    /// The router calls this for each request of a node. The server then lists the connection as that of a
+    /// node, and a reserved connection stays open.
     pub(crate) fn note_node(&self) {
         self.account.activity().protocol = Account::PEER;
         if let Some(reserved) = &self.reserved {
@@ -118,7 +133,8 @@ impl ConnectionInfo {
         }
     }
 
-    /// Refuses a client's request on a connection that is reserved for nodes, and ends the connection.
+    /// The router calls this for each request of a client. On a reserved connection it refuses the request,
+    /// and makes the next read end the connection.
     pub(crate) fn check(&self) -> Result<(), Status> {
         let Some(reserved) = &self.reserved else { return Ok(()) };
         reserved.has_client_request.store(true, Ordering::Relaxed);
@@ -135,6 +151,7 @@ pub(crate) struct Connection {
     /// `None` once the preface has arrived and, on a reserved connection, a node has sent a request.
     preface: Option<Preface>,
     info: ConnectionInfo,
+    /// Counts the connection against the limit until it is dropped.
     _permit: OwnedSemaphorePermit,
 }
 
@@ -148,16 +165,20 @@ impl Connection {
         Self { stream, preface: Some(Preface::expected()), info, _permit: permit }
     }
 
-    /// Adds TLS to the connection; `None` if the handshake fails.
+    /// Adds TLS to the connection; `None` if the handshake fails or takes too long.
     async fn encrypt(mut self, handshakes: Arc<Handshakes>, asks_for_tokens: bool) -> Option<Self> {
         let Socket::Plain(stream) = self.stream.socket else { return Some(self) };
-        let (stream, side) = tokio::time::timeout(SILENT_MAX, handshakes.greet(stream)).await.ok()??;
+        let greeted = tokio::time::timeout(SILENT_MAX, handshakes.greet(stream)).await.ok()?;
+        let (stream, side) = greeted?;
         self.info.side = side;
         self.info.identity = handshakes.identify(&stream);
-        if asks_for_tokens && side == Side::Client && !is_certified(self.info.identity()) {
+        let is_client_without_certificate = side == Side::Client && !is_certified(self.info.identity());
+        if asks_for_tokens && is_client_without_certificate {
+            // The account closes the connection unless a valid token arrives in time.
             self.info.account.require_authentication();
         }
         self.stream.socket = Socket::Encrypted(Box::new(stream));
+        // The time for the preface starts anew after the handshake.
         self.preface = Some(Preface::expected());
         Some(self)
     }
@@ -171,6 +192,7 @@ struct Preface {
 }
 
 impl Preface {
+    /// Starts the wait.
     fn expected() -> Self {
         Self { missing_bytes: PREFACE_BYTES, deadline: Box::pin(tokio::time::sleep(SILENT_MAX)) }
     }
@@ -190,21 +212,23 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.info.has_ended() {
-            // Behaves as if the peer had closed the connection.
+        if self.info.is_taken_by_client() {
+            // A read of no bytes makes the gRPC server think that the peer has closed the connection.
             return Poll::Ready(Ok(()));
         }
-        let before = buffer.filled().len();
+        let filled_before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         let awaits_node = self.info.awaits_node();
         let Some(Preface { missing_bytes, deadline }) = &mut self.preface else {
             return read;
         };
-        *missing_bytes = missing_bytes.saturating_sub(buffer.filled().len() - before);
+        let received_bytes = buffer.filled().len() - filled_before;
+        *missing_bytes = missing_bytes.saturating_sub(received_bytes);
         if *missing_bytes == 0 && !awaits_node {
             self.preface = None;
             return read;
         }
+        // Polling the deadline also makes its timer wake this task, even if the peer stays silent.
         if deadline.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
@@ -247,6 +271,7 @@ mod tests {
 
     use super::*;
 
+    /// The incoming connections of a server without TLS, whose clients may have `connections` of them.
     fn plain(
         listener: TcpListener,
         connections: usize,
@@ -269,6 +294,8 @@ mod tests {
     async fn f24_connections_beyond_the_limit_are_closed_until_one_ends() {
         let (listener, address) = listener().await;
         let mut connections = plain(listener, 2);
+
+        // Two connections take the permits of clients.
         let _clients =
             [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
         let first = connections.next().await.unwrap().unwrap();
@@ -276,21 +303,26 @@ mod tests {
         let Socket::Plain(stream) = &first.stream.socket else { panic!("it is not encrypted") };
         assert!(stream.nodelay().unwrap(), "small answers are sent at once");
 
-        let mut of_nodes = Vec::new();
+        // The next connections take all reserved permits.
+        let mut reserved = Vec::new();
         for _ in 0..NODES_MAX {
             let client = TcpStream::connect(address).await.unwrap();
             let connection = connections.next().await.unwrap().unwrap();
             assert!(connection.info.awaits_node(), "clients have their number");
-            of_nodes.push((client, connection));
+            reserved.push((client, connection));
         }
+
+        // One more connection is closed at once.
         let mut beyond = TcpStream::connect(address).await.unwrap();
         let mut byte = [0];
-        let turned_away = tokio::time::sleep(Duration::from_secs(5));
+        let timeout = tokio::time::sleep(Duration::from_secs(5));
         tokio::select! {
             read = beyond.read(&mut byte) => assert!(matches!(read, Ok(0) | Err(_)), "it is closed"),
             _ = connections.next() => panic!("it is let in"),
-            () = turned_away => panic!("it is left to wait"),
+            () = timeout => panic!("it is left to wait"),
         }
+
+        // A connection that ends frees its permit for the next client.
         drop(first);
         let _client = TcpStream::connect(address).await.unwrap();
         let connection = connections.next().await.unwrap().unwrap();
@@ -301,13 +333,16 @@ mod tests {
     async fn f24_a_client_on_a_connection_for_nodes_is_refused_and_its_connection_ends() {
         let (listener, address) = listener().await;
         let mut connections = plain(listener, 1);
+
+        // A client may use a connection within the limit.
         let mut client = TcpStream::connect(address).await.unwrap();
         let first = connections.next().await.unwrap().unwrap();
         first.connect_info().check().expect("it is for everybody");
-        assert!(!first.info.has_ended());
+        assert!(!first.info.is_taken_by_client());
         drop(first);
         drop(client);
 
+        // Another client takes the only permit of clients, so `second` is a reserved connection.
         let _first = TcpStream::connect(address).await.unwrap();
         let _counted = connections.next().await.unwrap().unwrap();
         client = TcpStream::connect(address).await.unwrap();
@@ -315,17 +350,20 @@ mod tests {
         client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nand more").await.unwrap();
         let mut bytes = [0; PREFACE_BYTES];
         second.read_exact(&mut bytes).await.unwrap();
+
+        // The request of a client is refused there, and the connection ends although it has unread bytes.
         assert_eq!(second.connect_info().check().unwrap_err().code(), tonic::Code::Unavailable);
         assert_eq!(second.read(&mut bytes).await.unwrap(), 0, "as if the client had gone");
     }
 
     #[tokio::test]
     async fn f24_a_connection_that_says_nothing_or_not_all_of_its_beginning_is_given_up() {
-        for said in [&b""[..], b"PRI * HTTP/2"] {
+        // The client sends nothing, or only half of the preface.
+        for sent in [&b""[..], b"PRI * HTTP/2"] {
             let (listener, address) = listener().await;
             let mut connections = plain(listener, 2);
             let mut client = TcpStream::connect(address).await.unwrap();
-            client.write_all(said).await.unwrap();
+            client.write_all(sent).await.unwrap();
             let mut connection = connections.next().await.unwrap().unwrap();
             let begun = Instant::now();
             let mut bytes = Vec::new();
@@ -333,14 +371,15 @@ mod tests {
             let read = tokio::time::timeout(SILENT_MAX * 3, read).await.expect("it is given up");
             assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);
             assert!(begun.elapsed() >= SILENT_MAX - Duration::from_millis(100), "it had its time");
-            assert_eq!(bytes, said);
+            assert_eq!(bytes, sent);
         }
     }
 
-    /// Regression: idle clients kept the places of nodes for as long as they answered pings.
+    /// An idle client must not keep a reserved connection, even if it has sent its preface.
     #[tokio::test]
     async fn f24_a_connection_for_nodes_stays_open_only_if_a_node_uses_it() {
         let (listener, address) = listener().await;
+        // Clients have no permits, so every connection is reserved.
         let mut connections = plain(listener, 0);
         let mut open = async || {
             let mut client = TcpStream::connect(address).await.unwrap();
@@ -351,6 +390,8 @@ mod tests {
         };
         let (mut node, mut used) = open().await;
         let (_client, mut idle) = open().await;
+
+        // Only `used` gets the request of a node, so only `used` outlasts the deadline.
         used.connect_info().note_node();
         let read = tokio::time::timeout(SILENT_MAX * 6, idle.read_u8()).await.expect("it is closed");
         assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);
@@ -367,6 +408,8 @@ mod tests {
         let mut connection = connections.next().await.unwrap().unwrap();
         let mut bytes = [0; PREFACE_BYTES];
         connection.read_exact(&mut bytes).await.unwrap();
+
+        // After the preface, a read waits beyond the deadline without failing.
         let more = tokio::time::timeout(SILENT_MAX + Duration::from_secs(1), connection.read_u8()).await;
         assert!(more.is_err(), "nothing came, and it stands: {more:?}");
     }

@@ -1,4 +1,8 @@
-//! The transport of a connection: a plain socket, or TLS. It reports to the account of the connection.
+//! `Transport`: the byte stream of an incoming connection, on a plain socket or with TLS.
+//!
+//! Every connection of a client or a node has an *account*, which lists it on the server. The transport adds
+//! the bytes that it reads and writes to that account. The server ends a connection by closing its account:
+//! from then on, every read and write of the transport fails.
 
 use std::io;
 use std::pin::Pin;
@@ -14,6 +18,7 @@ use crate::accounts::Registration;
 #[derive(Debug)]
 pub(crate) struct Transport {
     pub(crate) socket: Socket,
+    /// Holds the account, and keeps it in the server's list until the transport is dropped.
     pub(crate) registration: Registration,
 }
 
@@ -25,11 +30,14 @@ pub(crate) enum Socket {
 }
 
 impl Transport {
-    fn open_socket(&mut self, context: &Context<'_>) -> io::Result<&mut Socket> {
+    /// The socket, or an error if the account is closed. Closing the account later wakes the task of
+    /// `context`.
+    fn socket_if_open(&mut self, context: &Context<'_>) -> io::Result<&mut Socket> {
         self.registration.account.check_open(context)?;
         Ok(&mut self.socket)
     }
 
+    /// Adds `bytes` to the account, and returns them unchanged.
     fn count_sent(&self, bytes: usize) -> usize {
         self.registration.account.sent_bytes.fetch_add(bytes as u64, Relaxed);
         bytes
@@ -42,12 +50,13 @@ impl AsyncRead for Transport {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let read = match self.open_socket(context)? {
+        let filled_before = buffer.filled().len();
+        let read = match self.socket_if_open(context)? {
             Socket::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
             Socket::Encrypted(stream) => Pin::new(stream).poll_read(context, buffer),
         };
-        self.registration.account.received_bytes.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
+        let received_bytes = buffer.filled().len() - filled_before;
+        self.registration.account.received_bytes.fetch_add(received_bytes as u64, Relaxed);
         read
     }
 }
@@ -58,7 +67,7 @@ impl AsyncWrite for Transport {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = match self.open_socket(context)? {
+        let written = match self.socket_if_open(context)? {
             Socket::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
             Socket::Encrypted(stream) => Pin::new(stream).poll_write(context, bytes),
         };
@@ -70,7 +79,7 @@ impl AsyncWrite for Transport {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = match self.open_socket(context)? {
+        let written = match self.socket_if_open(context)? {
             Socket::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
             Socket::Encrypted(stream) => Pin::new(stream).poll_write_vectored(context, slices),
         };
@@ -85,14 +94,14 @@ impl AsyncWrite for Transport {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.open_socket(context)? {
+        match self.socket_if_open(context)? {
             Socket::Plain(stream) => Pin::new(stream).poll_flush(context),
             Socket::Encrypted(stream) => Pin::new(stream).poll_flush(context),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.open_socket(context)? {
+        match self.socket_if_open(context)? {
             Socket::Plain(stream) => Pin::new(stream).poll_shutdown(context),
             Socket::Encrypted(stream) => Pin::new(stream).poll_shutdown(context),
         }
