@@ -1,4 +1,12 @@
-//! Refuses an invalid write before it enters any log.
+//! Refuses an invalid write before it enters any log. The backends call `check_write` for each write of the
+//! wire protocol.
+//!
+//! Protobuf decodes a kind of condition, operation or expiry that this version does not know as `None`. Such
+//! a write is refused as unsupported.
+//!
+//! A value or a write that is too long for one message travels as an *upload*. Each `Stage` operation adds a
+//! piece of the value or a part of the write. A final `StagedWrite` operation applies such a write, whose
+//! parts `join_parts` puts together.
 
 use bytes::Bytes;
 use pentad_protocol::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
@@ -10,20 +18,25 @@ use crate::reads::range_of;
 /// The length of the id of an upload.
 const UPLOAD_ID_BYTES: usize = 16;
 
-/// Refuses a write beyond a limit, with an unknown kind, or with contradictory fields. Copies no key or value.
+/// Refuses a write beyond a limit, with an unknown kind, or with contradictory fields. Copies no key or
+/// value.
 pub fn check_write(write: &wire::Write) -> Result<()> {
     write.check_limits()?;
     for condition in &write.conditions {
-        if let Expect::Range(range) = condition.expect.as_ref().ok_or_else(|| unknown("condition"))? {
+        let expect = condition.expect.as_ref().ok_or_else(|| unknown("condition"))?;
+        if let Expect::Range(range) = expect {
+            // The conversion fails for contradictory bounds.
             range_of(range.bounds.as_ref())?;
         }
     }
     for operation in &write.operations {
-        check_operation(operation.kind.as_ref().ok_or_else(|| unknown("operation"))?, write)?;
+        let kind = operation.kind.as_ref().ok_or_else(|| unknown("operation"))?;
+        check_operation(kind, write)?;
     }
     Ok(())
 }
 
+/// Checks one operation of `write`.
 fn check_operation(kind: &Kind, write: &wire::Write) -> Result<()> {
     match kind {
         Kind::Put(wire::Put { expiry, .. })
@@ -51,15 +64,21 @@ fn check_operation(kind: &Kind, write: &wire::Write) -> Result<()> {
     }
 }
 
-/// Whether a write has exactly one operation, no condition other than fences, and no flag that affects its result.
+/// Whether a write has exactly one operation, no flag that affects its result, and no condition other than
+/// fences.
+///
+/// A *fence* is the condition with which a transaction commits under a lock. It can stand beside a lone
+/// operation, because the two never reach the log together: the leader removes the fence if the lock has
+/// held, and the operation if not.
 fn is_lone_operation(write: &wire::Write) -> bool {
     let wire::Write { conditions, operations, previous, always, keys_max, merges_hashes: _ } = write;
-    // The leader removes either a fence or the operation.
     let mut unfenced = wire::Write { conditions: conditions.clone(), ..wire::Write::default() };
     unfenced.take_fences();
-    unfenced.conditions.is_empty() && operations.len() == 1 && !previous && !always && keys_max.is_none()
+    let has_flags = *previous || *always || keys_max.is_some();
+    unfenced.conditions.is_empty() && operations.len() == 1 && !has_flags
 }
 
+/// Checks one step of an upload. A part of a write is checked like a whole write.
 fn check_stage(stage: &wire::Stage) -> Result<()> {
     if stage.upload.len() != UPLOAD_ID_BYTES {
         let text = format!("the id of an upload has {UPLOAD_ID_BYTES} bytes, not {}", stage.upload.len());
@@ -71,7 +90,7 @@ fn check_stage(stage: &wire::Stage) -> Result<()> {
     }
 }
 
-/// Joins the parts of a staged write; `None` if there are none.
+/// Joins the parts of a staged write into one write; `None` if there are no parts.
 pub fn join_parts<E: From<Failure>>(
     mut parts: impl Iterator<Item = Result<wire::Write, E>>,
 ) -> Result<Option<wire::Write>, E> {
@@ -79,20 +98,24 @@ pub fn join_parts<E: From<Failure>>(
     let Some(mut whole) = parts.next().transpose()? else { return Ok(None) };
     for part in parts {
         let part = part?;
-        // The token of each part was checked against the flags of that part.
+        // The client's rights were checked for each part with its own flags, so a part must not get other
+        // flags.
         if flags(&part) != flags(&whole) {
             return Err(Failure::invalid("the parts of a staged write differ in their flags").into());
         }
         // Each part begins in the main keyspace, whichever namespace the previous part has ended in.
-        let default = wire::Namespace::default;
-        whole.conditions.push(wire::Condition { key: Bytes::new(), expect: Some(Expect::Within(default())) });
+        let main_keyspace = wire::Namespace::default;
+        whole
+            .conditions
+            .push(wire::Condition { key: Bytes::new(), expect: Some(Expect::Within(main_keyspace())) });
         whole.conditions.extend(part.conditions);
-        whole.operations.push(Kind::Within(default()).into());
+        whole.operations.push(Kind::Within(main_keyspace()).into());
         whole.operations.extend(part.operations);
     }
     Ok(Some(whole))
 }
 
+/// The refusal of a write with a kind of `what`, such as "operation", that this version does not know.
 pub fn unknown(what: &str) -> Failure {
     let text = format!("a write has an unknown kind of {what}; is the client newer than the node?");
     Failure::new(FailureKind::Unsupported, text)

@@ -1,13 +1,29 @@
-//! `Turns`: the queue of turns in the terms of the protocol, for a leader or for the writer of a store.
+//! `Turns`: the queue of turns of a server, in the terms of the wire protocol. The leader of a cluster has
+//! one, and so has the `Writer` of a directory or a bucket.
 //!
-//! A write waits for three quarters of its call. If the client has time for another call, the leader then
-//! reports an overload. Otherwise the write goes first, and breaks the turn, unless that is exclusive.
+//! A transaction that has lost a conflict asks for a *turn* on its keys. Other writes to these keys then
+//! wait, so that it can commit next:
 //!
-//! The leader cannot see the keys of a staged write. Such a write waits for all turns, or only for exclusive
-//! ones if it has a turn itself. The commit of an exclusive transaction counts as a write of its own
-//! namespaces.
+//! 1. `answer` queues the request, and waits until the earlier turns and writes on its keys have ended.
+//! 2. The backend *protects* the turn from the writes that this queue cannot see, and the turn is granted.
+//! 3. Every write enters the queue (`enter`, `enter_store` or `enter_local`), and calls `wait` if a turn has
+//!    one of its keys. The commit of the transaction names its turn, and ends it.
 //!
-//! Invariant: a lock is valid only in the *epoch* of its grant. All writes of an epoch pass this queue.
+//! Terms:
+//!
+//! - A *lock* is a turn that lets the commit replace conditions by a *fence*, a condition that never holds.
+//!   The fence is lifted if the turn is still *intact*: no other write has changed its keys.
+//! - An *exclusive* turn is a lock that no write overtakes. It has a *lease*, which its holder renews.
+//! - A turn has an *id*, which the queue assigns and the commit carries. It also has a *name*, by which a
+//!   client finds it again before it knows the id. The name is the random number in `TurnRequest::ticket`, or
+//!   else the id. That number is not a `Ticket`, which is a position in the queue.
+//! - The *epoch* is the Raft term. A `Writer` has only one epoch.
+//!
+//! The queue cannot see the keys of a staged write, which are in its uploaded parts. Such a write waits for
+//! all turns, or only for exclusive ones if it has a turn itself. If it commits an exclusive transaction, it
+//! counts as a write of that transaction's namespaces.
+//!
+//! Invariant: a lock is valid only in the epoch of its grant. All writes of an epoch pass this queue.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -27,19 +43,27 @@ use crate::backend::CALL_MAX;
 use crate::error::{FailureKind, Result, failure};
 use crate::reads::range_of;
 
+/// The only epoch of a `Writer`, which has no Raft terms.
+pub(super) const WRITER_EPOCH: u64 = 0;
+
+/// The turns of one server. `T` supplies the clock and the timers.
 #[derive(Debug)]
 pub struct Turns<T> {
+    /// Decides which turns and writes may go on.
     queue: Queue,
+    /// Keeps the tickets of the turns between the calls of their clients.
     open: Mutex<OpenTurns>,
     timers: PhantomData<fn() -> T>,
 }
 
-/// Protects a turn from the writes that this queue cannot see: those of other processes, and of callers that gave up.
+/// Protects a turn from the writes that this queue cannot see: those of other processes, and those of callers
+/// that gave up. A `Writer` takes a second turn in its store for this. The leader of a cluster grants a lock
+/// only after it has applied all earlier entries of its log.
 #[derive(Debug, Default)]
 pub struct Protection {
     /// The turn on the same keys in the queue of the store.
     pub store_turn: Option<Turn>,
-    /// Without a lock, the commit keeps all its conditions.
+    /// Whether the turn may be a lock. Without a lock, the commit keeps all its conditions.
     pub is_lock: bool,
 }
 
@@ -47,40 +71,45 @@ pub struct Protection {
 #[derive(Debug, Default)]
 struct OpenTurns {
     epoch: u64,
-    /// All turns by their names. A name is the ticket of the request, or else the id.
+    /// All turns, waiting or granted, by their names.
     by_name: BTreeMap<u64, Arc<OpenTurn>>,
     /// The turns that have begun, by their ids.
     granted: BTreeMap<u64, Grant>,
-    /// At this number of turns, a sweep removes those that have ended without a release.
+    /// When `by_name` reaches this size, a sweep removes the turns that have ended without a release.
     sweep_count: usize,
 }
 
+/// A turn that waits or was granted.
 #[derive(Debug)]
 struct OpenTurn {
     name: u64,
     ticket: Ticket,
-    /// The turn in the store has the same lease.
+    /// Present for an exclusive turn. The turn in the store has the same lease.
     lease: Option<Arc<Lease>>,
-    /// A turn is protected once. A second protection would not cover the reads since the first.
+    /// The response of the grant, which a repeated request gets again. A turn is protected only once, because
+    /// a second protection would not cover the reads since the first.
     response: OnceCell<TurnResponse>,
 }
 
+/// A granted turn.
 #[derive(Debug)]
 struct Grant {
     turn: Arc<OpenTurn>,
+    /// Its turn in the queue of the store, which ends when the last handle is dropped.
     store_turn: Option<Arc<Turn>>,
 }
 
 impl OpenTurns {
     /// Ends the turn with this name or id.
-    fn release(&mut self, name: u64) {
-        let name = self.granted.get(&name).map_or(name, |grant| grant.turn.name);
+    fn release(&mut self, name_or_id: u64) {
+        let name = self.granted.get(&name_or_id).map_or(name_or_id, |grant| grant.turn.name);
         if let Some(turn) = self.by_name.remove(&name) {
             self.granted.remove(&turn.ticket.id());
             turn.ticket.release();
         }
     }
 
+    /// Ends the turns whose tickets are due. The next sweep comes when the number of turns has doubled.
     fn release_if(&mut self, is_due: impl Fn(&Ticket) -> bool) {
         let due = self.by_name.values().filter(|turn| is_due(&turn.ticket));
         for name in Vec::from_iter(due.map(|turn| turn.name)) {
@@ -91,8 +120,10 @@ impl OpenTurns {
 }
 
 impl<T: Timers> Turns<T> {
-    /// A `seed` decides the ids of the turns.
+    /// A `seed` makes the ids of the turns repeatable. Without one they are random.
     pub fn new(seed: Option<u64>) -> Self {
+        // The queue calls this when it needs a timer for its time limits. The result says that the timer has
+        // started.
         let start_timer = |timer: Timer| {
             T::spawn(async move {
                 while timer.tick() {
@@ -109,7 +140,11 @@ impl<T: Timers> Turns<T> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Grants, renews or releases a turn.
+    /// Grants, renews or releases a turn. `protect` is called when the turn has reached the front of the
+    /// queue.
+    ///
+    /// A response without an id grants no turn. If it has `is_waiting`, the client keeps its position and
+    /// asks again.
     pub async fn answer<F: Future<Output = Protection>>(
         &self,
         request: TurnRequest,
@@ -129,23 +164,32 @@ impl<T: Timers> Turns<T> {
         let Some(turn) = self.find_or_add(request.ticket, &claim, epoch) else {
             return Ok(TurnResponse::default());
         };
-        let half_of_the_rest = || Self::time_left(deadline).min(CALL_MAX) / 2;
-        let is_ready = Self::within(half_of_the_rest(), turn.ticket.ready()).await.is_some();
+        let is_ready = Self::within(Self::wait_limit(deadline), turn.ticket.ready()).await.is_some();
         if !is_ready || turn.ticket.is_over() {
-            // A transaction that was turned away runs without a turn, and its commit waits for the lock.
+            // Only a request with a name can come back to its position. A transaction that an exclusive one
+            // has turned away runs without a turn, and its commit waits for the lock.
             let is_waiting = request.ticket.is_some() && !turn.ticket.is_turned_away();
             if !is_waiting {
                 self.open().release(turn.name);
             }
             return Ok(TurnResponse { is_waiting, ..TurnResponse::default() });
         }
-        let grant = || async {
+        let protect_and_grant = || async {
+            // While this guard exists, the holder of the lease does not count as idle.
             let _call = turn.lease.as_ref().map(Lease::begin_call);
+            // A repeated request has built a new lease, but the store needs the lease of the queued turn.
             let claim = claim.with_lease(turn.lease.clone());
-            let protection = Self::within(half_of_the_rest(), protect(claim)).await;
+            let protection = Self::within(Self::wait_limit(deadline), protect(claim)).await;
+            // If the protection takes too long, the turn is granted without it, and is no lock.
             self.grant(&turn, protection.unwrap_or_default())
         };
-        Ok(*turn.response.get_or_init(grant).await)
+        Ok(*turn.response.get_or_init(protect_and_grant).await)
+    }
+
+    /// The limit for each wait of a request for a turn: half of its remaining time, so that the response
+    /// arrives in time, and at most half of the default time of a call.
+    fn wait_limit(deadline: Instant) -> Duration {
+        Self::time_left(deadline).min(CALL_MAX) / 2
     }
 
     /// Renews an exclusive turn, unless its holder `is_idle`. Returns whether the turn still holds.
@@ -165,28 +209,34 @@ impl<T: Timers> Turns<T> {
         lease.is_held().await && ticket.is_intact()
     }
 
-    /// Keeps the holder of an exclusive turn active while its commit is on the way to the store.
+    /// Returns a guard that keeps the holder of the exclusive turn `id` from counting as idle, while its
+    /// commit is on the way to the store.
     pub(super) fn begin_call(&self, id: u64) -> Option<Call> {
         self.open().granted.get(&id)?.turn.lease.as_ref().map(Lease::begin_call)
     }
 
-    /// Takes a turn for a caller in this process, and returns its id in the store. `on_queued` gets the name that
-    /// [`Self::release`] needs, before the wait.
+    /// Takes a turn for a caller in this process. Returns the id of its turn in the store, and whether it is
+    /// a lock. `None` if this queue or the store grants no turn.
+    ///
+    /// Before the wait, `on_queued` gets the name that [`Self::release`] needs. So the caller can release the
+    /// turn even if this future is dropped.
     pub(super) async fn take(
         &self,
         claim: &Claim,
         on_queued: impl FnOnce(u64),
         protection: impl Future<Output = Protection>,
     ) -> Option<(u64, bool)> {
-        let turn = self.find_or_add(None, claim, 0)?;
+        let turn = self.find_or_add(None, claim, WRITER_EPOCH)?;
         on_queued(turn.name);
         turn.ticket.ready().await;
         let _call = turn.lease.as_ref().map(Lease::begin_call);
         let protection = protection.await;
-        let id = protection.store_turn.as_ref()?.id;
-        Some((id, self.grant(&turn, protection).is_lock))
+        let id_in_store = protection.store_turn.as_ref()?.id;
+        let response = self.grant(&turn, protection);
+        Some((id_in_store, response.is_lock))
     }
 
+    /// Whether an exclusive transaction has its lock.
     pub(super) fn has_locks(&self) -> bool {
         self.queue.has_exclusive_turns()
     }
@@ -197,11 +247,12 @@ impl<T: Timers> Turns<T> {
 
     /// Queues a write of this process that has no turn.
     pub(super) fn enter_local(&self, write: &dyn Effects) -> Ticket {
-        self.queue.write(None, false, || written_keys(write))
+        let has_fence = false;
+        self.queue.write(None, has_fence, || written_keys(write))
     }
 
-    /// The turn with this name, or a new one for `claim`. A new epoch first ends all turns of the earlier one.
-    /// `None` if the queue is full, or the epoch is over.
+    /// The turn with this name if it has not ended, or else a new turn for `claim`. A new epoch first ends
+    /// all turns of the earlier epoch. `None` if the queue is full, or if `epoch` is over.
     fn find_or_add(&self, name: Option<u64>, claim: &Claim, epoch: u64) -> Option<Arc<OpenTurn>> {
         let mut open = self.open();
         if epoch < open.epoch {
@@ -214,11 +265,11 @@ impl<T: Timers> Turns<T> {
         if open.by_name.len() >= open.sweep_count {
             open.release_if(Ticket::is_over);
         }
-        if let Some(known) = name.and_then(|name| open.by_name.get(&name).cloned()) {
-            if !known.ticket.is_over() {
-                return Some(known);
+        if let Some(existing) = name.and_then(|name| open.by_name.get(&name).cloned()) {
+            if !existing.ticket.is_over() {
+                return Some(existing);
             }
-            open.release(known.name);
+            open.release(existing.name);
         }
         let ticket = self.queue.turn(claim)?;
         let turn = Arc::new(OpenTurn {
@@ -231,11 +282,15 @@ impl<T: Timers> Turns<T> {
         Some(turn)
     }
 
+    /// Records a protected turn as granted, and builds the response for its client.
     fn grant(&self, turn: &Arc<OpenTurn>, Protection { store_turn, is_lock }: Protection) -> TurnResponse {
         let id = turn.ticket.id();
         let is_lock = is_lock && turn.ticket.is_intact();
-        let has_lease = turn.lease.as_ref().is_some_and(|lease| store_turn.is_none() || lease.is_honoured());
-        let is_held = has_lease.then_some(is_lock);
+        // `is_held` is present only for an exclusive turn whose lease counts everywhere. An older store
+        // ignores leases, and grants a turn of a fixed length.
+        let is_lease_honoured =
+            turn.lease.as_ref().is_some_and(|lease| store_turn.is_none() || lease.is_honoured());
+        let is_held = is_lease_honoured.then_some(is_lock);
         let mut open = self.open();
         if !turn.ticket.is_over() {
             open.granted.insert(id, Grant { turn: Arc::clone(turn), store_turn: store_turn.map(Arc::new) });
@@ -243,7 +298,11 @@ impl<T: Timers> Turns<T> {
         TurnResponse { id: Some(id), is_waiting: false, is_lock, is_held }
     }
 
-    /// Queues a write, and decides on its fences. Returns its ticket, and the epoch if it now relies on a lock.
+    /// Queues a write on the leader of a cluster, which decides on fences itself. `turn` is the id of the
+    /// write's own turn, and `epoch` returns the present term.
+    ///
+    /// Returns the ticket of the write. If its fences were lifted, the write relies on a lock, and the second
+    /// result is the epoch in which it has to commit.
     pub fn enter(
         &self,
         write: &mut Write,
@@ -251,21 +310,31 @@ impl<T: Timers> Turns<T> {
         epoch: impl FnOnce() -> u64,
     ) -> (Ticket, Option<u64>) {
         let has_fence = write.has_fence();
-        // The queue has only the turns of the newest epoch with a request.
-        let epoch = has_fence.then(epoch).filter(|epoch| *epoch == self.open().epoch);
-        let ticket = self.queue.write(turn, epoch.is_some(), || written_keys(write));
+        // The queue learns of a new epoch only from a request for a turn. Until then it may hold locks of an
+        // earlier epoch, and these must not lift a fence.
+        let mut lock_epoch = None;
+        if has_fence {
+            let present_epoch = epoch();
+            if present_epoch == self.open().epoch {
+                lock_epoch = Some(present_epoch);
+            }
+        }
+        let may_lift_fence = lock_epoch.is_some();
+        let ticket = self.queue.write(turn, may_lift_fence, || written_keys(write));
         if ticket.lifts_fence() {
             write.take_fences();
-            return (ticket, epoch);
+            return (ticket, lock_epoch);
         }
         if has_fence {
-            // The write goes on without operations, because a repeated request must get its first result.
+            // The fence stays, so the write will be a conflict, and needs no operations. It still goes to the
+            // log, because a repeated request must get the result of its first attempt.
             write.operations.clear();
         }
         (ticket, None)
     }
 
-    /// Queues a write whose fences the store decides. Returns its ticket, and its turn in the store.
+    /// Queues a write of a `Writer`, whose store decides on fences. `turn` is the id of the write's own turn
+    /// in this queue. Returns the ticket of the write, and the matching turn in the store.
     pub(super) fn enter_store(&self, write: &Write, turn: Option<u64>) -> (Ticket, Option<Arc<Turn>>) {
         let store_turn = turn.and_then(|id| self.open().granted.get(&id)?.store_turn.clone());
         let ticket = self.queue.write(turn, write.has_fence(), || written_keys(write));
@@ -279,16 +348,20 @@ impl<T: Timers> Turns<T> {
         (ticket, store_turn)
     }
 
-    /// Waits for the turns on the keys of a write. Before its caller runs out of time, the write goes first. It fails
-    /// if an exclusive transaction turns it away.
+    /// Waits until the turns on the keys of a write let it go on.
+    ///
+    /// 1. The write waits for three quarters of its remaining time.
+    /// 2. If the client has time for another call (`can_wait`), the write then fails with an overload.
+    /// 3. Otherwise it overtakes the turns, which breaks them. It cannot overtake an exclusive turn, or a
+    ///    commit whose fence was lifted. It waits for these for half of the time that is left, and then
+    ///    fails.
+    ///
+    /// A long exclusive transaction makes the write fail early, because the write holds resources of the
+    /// server.
     pub async fn wait(&self, ticket: &Ticket, can_wait: bool, deadline: Instant) -> Result<()> {
-        let result = || match ticket.is_turned_away() {
-            true => Err(turned_away()),
-            false => Ok(()),
-        };
         ticket.make_impatient();
         if Self::within(Self::time_left(deadline) * 3 / 4, ticket.ready()).await.is_some() {
-            return result();
+            return check_not_turned_away(ticket);
         }
         if can_wait {
             return Err(held_back());
@@ -297,20 +370,26 @@ impl<T: Timers> Turns<T> {
         if Self::within(Self::time_left(deadline) / 2, ticket.ready()).await.is_none() {
             return Err(held_back());
         }
-        result()?;
-        // The overtaken turns end in the store too.
+        check_not_turned_away(ticket)?;
+        self.end_broken_store_turns();
+        Ok(())
+    }
+
+    /// Ends the turns in the store whose turns in this queue are no longer intact. They would hold back the
+    /// write that has overtaken them.
+    fn end_broken_store_turns(&self) {
         for grant in self.open().granted.values_mut() {
             if grant.store_turn.is_some() && !grant.turn.ticket.is_intact() {
                 grant.store_turn = None;
             }
         }
-        Ok(())
     }
 
     fn time_left(deadline: Instant) -> Duration {
         deadline.saturating_duration_since(T::now())
     }
 
+    /// The result of `work`, or `None` if it takes longer than `limit`.
     async fn within<R>(limit: Duration, work: impl Future<Output = R>) -> Option<R> {
         tokio::select! {
             biased;
@@ -320,21 +399,29 @@ impl<T: Timers> Turns<T> {
     }
 }
 
+/// A ticket also becomes ready when an exclusive transaction turns its write away.
+fn check_not_turned_away(ticket: &Ticket) -> Result<()> {
+    if ticket.is_turned_away() { Err(turned_away()) } else { Ok(()) }
+}
+
 fn held_back() -> Failure {
     failure(FailureKind::Overloaded, "a transaction has its turn on a key of the write")
 }
 
+/// The failure of a write that an exclusive transaction has turned away. Clients recognise it by its text.
 pub(super) fn turned_away() -> Failure {
     failure(FailureKind::Overloaded, TURNED_AWAY)
 }
 
+/// Checks the keys of a request, and converts it to the claim that the queue takes.
 fn claim_of(request: &TurnRequest) -> Result<Claim, Failure> {
     let others = request.others.iter().map(|other| (&other.namespace, &other.ranges));
     for (namespace, ranges) in others.chain([(&request.namespace, &request.ranges)]) {
         for bounds in ranges {
-            if namespace.len() > usize::from(u8::MAX)
-                || bounds.start.len().max(bounds.end.len()) > KEY_BYTES_MAX + 1
-            {
+            let is_name_too_long = namespace.len() > usize::from(u8::MAX);
+            // The bound that follows a key directly is one byte longer than that key.
+            let is_bound_too_long = bounds.start.len().max(bounds.end.len()) > KEY_BYTES_MAX + 1;
+            if is_name_too_long || is_bound_too_long {
                 return Err(Failure::invalid(
                     "the turn names a namespace or a key that is too long to exist",
                 ));
@@ -344,9 +431,9 @@ fn claim_of(request: &TurnRequest) -> Result<Claim, Failure> {
     }
     let length = Duration::from_millis(request.length_ms.into()).min(Claim::SERVED_LENGTH_MAX);
     let lease = request.exclusive.then(|| Lease::new("a client of the server".to_owned()));
-    Ok(Claim::new(written_keys(request), length, request.lock)
-        .with_lease(lease)
-        .impatient(!request.exclusive))
+    let claim = Claim::new(written_keys(request), length, request.lock).with_lease(lease);
+    // A long exclusive transaction turns an impatient claim away. Only another exclusive claim waits for it.
+    Ok(claim.impatient(!request.exclusive))
 }
 
 #[cfg(test)]
@@ -359,12 +446,15 @@ mod tests {
         let turns = Turns::<TokioTimers>::new(None);
         let deadline = Instant::now() + pentad_testkit::PATIENCE;
         let request = TurnRequest { ticket: Some(7), lock: true, length_ms: 7_000, ..TurnRequest::default() };
+        // The same request arrives twice. A second protection would bring the store's turn 2, but turn 1
+        // stays.
         for id in [1, 2] {
             let store_turn = Some(Turn { id, guard: Box::new(()) });
             let protect = |_| async move { Protection { store_turn, is_lock: true } };
             let granted = turns.answer(request.clone(), 0, deadline, protect).await.unwrap();
             assert!(granted.is_lock);
-            assert_eq!(turns.enter_store(&Write::default(), granted.id).1.unwrap().id, 1);
+            let (_ticket, turn_of_write) = turns.enter_store(&Write::default(), granted.id);
+            assert_eq!(turn_of_write.unwrap().id, 1);
         }
     }
 
@@ -375,8 +465,11 @@ mod tests {
             let request = TurnRequest { ticket: Some(ticket), ..TurnRequest::default() };
             let deadline = Instant::now() + pentad_testkit::PATIENCE;
             let granted = turns.answer(request, 0, deadline, |_| async { Protection::default() }).await;
-            turns.queue.write(granted.unwrap().id, true, Default::default);
+            // A commit with a fence ends the turn in the queue, and nobody releases it.
+            let has_fence = true;
+            turns.queue.write(granted.unwrap().id, has_fence, Default::default);
         }
+        // The sweeps have removed all turns but the last.
         let open = turns.open();
         assert_eq!((open.by_name.len(), open.granted.len()), (1, 1));
     }
