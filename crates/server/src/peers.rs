@@ -1,4 +1,8 @@
-//! Connections to the other members, and the writes that go to their leader.
+//! Outgoing connections to the other members: the nodes of a cluster, or the servers of a bucket.
+//!
+//! `Peers` opens gRPC channels, with TLS if this server has certificates, and keeps one shared channel for
+//! each address. A backend that is not the leader passes its writes to `forward`, which sends a call to the
+//! leader and interprets the answer.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -24,38 +28,45 @@ pub const AGAIN: Duration = Duration::from_millis(20);
 pub const MESSAGE_BYTES_MAX: usize = 128 << 20;
 
 /// Timeout for establishing a connection.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks that `address` has a host and a port. Without a port the transport would try port 80 for ever.
 pub fn check_address(address: &str) -> Result<(), String> {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
-    // An IPv6 address contains colons and stands in brackets.
-    let is_host = !host.is_empty() && (!host.contains(':') || (host.starts_with('[') && host.ends_with(']')));
-    if is_host && port.parse::<u16>().is_ok_and(|port| port != 0) {
+    // Only an IPv6 address may contain colons, and it stands in brackets.
+    let is_bracketed = host.starts_with('[') && host.ends_with(']');
+    let is_host = !host.is_empty() && (!host.contains(':') || is_bracketed);
+    let is_port = port.parse::<u16>().is_ok_and(|number| number != 0);
+    if is_host && is_port {
         return Ok(());
     }
     Err(format!("{address:?} is not an address of the form host:port"))
 }
 
+/// Opens the connections of this server to other members.
 #[derive(Debug, Default)]
 pub struct Peers {
     /// The certificates of this server; `None` without encryption.
     pub(crate) credentials: Option<Arc<Credentials>>,
-    /// The local address of outgoing connections, if the system would choose another.
+    /// The local address that outgoing connections are bound to; `None` lets the system choose.
     source: Option<IpAddr>,
+    /// The shared channels, by the address of the member.
     channels: Mutex<HashMap<String, Channel>>,
 }
 
 impl Peers {
+    /// `listen` is the IP address on which this server listens.
     pub(crate) fn new(credentials: Option<Arc<Credentials>>, listen: Option<IpAddr>) -> Self {
-        // A socket that is bound before it connects occupies a whole port, and ports are limited.
-        let source =
-            listen.filter(|it| it.is_loopback() && *it != Ipv4Addr::LOCALHOST && *it != Ipv6Addr::LOCALHOST);
+        // A server on a loopback address such as 127.0.0.2 also connects from that address, where the system
+        // would choose 127.0.0.1. Other servers bind no address, because a socket that is bound before it
+        // connects occupies a whole port, and ports are limited.
+        let is_localhost = |ip: IpAddr| ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST;
+        let source = listen.filter(|ip| ip.is_loopback() && !is_localhost(*ip));
         Self { credentials, source, channels: Mutex::default() }
     }
 
-    /// A new connection, established at the first request and again after a loss. The error describes an invalid
-    /// address.
+    /// A new channel to `address`. It connects at the first request, and again after it has lost its
+    /// connection. `adjust` adds the caller's own options. The error describes an invalid address.
     pub fn connect(
         &self,
         address: &str,
@@ -64,8 +75,7 @@ impl Peers {
         check_address(address)?;
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| format!("{address} is not an address of the form host:port ({error})"))?;
-        let to: Option<SocketAddr> = address.parse().ok();
-        let from = self.source.filter(|from| to.is_some_and(|to| to.is_ipv4() == from.is_ipv4()));
+        let source = self.source_for(address);
         let endpoint = adjust(endpoint)
             .tcp_nodelay(true)
             .tcp_keepalive(Some(Duration::from_secs(10)))
@@ -75,14 +85,21 @@ impl Peers {
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(8 << 20);
         Ok(match self.credentials.clone() {
-            None => endpoint.local_address(from).connect_timeout(CONNECT).connect_lazy(),
+            None => endpoint.local_address(source).connect_timeout(CONNECT_TIMEOUT).connect_lazy(),
             Some(credentials) => {
-                endpoint.connect_with_connector_lazy(Connector::new(credentials, from, CONNECT))
+                endpoint.connect_with_connector_lazy(Connector::new(credentials, source, CONNECT_TIMEOUT))
             }
         })
     }
 
-    /// The connection that all tasks share.
+    /// The local address for a connection to `address`. It applies only if `address` is an IP address of the
+    /// same family, and so never to a host name.
+    fn source_for(&self, address: &str) -> Option<IpAddr> {
+        let destination: SocketAddr = address.parse().ok()?;
+        self.source.filter(|source| source.is_ipv4() == destination.is_ipv4())
+    }
+
+    /// The channel to `address` that all tasks share. The first call creates it.
     pub fn channel(&self, address: &str) -> Result<Channel> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(address) {
@@ -93,16 +110,19 @@ impl Peers {
         Ok(channel)
     }
 
+    /// A client of the gRPC service `Peer` at `address`, on the shared channel.
     pub(crate) fn client(&self, address: &str) -> Result<PeerClient<Channel>> {
         Ok(PeerClient::new(self.channel(address)?).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 }
 
+/// The header of a message between members. Any node other than `to_node_id` refuses the message.
 pub(crate) fn header(from: wire::NodeIdentity, to_node_id: u32) -> Option<wire::PeerHeader> {
     Some(wire::PeerHeader { from: Some(from), to_node_id })
 }
 
-/// Forwards a call to the leader through `send`.
+/// Forwards a call from this server, `me`, to the leader, and returns the leader's reply. `send` makes the
+/// gRPC request, and `limit` is the time that the leader gets for the call.
 pub async fn forward<F: Future<Output = Result<Response<wire::Reply>, Status>>>(
     (me, leader): (wire::NodeIdentity, &wire::LeaderHint),
     kind: call::Kind,
@@ -111,21 +131,24 @@ pub async fn forward<F: Future<Output = Result<Response<wire::Reply>, Status>>>(
 ) -> Result<reply::Kind> {
     let timeout_ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
     let call = Some(wire::Call { number: 0, timeout_ms, kind: Some(kind) });
-    let name = || format!("node {} at {}", leader.id, leader.address);
-    let answer =
-        send(wire::ForwardRequest { header: header(me, leader.id), call }).await.map_err(|status| {
-            let text = format!("the leader, {}, does not answer: {}", name(), status.message());
-            let outcome_unknown = Failure::of_change(status).outcome_unknown;
-            Failure { outcome_unknown, ..failure(FailureKind::Unavailable, text) }
-        })?;
-    let unknown = "the leader gave an answer of an unknown kind";
+    let leader_name = || format!("node {} at {}", leader.id, leader.address);
+    let request = wire::ForwardRequest { header: header(me, leader.id), call };
+    let answer = send(request).await.map_err(|status| {
+        let text = format!("the leader, {}, does not answer: {}", leader_name(), status.message());
+        // A lost connection leaves the outcome unknown, unless the request never left this server.
+        let outcome_unknown = Failure::of_change(status).outcome_unknown;
+        Failure { outcome_unknown, ..failure(FailureKind::Unavailable, text) }
+    })?;
     match answer.into_inner().kind {
         Some(reply::Kind::Failure(failure)) if failure.is_of_older_node() => {
-            Err(Failure::needs_upgrade(&name()))
+            Err(Failure::needs_upgrade(&leader_name()))
         }
         Some(reply::Kind::Failure(failure)) => Err(failure),
-        Some(kind) => Ok(kind),
-        None => Err(Failure { outcome_unknown: true, ..failure(FailureKind::Unsupported, unknown) }),
+        Some(reply) => Ok(reply),
+        None => {
+            let text = "the leader gave an answer of an unknown kind";
+            Err(Failure { outcome_unknown: true, ..failure(FailureKind::Unsupported, text) })
+        }
     }
 }
 
@@ -133,7 +156,7 @@ pub async fn forward<F: Future<Output = Result<Response<wire::Reply>, Status>>>(
 mod tests {
     use super::*;
 
-    /// Regression: `--join localhost` was tried for ever, at port 80.
+    /// Without this check, a node with `--join localhost` would try port 80 for ever.
     #[test]
     fn an_address_without_a_port_is_refused() {
         for good in ["127.0.0.1:7420", "node-1.example:1", "[::1]:7420"] {

@@ -1,4 +1,9 @@
-//! `Standalone`: the backend of a server that is alone with its keyspace.
+//! `Standalone`: the backend of a server without other members. `ServerBuilder::start` creates it for the
+//! keyspace that it serves, which is usually a directory.
+//!
+//! Reads go straight to the keyspace, and writes go through a `Writer`. To clients the server looks like a
+//! cluster with one member, which is always the leader. `Keyspace::files` is present if this process has the
+//! files of the store; a bucket has none, and so has no figures about a disk.
 //!
 //! Invariant: other handles and processes may write beside the server, so it keeps no data of its own.
 
@@ -17,32 +22,41 @@ use crate::host::Host;
 use crate::telemetry::Exposition;
 use crate::writes::Writer;
 
-/// The server has no elections.
+/// The term that the server reports. It never changes, because there are no elections.
 const TERM: u64 = 1;
+/// The id of the only member.
+const NODE_ID: u32 = 1;
 
 pub(crate) struct Standalone {
     host: Arc<Host>,
     me: wire::NodeIdentity,
     writer: Arc<Writer>,
-    /// A second handle of `writer`, if this process has the files of the store.
+    /// A second handle of `writer`, if this process has the files of the store. Callers in this process
+    /// commit through it without building a message.
     local_writer: Option<Arc<dyn LocalWriter>>,
 }
 
 impl Standalone {
     pub(crate) fn new(host: Arc<Host>, address: String, keyspace: Arc<dyn Keyspace>) -> Self {
         // Clients and backups know a store by this id, so it has to outlast a restart.
-        let id = match keyspace.files() {
+        let cluster_id = match keyspace.files() {
             Some(files) => files.incarnation().to_vec(),
+            // An id has 16 bytes, so the hash of the store's location stands in it twice.
             None => key_hash(keyspace.place().as_bytes()).to_be_bytes().repeat(2),
         };
-        let me = wire::NodeIdentity { cluster_id: id.into(), node_id: 1, address, ..Default::default() };
+        let me = wire::NodeIdentity {
+            cluster_id: cluster_id.into(),
+            node_id: NODE_ID,
+            address,
+            ..Default::default()
+        };
         let writer = Arc::new(Writer::new(keyspace));
         let local_writer = writer.keyspace.files().map(|_| Arc::clone(&writer) as _);
         Self { host, me, writer, local_writer }
     }
 
-    /// Discards abandoned uploads, warns of overridden options and of a full disk, and ends the server when its
-    /// store has failed.
+    /// The background task of the backend. Once a second it ends the server if the store has failed, discards
+    /// abandoned uploads, and warns of a full disk and of overridden options.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut last_warning = None;
         let mut was_full = false;
@@ -52,27 +66,39 @@ impl Standalone {
                 return self.host.fail(failure);
             }
             self.writer.expire_uploads().await;
-            let why_full = self.disk_space().and_then(why_full);
-            let events = &self.host.telemetry.events;
-            match (&why_full, was_full) {
-                (Some(why), false) => events.warn(why),
-                (None, true) => events.info("the disk has free space again, and puts are accepted"),
-                _ => {}
-            }
-            was_full = why_full.is_some();
-            // The leader of a shared store can change at any time.
-            let warning =
-                self.writer.keyspace.files().and_then(|files| files.check_options().err()).map(String::from);
-            if let Some(why) = &warning
-                && warning != last_warning
-            {
-                tracing::warn!("a setting may not hold: {why}");
-            }
-            last_warning = warning;
+            self.report_full_disk(&mut was_full);
+            self.warn_of_overridden_options(&mut last_warning);
         }
     }
 
-    fn refusal(&self) -> Option<Error> {
+    /// Adds an event if the disk has become full, or has free space again, since the last check.
+    fn report_full_disk(&self, was_full: &mut bool) {
+        let reason = self.disk_space().and_then(why_full);
+        let events = &self.host.telemetry.events;
+        match &reason {
+            Some(why) if !*was_full => events.warn(why),
+            None if *was_full => events.info("the disk has free space again, and puts are accepted"),
+            _ => {}
+        }
+        *was_full = reason.is_some();
+    }
+
+    /// Warns if another process leads the store and overrides an option of this server. The check is
+    /// repeated, because the leader of a shared store can change at any time. An unchanged warning is logged
+    /// only once.
+    fn warn_of_overridden_options(&self, last_warning: &mut Option<String>) {
+        let files = self.writer.keyspace.files();
+        let warning = files.and_then(|files| files.check_options().err()).map(String::from);
+        if let Some(why) = &warning
+            && warning != *last_warning
+        {
+            tracing::warn!("a setting may not hold: {why}");
+        }
+        *last_warning = warning;
+    }
+
+    /// The error with which the store refuses all writes, because it is read-only, closed or poisoned.
+    fn write_refusal(&self) -> Option<Error> {
         self.writer.keyspace.files()?.check_writable().err()
     }
 
@@ -80,23 +106,31 @@ impl Standalone {
         self.writer.keyspace.files().map(Files::disk_space)
     }
 
-    fn puts_refused(&self, space: Option<DiskSpace>) -> Option<String> {
-        self.refusal()
-            .map(String::from)
-            .or_else(|| why_full(space?))
-            .or_else(|| self.size()?.why_full.map(String::from))
+    /// The reason why puts fail at present: the store refuses all writes, the disk is full, or the store is
+    /// at its size bound.
+    fn why_puts_are_refused(&self, space: Option<DiskSpace>) -> Option<String> {
+        if let Some(error) = self.write_refusal() {
+            return Some(String::from(error));
+        }
+        if let Some(why) = space.and_then(why_full) {
+            return Some(why);
+        }
+        self.size()?.why_full.map(String::from)
     }
 }
 
 /// The cause and the remedy, if the disk is full.
 fn why_full(space: DiskSpace) -> Option<String> {
-    space.is_full.then(|| {
-        format!(
-            "the disk is full, except for {} KiB that are kept for deletes and compaction. Puts are refused; reads \
-             and deletes continue. Delete unneeded keys and run `pentad compact --prune`, or free space on the disk",
-            space.kept_bytes.min(space.free_bytes.unwrap_or(u64::MAX)) >> 10
-        )
-    })
+    if !space.is_full {
+        return None;
+    }
+    // Less than the whole reserve may be left.
+    let kept_kib = space.kept_bytes.min(space.free_bytes.unwrap_or(u64::MAX)) / 1024;
+    Some(format!(
+        "the disk is full, except for {kept_kib} KiB that are kept for deletes and compaction. Puts are \
+         refused; reads and deletes continue. Delete unneeded keys and run `pentad compact --prune`, or free \
+         space on the disk"
+    ))
 }
 
 #[async_trait]
@@ -110,13 +144,16 @@ impl Backend for Standalone {
     }
 
     async fn source(&self, read: Read<'_>) -> Result<Source> {
+        // The empty name is the main keyspace. In a store of this process it satisfies every consistency.
         if read.namespace.is_empty() && self.is_current() {
             return self.current();
         }
-        Box::pin(within(read.limit, self.current()?.namespace(read.namespace, read.consistency))).await
+        let main = self.current()?;
+        Box::pin(within(read.limit, main.namespace(read.namespace, read.consistency))).await
     }
 
     async fn write(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
+        // A server that is closing takes no more writes.
         self.current()?;
         self.writer.answer(kind, limit).await
     }
@@ -134,13 +171,13 @@ impl Backend for Standalone {
     }
 
     fn status(&self) -> wire::StatusResponse {
-        let leader = wire::LeaderHint { id: 1, address: self.me.address.clone() };
+        let leader = wire::LeaderHint { id: NODE_ID, address: self.me.address.clone() };
         let space = self.disk_space();
         wire::StatusResponse {
             term: TERM,
             live_keys: self.writer.keyspace.files().map_or(0, Files::keys),
             replica: self.me.cluster_id.clone(),
-            puts_refused: self.puts_refused(space).unwrap_or_default(),
+            puts_refused: self.why_puts_are_refused(space).unwrap_or_default(),
             disk_free_bytes: space.and_then(|space| space.free_bytes),
             ..plain_status(self, Role::Leader, Some(leader))
         }
@@ -153,7 +190,13 @@ impl Backend for Standalone {
     async fn members(&self) -> Result<Members> {
         let role = Role::Leader.into();
         let status = wire::MemberStatus::Active.into();
-        let me = wire::Member { id: 1, address: self.me.address.clone(), role, status, ..Default::default() };
+        let me = wire::Member {
+            id: NODE_ID,
+            address: self.me.address.clone(),
+            role,
+            status,
+            ..Default::default()
+        };
         Ok(plain_members(self.me.cluster_id.clone(), vec![me], vec![Some(self.status())]))
     }
 
@@ -161,13 +204,19 @@ impl Backend for Standalone {
         self.writer.keyspace.capabilities().history
     }
 
+    /// Reads of a store whose files this process has always see the newest commit.
     fn is_current(&self) -> bool {
         self.local_writer.is_some()
     }
 
     fn check_live(&self) -> Result<()> {
-        let failure = self.refusal().filter(|error| error.kind() != ErrorKind::ReadOnly);
-        failure.map_or(Ok(()), |why| Err(Failure::new(FailureKind::Stopped, why)))
+        match self.write_refusal() {
+            // A read-only store has not failed, and still serves reads.
+            Some(error) if error.kind() != ErrorKind::ReadOnly => {
+                Err(Failure::new(FailureKind::Stopped, error))
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn check_leader(&self) -> Result<()> {
@@ -176,7 +225,7 @@ impl Backend for Standalone {
 
     fn metrics(&self, out: &mut Exposition) {
         let space = self.disk_space();
-        let accepts_writes = u8::from(self.puts_refused(space).is_none());
+        let accepts_writes = u8::from(self.why_puts_are_refused(space).is_none());
         out.gauge("pentad_accepts_writes", "Whether the store accepts writes.", accepts_writes);
         out.optional_gauge(
             "pentad_disk_free_bytes",
@@ -213,7 +262,8 @@ impl Backend for Standalone {
     }
 }
 
-/// The owner of a server without a port, on the runtime of a test.
+/// A client with all rights on a server for `store`. The server has no port, and uses the runtime of the
+/// test.
 #[cfg(test)]
 pub(crate) fn owner_of(store: &pentad_engine::Store) -> crate::Guest {
     let host = Host::new(tokio::runtime::Handle::current(), Default::default(), Default::default());
