@@ -1,4 +1,8 @@
-//! `ClientApi`: a client's view of a store, the same for embedded, served and replicated stores.
+//! `ClientApi`: the asynchronous trait for gets, puts, compare-and-swap and prefix scans, with a choice of
+//! read consistency. It is the same for embedded, served and replicated stores.
+//!
+//! This file declares the trait and its contract. The child modules have the types in its signatures, and the
+//! backends implement it in their own crates.
 //!
 //! Invariant: a read returns the state at one instant between call and return, unless the caller chose a
 //! weaker policy. A write with an unknown outcome is never reported as not applied.
@@ -21,7 +25,7 @@ pub use read_consistency_policy::ReadConsistencyPolicy;
 pub use scan_result::ScanResult;
 
 /// A client of a store. Keys and values are generic, so `b"key"`, `String` and `Bytes` can be passed
-/// directly; in return the trait is not dyn-compatible.
+/// directly. Because of these generic methods, the trait cannot be used as `dyn ClientApi`.
 ///
 /// ```
 /// use pentad_traits::{ClientApi, ClientApiResult};
@@ -78,8 +82,8 @@ pub trait ClientApi: Send + Sync {
     /// Stores `value` under `key` without a deadline.
     async fn put(&self, key: impl AsRef<[u8]> + Send, value: impl AsRef<[u8]> + Send) -> ClientApiResult<()>;
 
-    /// Stores `value` under `key` for `ttl_secs` seconds of store time, counted from the moment when the
-    /// write is accepted.
+    /// Stores `value` under `key` for `ttl_secs` seconds, counted from the moment when the write is accepted.
+    /// The seconds are those of *store time*, the store's own clock, which never runs backwards.
     ///
     /// 0 means no expiry, unlike [`KvBackend::set_with_ttl`](crate::KvBackend::set_with_ttl), where the key
     /// expires at once. A deadline beyond the range of store time becomes the end of that range.
@@ -100,13 +104,13 @@ pub trait ClientApi: Send + Sync {
     /// Deletes `key`. A missing key is no error.
     async fn delete(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<()>;
 
-    /// Applies `ops` in their order, in one commit: all of them or none. A batch that changes nothing takes no
-    /// sequence.
+    /// Applies `ops` in their order, in one commit: all of them or none. A batch that changes nothing takes
+    /// no sequence number.
     ///
     /// # Errors
     ///
-    /// The other methods cannot write several keys at once, so the default implementation refuses the call with
-    /// [`ErrorCode::InvalidRequest`]. Every store of Pentad overrides it.
+    /// The other methods cannot write several keys at once, so the default implementation refuses the call
+    /// with [`ErrorCode::InvalidRequest`]. Every store of Pentad overrides it.
     async fn batch(&self, ops: Vec<BatchOp>) -> ClientApiResult<()> {
         drop(ops);
         Err(not_implemented::<Self>("batch"))
@@ -124,7 +128,8 @@ pub trait ClientApi: Send + Sync {
         new_value: impl AsRef<[u8]> + Send,
     ) -> ClientApiResult<bool>;
 
-    /// All members of the cluster, learners included. A local store returns the one member described above.
+    /// All members of the cluster, learners included. A local store returns itself as the only member: the
+    /// leader, with id 1 and an empty address.
     async fn list_members(&self) -> ClientApiResult<Vec<NodeMeta>>;
 
     /// The id of the leader, or `None` while there is no leader.
@@ -165,6 +170,7 @@ pub trait ClientApi: Send + Sync {
     }
 }
 
+/// The error of a default method that the implementing type `T` has not overridden.
 fn not_implemented<T: ?Sized>(method: &str) -> ClientApiError {
     ClientApiError::Business {
         code: ErrorCode::InvalidRequest,

@@ -1,4 +1,7 @@
-//! `ClientApiError`: the error of a client, in five classes that each call for a different reaction.
+//! `ClientApiError`: the error that every method of `ClientApi` returns.
+//!
+//! Its variant is the *class* of the error, which tells the caller how to react: retry, update, call an
+//! operator, or change the request. Its `ErrorCode` names the exact cause.
 //!
 //! Invariant: every error has a code for programs and a message for people.
 
@@ -25,7 +28,7 @@ pub enum ClientApiError {
         /// The probable leader.
         leader_hint: Option<LeaderHint>,
     },
-    /// A response could not be understood. Update one side.
+    /// A response could not be understood. Update the client or the server.
     Protocol {
         /// The cause, for programs.
         code: ErrorCode,
@@ -95,7 +98,7 @@ impl ClientApiError {
 }
 
 impl fmt::Display for ClientApiError {
-    /// Class, code and message, then advice for the caller.
+    /// Writes the class, the code and the message, and then any advice for the caller.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let class = match self {
             Self::Network { .. } => "network error",

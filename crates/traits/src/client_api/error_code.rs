@@ -5,8 +5,8 @@
 use std::error::Error;
 use std::fmt;
 
-/// The cause of an error as a number. The thousands give the class: 1 network, 2 protocol, 3 storage, 4
-/// request, 5 watch.
+/// The cause of an error as a number. The first digit gives the area: 1xxx network, 2xxx protocol, 3xxx
+/// storage, 4xxx request, 5xxx watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i32)]
 pub enum ErrorCode {
@@ -58,7 +58,8 @@ pub enum ErrorCode {
     Uncategorized = 9999,
 }
 
-/// A number without a variant in the requested enum.
+/// The error of converting a number to an enum that has no variant for it, such as a code from a newer
+/// version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownNumber {
     /// The name of the enum, for people.
