@@ -1,8 +1,9 @@
 //! Conformance suites: they check an implementation of the five traits against the contract, rule by rule.
 //!
-//! Each suite is a module named after its trait, with a function `run_all` that takes a factory. The factory
-//! creates and reopens stores, lets time pass, and does the few things that the trait alone cannot. An
-//! implementation, whether local, replicated or remote, writes nothing else to be checked.
+//! Each suite is a module named after its trait, with a function `run_all` that takes a *factory*. The
+//! factory creates and reopens stores, lets time pass, and does the few things that the trait alone cannot.
+//! To check an implementation, whether local, replicated or remote, write a factory for it and call
+//! `run_all`:
 //!
 //! ```
 //! use std::time::Duration;
@@ -44,12 +45,14 @@
 //! The suites need no runtime. For an asynchronous trait `run_all` is a future that any executor can run, for
 //! example [`block_on`]. The suite of [`StoreEngine`](crate::StoreEngine) is synchronous.
 //!
-//! [`one_keyspace`] checks a store that has all five traits: a handle reads its own writes through each of them.
+//! If rules are broken, `run_all` panics. Its message lists each broken rule with its *row*, the method or
+//! topic of the contract that the rule belongs to, and with what the check has found. The function `run` of a
+//! suite returns these results as a [`Report`] instead.
 //!
-//! [`history`] checks the answers that concurrent clients got, whatever the store.
+//! Two modules are not the suite of a single trait:
 //!
-//! If rules are broken, `run_all` panics and lists them with their rows in the contract and the findings.
-//! `run` returns the same as a [`Report`].
+//! - [`one_keyspace`] checks a store that has all five traits: a handle reads its own writes through each.
+//! - [`history`] checks the answers that concurrent clients got, whatever the store.
 
 mod check;
 pub mod client_api;

@@ -1,4 +1,9 @@
-//! Rules about deadlines, which this trait counts in seconds.
+//! The rules of the `ClientApi` suite about deadlines. The last argument of `put_with_ttl` is the time to
+//! live in seconds.
+//!
+//! Each rule writes keys to a new store, lets time pass, and checks which keys are left. A store may expire a
+//! key up to `EXPIRY_LAG_MAX` late, so every wait includes that lag. `works` requires that a call succeeds,
+//! and `reads` that a get of a key returns the given value.
 
 use std::time::Duration;
 
@@ -32,9 +37,10 @@ pub(super) async fn zero_is_no_expiry<F: ClientApiFactory>(factory: &F) -> Check
     reads(&store, b"over", Some(b"w")).await
 }
 
+/// A time to live that overflows the store's clock must not wrap around to an early deadline.
 pub(super) async fn the_greatest_ttl_saturates<F: ClientApiFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    // In nanoseconds, the second one exceeds 64 bits.
+    // The second time to live is the smallest whose nanoseconds exceed 64 bits.
     for (key, ttl_secs) in [("max", u64::MAX), ("overflow", u64::MAX / 1_000_000_000 + 1)] {
         works(format_args!("put_with_ttl({ttl_secs})"), store.put_with_ttl(key, "v", ttl_secs).await)?;
     }
@@ -62,6 +68,8 @@ pub(super) async fn a_plain_put_clears_the_deadline<F: ClientApiFactory>(factory
     reads(&store, b"k", Some(b"w")).await
 }
 
+/// A successful compare-and-swap clears the deadline of its key, and a mismatch keeps it. The keys live for
+/// two seconds, so that a slow machine swaps before they expire.
 pub(super) async fn a_swap_clears_it_when_it_hits_only<F: ClientApiFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("put_with_ttl", store.put_with_ttl("hit", "v", 2).await)?;
@@ -70,6 +78,7 @@ pub(super) async fn a_swap_clears_it_when_it_hits_only<F: ClientApiFactory>(fact
     equal("a swap before the deadline", hit, true)?;
     let hit = works("compare_and_swap", store.compare_and_swap("missed", Some("x"), "w").await)?;
     equal("a swap from another value", hit, false)?;
+
     factory.wait(Duration::from_secs(2) + EXPIRY_LAG_MAX).await;
     reads(&store, b"hit", Some(b"w")).await?;
     reads(&store, b"missed", None).await

@@ -1,4 +1,10 @@
-//! Rules about reads: their order, freshness and consistency.
+//! The rules of the `ClientApi` suite about reads: their order, freshness and consistency.
+//!
+//! Each `pub(super)` function checks one rule on a new store. `works` requires that a call succeeds and
+//! returns its value, and `equal` compares that value with the expected one. The first argument of both is
+//! the name for the report.
+
+use std::cell::Cell;
 
 use bytes::Bytes;
 
@@ -10,13 +16,15 @@ use crate::conformance::driving::{both, yield_once};
 use crate::conformance::{EXPIRY_LAG_MAX, Factory};
 use crate::{ClientApi, ClientApiResult};
 
+/// After each put, every read that promises the latest commit returns the new value.
 pub(super) async fn every_read_sees_the_acknowledged_put<F: ClientApiFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     let keys = [Bytes::from_static(b"k")];
     for round in 0..30 {
-        let wanted = Bytes::from(format!("value {round}"));
-        works("put", store.put(&keys[0], &wanted).await)?;
-        let wanted = Some(wanted);
+        let value = Bytes::from(format!("value {round}"));
+        works("put", store.put(&keys[0], &value).await)?;
+
+        let wanted = Some(value);
         equal("get", works("get", store.get("k").await)?, wanted.clone())?;
         let found = works("get_linearizable", store.get_linearizable("k").await)?;
         equal("get_linearizable", found, wanted.clone())?;
@@ -45,6 +53,8 @@ pub(super) async fn answers_are_in_input_order_with_none_for_missing<F: ClientAp
         works("put", store.put(key, value).await)?;
     }
     works("delete", store.delete("gone").await)?;
+
+    // The keys are out of order, and include an empty value, a deleted key, a duplicate and the empty key.
     let keys = ["c", "missing", "a", "gone", "b", "a", ""].map(Bytes::from);
     let wanted =
         [Some(""), None, Some("1"), None, Some("2"), Some("1"), None].map(|value| value.map(Bytes::from));
@@ -69,29 +79,27 @@ pub(super) async fn an_expired_key_is_none<F: ClientApiFactory>(factory: &F) -> 
     equal("get_multi", works("get_multi", store.get_multi(&keys).await)?, [None, Some(Bytes::from("v"))])
 }
 
+/// An eventual read finds a written key after a while, and each kind of get reports a missing key as `None`.
 pub(super) async fn every_policy_answers<F: ClientApiFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("put", store.put("k", "v").await)?;
     let keys = ["k", "missing"].map(Bytes::from);
     let wanted = [Some(Bytes::from("v")), None];
-    // A node that lags behind catches up within this loop.
+
+    // A node that lags behind gets 50 pauses of `EXPIRY_LAG_MAX`, 5 s in all, to catch up.
     let mut found = Vec::new();
     for _ in 0..50 {
-        found = works(
-            "get_multi_with_policy",
-            store.get_multi_with_policy(&keys, Some(EventualConsistency)).await,
-        )?;
+        let result = store.get_multi_with_policy(&keys, Some(EventualConsistency)).await;
+        found = works("get_multi_with_policy", result)?;
         if found == wanted {
             break;
         }
         Factory::wait(factory, EXPIRY_LAG_MAX).await;
     }
     equal("get_multi_with_policy with EventualConsistency, after 5 s", found, wanted.clone())?;
-    equal(
-        "get_eventual of a missing key",
-        works("get_eventual", store.get_eventual("missing").await)?,
-        None,
-    )?;
+
+    let found = works("get_eventual", store.get_eventual("missing").await)?;
+    equal("get_eventual of a missing key", found, None)?;
     let found = works("get_linearizable", store.get_linearizable("missing").await)?;
     equal("get_linearizable of a missing key", found, None)?;
     equal("get_lease of a missing key", works("get_lease", store.get_lease("missing").await)?, None)
@@ -100,44 +108,51 @@ pub(super) async fn every_policy_answers<F: ClientApiFactory>(factory: &F) -> Ch
 /// A writer sets `first` and then `second` to the same number, again and again. In a consistent view `first`
 /// equals `second` or is one ahead.
 pub(super) async fn many_keys_are_one_consistent_view<F: ClientApiFactory>(factory: &F) -> Check {
-    const ROUNDS: u64 = 40;
     let store = factory.create().await;
-    let done = std::cell::Cell::new(false);
+    let done = Cell::new(false);
     let writer = async {
-        let result = async {
-            for number in 1..=ROUNDS {
-                for key in ["first", "second"] {
-                    works("put", store.put(key, number.to_string()).await)?;
-                    yield_once().await;
-                }
-            }
-            Ok::<_, Unmet>(())
-        }
-        .await;
+        let result = write_rising_numbers(&store).await;
+        // The reader has to stop after an error too.
         done.set(true);
         result
     };
-    let reader = async {
-        let orders = [["first", "second"], ["second", "first"]].map(|keys| keys.map(Bytes::from));
-        while !done.get() {
-            for (turned, keys) in orders.iter().enumerate() {
-                for policy in [None, Some(LinearizableRead), Some(LeaseRead), Some(EventualConsistency)] {
-                    let mut numbers = numbers(store.get_multi_with_policy(keys, policy).await)?;
-                    is_one_view(&mut numbers, turned == 1)?;
-                }
-                let mut numbers = numbers(store.get_multi(keys).await)?;
-                is_one_view(&mut numbers, turned == 1)?;
-            }
-            yield_once().await;
-        }
-        Ok::<_, Unmet>(())
-    };
-    let (written, read) = both(writer, reader).await;
-    written?;
-    read
+    let (writer_result, reader_result) = both(writer, read_until_done(&store, &done)).await;
+    writer_result?;
+    reader_result
 }
 
-fn numbers(answer: ClientApiResult<Vec<Option<Bytes>>>) -> Result<Vec<u64>, Unmet> {
+/// Puts 1 under `first` and then under `second`, then 2, and so on. The reader runs between any two puts.
+async fn write_rising_numbers<S: ClientApi>(store: &S) -> Check {
+    const ROUNDS: u64 = 40;
+    for number in 1..=ROUNDS {
+        for key in ["first", "second"] {
+            works("put", store.put(key, number.to_string()).await)?;
+            yield_once().await;
+        }
+    }
+    Ok(())
+}
+
+/// Reads both keys in one call, in either order and under every policy, and checks each answer.
+async fn read_until_done<S: ClientApi>(store: &S, done: &Cell<bool>) -> Check {
+    let forward = ["first", "second"].map(Bytes::from);
+    let backward = ["second", "first"].map(Bytes::from);
+    while !done.get() {
+        for (keys, is_reversed) in [(&forward, false), (&backward, true)] {
+            for policy in [None, Some(LinearizableRead), Some(LeaseRead), Some(EventualConsistency)] {
+                let numbers = numbers_of(store.get_multi_with_policy(keys, policy).await)?;
+                check_one_view(numbers, is_reversed)?;
+            }
+            let numbers = numbers_of(store.get_multi(keys).await)?;
+            check_one_view(numbers, is_reversed)?;
+        }
+        yield_once().await;
+    }
+    Ok(())
+}
+
+/// The numbers in an answer. A key that was not written yet counts as 0.
+fn numbers_of(answer: ClientApiResult<Vec<Option<Bytes>>>) -> Result<Vec<u64>, Unmet> {
     works("get_multi", answer)?
         .iter()
         .map(|value| match value {
@@ -150,12 +165,14 @@ fn numbers(answer: ClientApiResult<Vec<Option<Bytes>>>) -> Result<Vec<u64>, Unme
         .collect()
 }
 
-fn is_one_view(numbers: &mut [u64], turned: bool) -> Check {
-    if turned {
+/// Checks that `first` equals `second` or is one ahead. `is_reversed` says that `second` was asked for first.
+fn check_one_view(mut numbers: Vec<u64>, is_reversed: bool) -> Check {
+    if is_reversed {
         numbers.reverse();
     }
-    ensure(
-        numbers.len() == 2 && numbers[0].checked_sub(numbers[1]).is_some_and(|ahead| ahead <= 1),
-        format_args!("a read of two keys saw {numbers:?}, which were never there together"),
-    )
+    let is_consistent = match numbers[..] {
+        [first, second] => matches!(first.checked_sub(second), Some(0 | 1)),
+        _ => false,
+    };
+    ensure(is_consistent, format_args!("a read of two keys saw {numbers:?}, which were never there together"))
 }

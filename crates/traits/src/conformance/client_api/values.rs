@@ -1,4 +1,8 @@
-//! Rules about puts and deletes: stored unchanged, atomic and durable.
+//! The rules of the `ClientApi` suite about puts and deletes: values are stored unchanged, atomically and
+//! durably, and within the limits.
+//!
+//! Each rule is a function that takes the factory and creates a new store. `works` requires that a call
+//! succeeds, and `refused` that it fails. Their first argument is the name for the report.
 
 use bytes::Bytes;
 
@@ -29,6 +33,7 @@ pub(super) async fn any_bytes_are_a_key_and_a_value<F: ClientApiFactory>(factory
     let store = factory.create().await;
     let every_byte: Vec<u8> = (0..=u8::MAX).collect();
     let longest_key = vec![b'k'; factory.limits().key_bytes_max];
+    // 76,800 bytes, so the length does not fit into 16 bits.
     let large = every_byte.repeat(300);
     let pairs: [(&[u8], &[u8]); 7] = [
         (b"", b"the value of the empty key"),
@@ -72,6 +77,8 @@ pub(super) async fn acknowledged_writes_survive_reopening<F: ClientApiFactory>(f
     reads(&store, b"swapped", Some(b"v")).await
 }
 
+/// The future of a put is dropped after its first poll. The put may or may not happen, but no read may see a
+/// mixture of the two values.
 pub(super) async fn a_dropped_write_is_whole_or_absent<F: ClientApiFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     let old = vec![b'o'; 70_000];
@@ -80,6 +87,7 @@ pub(super) async fn a_dropped_write_is_whole_or_absent<F: ClientApiFactory>(fact
         let key = [b'k', round];
         works("put", store.put(key, &old).await)?;
         poll_once_and_drop(store.put(key, &new)).await;
+        // The put may still be running in the background, so the key is read many times.
         for _ in 0..20 {
             let found = works("get", store.get(key).await)?;
             ensure(
@@ -111,8 +119,8 @@ pub(super) async fn deleting_a_missing_key_is_no_error<F: ClientApiFactory>(fact
     reads(&store, b"k", None).await
 }
 
-/// Checks that the error refuses the request and gives both numbers.
-fn is_beyond_limit(error: &ClientApiError, limit: usize, size: usize) -> Check {
+/// Checks that `error` is the refusal of an invalid request, and that its message gives `limit` and `size`.
+fn check_limit_error(error: &ClientApiError, limit: usize, size: usize) -> Check {
     ensure(
         matches!(error, ClientApiError::Business { .. }),
         format_args!("the error {} is not of the class Business", shown(error)),
@@ -128,9 +136,9 @@ pub(super) async fn a_key_beyond_the_limit_is_refused_with_limit_and_size<F: Cli
     let limit = factory.limits().key_bytes_max;
     let key = vec![b'k'; limit + 1];
     let error = refused("put of a key beyond the limit", store.put(&key, "v").await)?;
-    is_beyond_limit(&error, limit, limit + 1)?;
+    check_limit_error(&error, limit, limit + 1)?;
     let error = refused("a swap of one", store.compare_and_swap(&key, None::<&str>, "v").await)?;
-    is_beyond_limit(&error, limit, limit + 1)
+    check_limit_error(&error, limit, limit + 1)
 }
 
 pub(super) async fn a_value_beyond_the_limit_is_refused_with_limit_and_size<F: ClientApiFactory>(
@@ -141,6 +149,6 @@ pub(super) async fn a_value_beyond_the_limit_is_refused_with_limit_and_size<F: C
     let value = vec![0; limit + 1];
     works("put", store.put("k", "old").await)?;
     let error = refused("put of a value beyond the limit", store.put("k", &value).await)?;
-    is_beyond_limit(&error, limit, limit + 1)?;
+    check_limit_error(&error, limit, limit + 1)?;
     reads(&store, b"k", Some(b"old")).await
 }

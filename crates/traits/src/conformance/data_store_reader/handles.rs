@@ -1,4 +1,9 @@
-//! Rules about handles: where they point, and how long they stay valid.
+//! The rules of the `AsyncDataStoreReader` suite about handles: where they point, and how long they stay
+//! valid.
+//!
+//! A read returns a *handle*, which dereferences to the payload (the value) in the store's own memory. Most
+//! rules take a handle, do something that could free or move those bytes, and check that the handle still
+//! shows them. "They" in the name of a rule means handles.
 
 use bytes::Bytes;
 
@@ -8,7 +13,7 @@ use crate::{AsyncDataStoreReader, AsyncDataStoreWriter};
 
 type HandleOf<F> = <<F as Factory>::Store as AsyncDataStoreReader>::EntryHandleType;
 
-/// A payload that shows whether other bytes have replaced it.
+/// A payload of 10,240 varied bytes, which shows whether other bytes have replaced it.
 fn payload() -> Vec<u8> {
     (0..=u8::MAX).collect::<Vec<_>>().repeat(40)
 }
@@ -25,12 +30,13 @@ async fn handle_of<S: AsyncDataStoreReader>(store: &S, key: &[u8]) -> Result<S::
     works("read", store.read(key).await)?.ok_or_else(|| Unmet::broken("a key that was written is missing"))
 }
 
-fn is_unchanged(handle: &impl Handle, when: &str) -> Check {
+/// Checks that `handle` still shows [`payload`]. `when` describes the moment for the report.
+fn check_unchanged(handle: &impl Handle, when: &str) -> Check {
     equal(format_args!("what a handle shows {when}"), &handle[..], &payload()[..])
 }
 
-/// Writes other bytes to the store, so that space freed too early is reused.
-async fn write_much<S: AsyncDataStoreWriter>(store: &S) -> Check {
+/// Writes 800 KB of other bytes to the store, so that space that was freed too early is overwritten.
+async fn fill_freed_space<S: AsyncDataStoreWriter>(store: &S) -> Check {
     for number in 0..40_u8 {
         works("write", store.write(&[number], &vec![number; 20_000]).await)?;
     }
@@ -39,37 +45,40 @@ async fn write_much<S: AsyncDataStoreWriter>(store: &S) -> Check {
 
 pub(super) async fn they_outlive_overwrite_and_delete<F: DataStoreFactory>(factory: &F) -> Check {
     let (store, handle) = create_with_handle(factory).await?;
+    // The new payload has the length of the old one, so a store could be tempted to overwrite it in place.
     works("write", store.write(b"k", &[b'x'; 10_240]).await)?;
-    is_unchanged(&handle, "after an overwrite")?;
+    check_unchanged(&handle, "after an overwrite")?;
     works("delete", store.delete(b"k").await)?;
-    write_much(&store).await?;
-    is_unchanged(&handle, "after a delete")
+    fill_freed_space(&store).await?;
+    check_unchanged(&handle, "after a delete")
 }
 
 pub(super) async fn they_outlive_compaction<F: DataStoreFactory>(factory: &F) -> Check {
     let (store, handle) = create_with_handle(factory).await?;
     works("delete", store.delete(b"k").await)?;
     factory.compact(&store).await;
-    write_much(&store).await?;
-    is_unchanged(&handle, "after compaction")
+    fill_freed_space(&store).await?;
+    check_unchanged(&handle, "after compaction")
 }
 
 pub(super) async fn they_outlive_the_store<F: DataStoreFactory>(factory: &F) -> Check {
     let (store, handle) = create_with_handle(factory).await?;
     let store = factory.reopen(store).await;
-    is_unchanged(&handle, "after its store was closed")?;
+    check_unchanged(&handle, "after its store was closed")?;
     works("delete", store.delete(b"k").await)?;
-    write_much(&store).await?;
+    fill_freed_space(&store).await?;
     drop(store);
-    is_unchanged(&handle, "after the next store was closed too")
+    check_unchanged(&handle, "after the next store was closed too")
 }
 
 pub(super) async fn they_convert_to_bytes_without_copying<F: DataStoreFactory>(factory: &F) -> Check {
     let (store, handle) = create_with_handle(factory).await?;
-    let place = handle.as_ptr();
+    let address = handle.as_ptr();
     let bytes: Bytes = handle.clone().into();
-    equal("the address of the Bytes", bytes.as_ptr(), place)?;
-    equal("the address of a clone", handle.clone().as_ptr(), place)?;
+    equal("the address of the Bytes", bytes.as_ptr(), address)?;
+    equal("the address of a clone", handle.clone().as_ptr(), address)?;
+
+    // The `Bytes` alone keep the payload alive.
     drop(handle);
     works("delete", store.delete(b"k").await)?;
     drop(factory.reopen(store).await);
@@ -79,14 +88,17 @@ pub(super) async fn they_convert_to_bytes_without_copying<F: DataStoreFactory>(f
 pub(super) async fn they_are_shared_between_threads<F: DataStoreFactory>(factory: &F) -> Check {
     let (_store, handle) = create_with_handle(factory).await?;
     std::thread::scope(|scope| {
-        let readers = [(); 3].map(|()| scope.spawn(|| is_unchanged(&handle.clone(), "on another thread")));
+        let readers = [(); 3].map(|()| scope.spawn(|| check_unchanged(&handle.clone(), "on another thread")));
         for reader in readers {
-            reader.join().map_err(|_| Unmet::broken("reading a handle on another thread panicked"))??;
+            let check =
+                reader.join().map_err(|_| Unmet::broken("reading a handle on another thread panicked"))?;
+            check?;
         }
         Ok(())
     })
 }
 
+/// Two reads of an entry return the same address, so neither has copied the payload.
 pub(super) async fn they_point_into_the_store<F: DataStoreFactory>(factory: &F) -> Check {
     if !factory.reads_in_place() {
         return skip("the store is a remote one");
@@ -96,26 +108,32 @@ pub(super) async fn they_point_into_the_store<F: DataStoreFactory>(factory: &F) 
     equal("the address of the same entry read again", again.as_ptr(), handle.as_ptr())
 }
 
+/// Every way of writing a payload puts it at a multiple of the store's alignment.
 pub(super) async fn payloads_start_on_the_alignment<F: DataStoreFactory>(factory: &F) -> Check {
     let alignment = factory.payload_alignment();
     if alignment <= 1 {
         return skip("the store has no alignment");
     }
     let store = factory.create().await;
-    // These lengths and keys leave the log at every possible offset.
+
+    // Keys and payloads of many lengths leave the end of the log at every possible offset.
     let entries: Vec<(String, Vec<u8>)> =
         (1..=100_usize).map(|length| ("k".repeat(length % 17 + length), vec![b'x'; length])).collect();
     for (key, payload) in &entries {
         works("write", store.write(key.as_bytes(), payload).await)?;
     }
+    // The batch has the same payloads, under keys that are one byte shorter.
     let batch: Vec<(&[u8], &[u8])> =
         entries.iter().map(|(key, payload)| (&key.as_bytes()[1..], &payload[..])).collect();
     works("batch_write", store.batch_write(&batch).await)?;
-    works("write_with_key_hash", store.write_with_key_hash(7, b"odd").await)?;
+    let hash = 7;
+    works("write_with_key_hash", store.write_with_key_hash(hash, b"odd").await)?;
     let mut stream = &[b's'; 1_001][..];
     works("write_stream", store.write_stream(b"stream", &mut stream).await)?;
-    let keys = entries.iter().map(|(key, _)| key.as_bytes()).chain(batch.iter().map(|(key, _)| *key));
-    for key in keys.chain([&b"stream"[..]]) {
+
+    let single_keys = entries.iter().map(|(key, _)| key.as_bytes());
+    let batch_keys = batch.iter().map(|(key, _)| *key);
+    for key in single_keys.chain(batch_keys).chain([&b"stream"[..]]) {
         let handle = handle_of(&store, key).await?;
         let excess = handle.as_ptr().addr() % alignment;
         equal(
@@ -124,7 +142,7 @@ pub(super) async fn payloads_start_on_the_alignment<F: DataStoreFactory>(factory
             0,
         )?;
     }
-    let handle = works("read_with_key_hash", store.read_with_key_hash(7).await)?;
+    let handle = works("read_with_key_hash", store.read_with_key_hash(hash).await)?;
     let excess = handle.map(|handle| handle.as_ptr().addr() % alignment);
     equal(format_args!("the address of a payload without a key, modulo {alignment}"), excess, Some(0))
 }

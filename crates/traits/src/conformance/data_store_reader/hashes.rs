@@ -1,4 +1,16 @@
-//! Rules about key hashes: entries with a key, entries without one, and several entries with the same hash.
+//! The rules of the `AsyncDataStoreReader` suite about key hashes.
+//!
+//! The trait finds an entry by its key, or by the 64-bit hash of its key. The contract says:
+//!
+//! - Two keys with the same hash are two entries. A lookup by hash returns the newest live entry with that
+//!   hash.
+//! - A write by hash is a write of the key with that hash, if exactly one such key is live. Otherwise it
+//!   stores a *hash-only* entry, which has no key.
+//! - A lookup by key returns the newer of the key's own entry and the hash-only entry under its hash. A write
+//!   of the key replaces that hash-only entry.
+//!
+//! `reads` checks the payload under a key, `reads_hash` the payload under a hash, and `counts` the number of
+//! live entries. `works` requires that a call succeeds.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -33,12 +45,15 @@ pub(super) async fn entries_are_found_by_the_hash_of_their_key<F: DataStoreFacto
 pub(super) async fn keys_with_one_hash_never_alias<F: DataStoreFactory>(factory: &F) -> Check {
     let ([one, other], _) = colliding(factory)?;
     let store = factory.create().await;
+
+    // No kind of lookup finds one key through the other.
     works("write", store.write(&one, b"of one").await)?;
     reads(&store, &other, None).await?;
     equal("read_metadata of the other", works("read_metadata", store.read_metadata(&other).await)?, None)?;
     let found = works("batch_read", store.batch_read(&[&other, &one]).await)?;
     equal("batch_read", payloads(&found), [None, Some(&b"of one"[..])])?;
 
+    // Both keys keep their own payloads, also after a reopening and an overwrite.
     works("write of the other", store.write(&other, b"of other").await)?;
     reads(&store, &one, Some(b"of one")).await?;
     reads(&store, &other, Some(b"of other")).await?;
@@ -89,19 +104,26 @@ pub(super) async fn a_hash_only_entry_is_found_by_hash_and_by_key<F: DataStoreFa
     equal("batch_read", payloads(&found), [Some(&b"hash-only"[..]), None])?;
     let metadata = works("read_metadata", store.read_metadata(&one).await)?;
     equal("the hash in the metadata", metadata.map(|metadata| metadata.key_hash), Some(hash))?;
+
+    // A second write by hash replaces the hash-only entry.
     works("write_with_key_hash again", store.write_with_key_hash(hash, b"newer").await)?;
     reads(&store, &one, Some(b"newer")).await?;
     counts(&store, 1).await
 }
 
+/// Writes by key and by hash take turns, through different methods. Each replaces the previous payload, so
+/// the store keeps a single entry.
 pub(super) async fn a_key_and_its_hash_name_one_entry<F: DataStoreFactory>(factory: &F) -> Check {
     let hash = factory.key_hash(b"k");
+    // Checks that the store has one entry, and that both the key and the hash find `wanted`.
     let has_only = async |store: &F::Store, wanted: &[u8]| {
         reads(store, b"k", Some(wanted)).await?;
         reads_hash(store, hash, Some(wanted)).await?;
         counts(store, 1).await
     };
     let store = factory.create().await;
+
+    // A batch by key replaces a hash-only entry, and writes by hash then go to the key.
     works("write_with_key_hash", store.write_with_key_hash(hash, b"1").await)?;
     let store = factory.reopen(store).await;
     works("batch_write", store.batch_write(&[(b"k", b"first"), (b"k", b"2")]).await)?;
@@ -111,17 +133,21 @@ pub(super) async fn a_key_and_its_hash_name_one_entry<F: DataStoreFactory>(facto
     works("write_stream_with_key_hash", store.write_stream_with_key_hash(hash, &mut &b"4"[..]).await)?;
     has_only(&store, b"4").await?;
 
+    // A stream by key replaces a hash-only entry too.
     works("delete", store.delete(b"k").await)?;
     works("write_with_key_hash", store.write_with_key_hash(hash, b"5").await)?;
     works("write_stream", store.write_stream(b"k", &mut &b"6"[..]).await)?;
     has_only(&store, b"6").await?;
 
-    // Another trait may leave both entries.
+    // `put_expiring` writes through another trait, which may leave the hash-only entry beside the key. The
+    // next write by hash leaves one entry again.
     works("delete", store.delete(b"k").await)?;
     works("write_with_key_hash", store.write_with_key_hash(hash, b"7").await)?;
     factory.put_expiring(&store, b"k", b"8", Duration::from_secs(3_600)).await;
     reads(&store, b"k", Some(b"8")).await?;
-    let result = store.batch_write_with_key_hashes(vec![(hash, b"first"), (hash, b"9")], false).await;
+    let allow_null_bytes = false;
+    let result =
+        store.batch_write_with_key_hashes(vec![(hash, b"first"), (hash, b"9")], allow_null_bytes).await;
     works("batch_write_with_key_hashes", result)?;
     has_only(&store, b"9").await?;
     has_only(&factory.reopen(store).await, b"9").await
@@ -132,6 +158,8 @@ pub(super) async fn the_newest_of_keyed_and_hash_only_answers_the_hash<F: DataSt
 ) -> Check {
     let ([one, other], hash) = colliding(factory)?;
     let store = factory.create().await;
+
+    // Two live keys have the hash, so the write by hash adds a third, hash-only entry. It is the newest.
     works("batch_write", store.batch_write(&[(&one, b"1"), (&other, b"2")]).await)?;
     works("write_with_key_hash", store.write_with_key_hash(hash, b"3").await)?;
     counts(&store, 3).await?;
@@ -139,6 +167,8 @@ pub(super) async fn the_newest_of_keyed_and_hash_only_answers_the_hash<F: DataSt
     reads_hash(&store, hash, Some(b"3")).await?;
     reads(&store, &one, Some(b"3")).await?;
     equal("batch_read", payloads(&works("batch_read", store.batch_read(&[&one]).await)?), [Some(&b"3"[..])])?;
+
+    // A write of one key replaces the hash-only entry, so the other key shows its own payload again.
     works("write", store.write(&one, b"4").await)?;
     reads_hash(&store, hash, Some(b"4")).await?;
     reads(&store, &other, Some(b"2")).await
@@ -159,12 +189,15 @@ pub(super) async fn a_hash_only_entry_counts_and_survives_reopening<F: DataStore
     counts(&store, 3).await
 }
 
+/// Without keys, `batch_read_hashed_keys` returns the newest entry under each hash.
 pub(super) async fn without_keys_it_reads_by_hash<F: DataStoreFactory>(factory: &F) -> Check {
     let ([one, other], hash) = colliding(factory)?;
     let store = factory.create().await;
     works("write", store.write(&one, b"1").await)?;
     works("write", store.write(&other, b"2").await)?;
     works("write_with_key_hash", store.write_with_key_hash(7, b"3").await)?;
+
+    // The hash 7 has a hash-only entry, `hash` has two keys, and the hash 8 has no entry.
     let found =
         works("batch_read_hashed_keys", store.batch_read_hashed_keys(&[7, hash, 8, hash], None).await)?;
     equal("the payloads", payloads(&found), [Some(&b"3"[..]), Some(b"2"), None, Some(b"2")])?;
@@ -172,6 +205,7 @@ pub(super) async fn without_keys_it_reads_by_hash<F: DataStoreFactory>(factory: 
     equal("the number of answers to no hashes", found.len(), 0)
 }
 
+/// With keys, `batch_read_hashed_keys` returns only the entry of each key, and only under the key's own hash.
 pub(super) async fn with_keys_it_verifies_them<F: DataStoreFactory>(factory: &F) -> Check {
     let ([one, other], hash) = colliding(factory)?;
     let store = factory.create().await;
@@ -187,12 +221,14 @@ pub(super) async fn with_keys_it_verifies_them<F: DataStoreFactory>(factory: &F)
     let found = works("batch_read_hashed_keys", result)?;
     equal("the payloads with both written", payloads(&found), [Some(&b"of other"[..]), Some(b"of one")])?;
 
-    let wrong = [!hash];
-    let result = store.batch_read_hashed_keys(&wrong, Some(&[&one])).await;
+    let wrong_hashes = [!hash];
+    let result = store.batch_read_hashed_keys(&wrong_hashes, Some(&[&one])).await;
     let found = works("batch_read_hashed_keys", result)?;
     equal("the payload of a key under a hash that is not its own", payloads(&found), [None])
 }
 
+/// `batch_read_hashed_keys` refuses lists of hashes and keys that differ in length, and its error gives both
+/// lengths.
 pub(super) async fn different_lengths_are_invalid<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("write", store.write(b"k", b"v").await)?;

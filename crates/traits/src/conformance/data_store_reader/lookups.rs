@@ -1,4 +1,10 @@
-//! Rules about lookups by key, single and in batches, and about the newest entry.
+//! The rules of the `AsyncDataStoreReader` suite about lookups by key, single and in batches, and about
+//! `read_last_entry`.
+//!
+//! The file begins with helpers, most of which the other rules of the reader and the writer use too. Each
+//! `pub(super)` function after them checks one rule on a new store. A *payload* is the value of an entry, and
+//! a read returns a *handle* to it. `works` requires that a call succeeds, and `equal` compares a result with
+//! the expected one.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -30,13 +36,10 @@ where
     S: AsyncDataStoreReader<EntryHandleType: Handle>,
 {
     let found = works(format_args!("read({})", shown(key)), store.read(key).await)?;
-    equal(
-        format_args!("the payload of {}", shown(&key.escape_ascii().to_string())),
-        found.as_deref(),
-        wanted,
-    )?;
+    let shown_key = shown(&key.escape_ascii().to_string());
+    equal(format_args!("the payload of {shown_key}"), found.as_deref(), wanted)?;
     let exists = works("exists", store.exists(key).await)?;
-    equal(format_args!("exists of {}", shown(&key.escape_ascii().to_string())), exists, wanted.is_some())
+    equal(format_args!("exists of {shown_key}"), exists, wanted.is_some())
 }
 
 /// Checks `read_with_key_hash` and `exists_with_key_hash` against `wanted`, the payload of the newest entry
@@ -62,6 +65,7 @@ pub(crate) fn payloads<H: Handle>(handles: &[Option<H>]) -> Vec<Option<&[u8]>> {
     handles.iter().map(Option::as_deref).collect()
 }
 
+/// Checks the payload that `read_last_entry` returns against `wanted`.
 async fn last_is<S>(store: &S, wanted: Option<&[u8]>) -> Check
 where
     S: AsyncDataStoreReader<EntryHandleType: Handle>,
@@ -76,6 +80,8 @@ pub(super) async fn an_entry_is_read_as_it_was_written<F: DataStoreFactory>(fact
     reads(&store, b"k", Some(b"one")).await?;
     works("write over an entry", store.write(b"k", b"two").await)?;
     reads(&store, b"k", Some(b"two")).await?;
+
+    // The longest key gets 76,800 bytes with every byte value.
     let large: Vec<u8> = (0..=u8::MAX).collect::<Vec<_>>().repeat(300);
     let longest = vec![b'k'; factory.limits().key_bytes_max];
     works("write of every byte under the longest key", store.write(&longest, &large).await)?;
@@ -87,13 +93,16 @@ pub(super) async fn an_entry_is_read_as_it_was_written<F: DataStoreFactory>(fact
 
 pub(super) async fn what_is_missing_is_none<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    for round in ["an empty store", "a store with another key"] {
+    // The write at the end of the first pass creates the second situation.
+    for situation in ["an empty store", "a store with another key"] {
         reads(&store, b"k", None).await?;
         reads_hash(&store, factory.key_hash(b"k"), None).await?;
         let found = works("batch_read", store.batch_read(&[b"k"]).await)?;
-        equal(format_args!("batch_read in {round}"), payloads(&found), [None])?;
+        equal(format_args!("batch_read in {situation}"), payloads(&found), [None])?;
         works("write", store.write(b"another", b"v").await)?;
     }
+
+    // A deleted key is missing too.
     works("write", store.write(b"k", b"v").await)?;
     works("delete", store.delete(b"k").await)?;
     reads(&store, b"k", None).await?;
@@ -163,20 +172,11 @@ pub(super) async fn batch_read_keeps_order_and_duplicates<F: DataStoreFactory>(f
 /// A writer gives two keys the same payload in one batch, again and again. No batch read may see two
 /// different payloads.
 pub(super) async fn a_batch_read_is_one_consistent_view<F: DataStoreFactory>(factory: &F) -> Check {
-    const ROUNDS: usize = 40;
     let store = factory.create().await;
     let done = Cell::new(false);
     let writer = async {
-        let mut result = Ok(());
-        for round in 0..ROUNDS {
-            let payload = round.to_string();
-            let entries = [(&b"a"[..], payload.as_bytes()), (b"b", payload.as_bytes())];
-            result = works("batch_write", store.batch_write(&entries).await).map(|_| ());
-            if result.is_err() {
-                break;
-            }
-            yield_once().await;
-        }
+        let result = write_equal_payloads(&store).await;
+        // The reader has to stop after an error too.
         done.set(true);
         result
     };
@@ -192,9 +192,21 @@ pub(super) async fn a_batch_read_is_one_consistent_view<F: DataStoreFactory>(fac
         }
         Ok::<_, Unmet>(())
     };
-    let (written, read) = both(writer, reader).await;
-    written?;
-    read
+    let (writer_result, reader_result) = both(writer, reader).await;
+    writer_result?;
+    reader_result
+}
+
+/// Writes the number of the round under "a" and "b" in one batch. The reader runs between any two batches.
+async fn write_equal_payloads<S: AsyncDataStoreWriter>(store: &S) -> Check {
+    const ROUNDS: usize = 40;
+    for round in 0..ROUNDS {
+        let payload = round.to_string();
+        let entries = [(&b"a"[..], payload.as_bytes()), (b"b", payload.as_bytes())];
+        works("batch_write", store.batch_write(&entries).await)?;
+        yield_once().await;
+    }
+    Ok(())
 }
 
 pub(super) async fn the_last_entry_is_the_one_of_the_highest_sequence<F: DataStoreFactory>(
@@ -212,6 +224,8 @@ pub(super) async fn the_last_entry_is_the_one_of_the_highest_sequence<F: DataSto
     last_is(&store, Some(b"4")).await
 }
 
+/// After a batch, `read_last_entry` returns the entry that the batch has last, whatever the order of the
+/// keys.
 pub(super) async fn of_a_batch_it_is_the_last<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("batch_write", store.batch_write(&[(b"c", b"1"), (b"b", b"2"), (b"a", b"3")]).await)?;
@@ -220,6 +234,7 @@ pub(super) async fn of_a_batch_it_is_the_last<F: DataStoreFactory>(factory: &F) 
     last_is(&store, Some(b"6")).await
 }
 
+/// `read_last_entry` skips deleted and expired entries, and returns the newest live one.
 pub(super) async fn it_is_a_live_one<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("write", store.write(b"a", b"1").await)?;
