@@ -1,7 +1,20 @@
-//! Turns: the leader lets a transaction that has lost a conflict commit next on its keys.
+//! Grants turns on the leader, and proposes each write in the order that the turns demand. `Writes`, which
+//! executes the writes of a node, calls these methods.
 //!
-//! Invariant: a write that relies on a lock enters the log in the term of that lock, or not at all. For any other
-//! write, a turn only delays proposals.
+//! A *turn* is the right of a transaction to commit next on its keys. A transaction asks for one after it has
+//! lost a conflict, so that it does not starve.
+//!
+//! 1. Any node takes the request for a turn, and forwards it to the leader (`turn`).
+//! 2. The leader grants the turn when all earlier turns and writes on those keys have ended
+//!    (`turn_as_leader`).
+//! 3. The leader holds back later writes to those keys until the turn ends (`propose_in_order`).
+//!
+//! A turn may also be a *lock*. The commit under a lock replaces conditions on its keys by a *fence*: a
+//! condition that is always false. The leader removes the fence if no other write has changed those keys
+//! since the grant. Otherwise the fence stays, and the commit fails as a conflict.
+//!
+//! Invariant: a write that relies on a lock enters the log in the term of that lock, or not at all. For any
+//! other write, a turn only delays proposals.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -19,7 +32,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::Group;
 
-/// The timers of [`env`](mod@env).
+/// Gives the queue of turns the timers of [`env`](mod@env), which the simulation can replace.
 pub(super) struct NodeTimers;
 
 impl Timers for NodeTimers {
@@ -37,7 +50,7 @@ impl Timers for NodeTimers {
 }
 
 impl Writes {
-    /// Asks the leader for a turn, or releases one.
+    /// Answers a client that asks for a turn, renews one or releases one. A follower forwards the request.
     pub(crate) async fn turn(&self, request: TurnRequest, deadline: Instant) -> Result<reply::Kind> {
         let group = self.node.group()?;
         let Some(leader) = remote_leader(&group) else {
@@ -51,29 +64,33 @@ impl Writes {
         }
     }
 
-    /// Grants a turn when all earlier writes to its keys are applied, or releases one.
+    /// Grants a turn when all earlier writes to its keys are applied. Also renews and releases turns.
     pub(super) async fn turn_as_leader(
         &self,
         request: TurnRequest,
         deadline: Instant,
     ) -> Result<reply::Kind> {
         let group = self.node.group()?;
+        // A node that does not lead grants nothing. It may still release a turn from its time as the leader.
         if !group.is_leader() && request.release.is_none() {
             return Ok(reply::Kind::Turn(TurnResponse::default()));
         }
         let wants_lock = request.lock;
+        // The queue runs this barrier when the turn is due, and the result decides whether the turn is a
+        // lock.
         let barrier = |_| async {
             if !wants_lock {
                 return Protection::default();
             }
-            // A write whose caller gave up may still be in the log. It is applied before this entry.
+            // The queue has forgotten a write whose caller gave up, but that write may still be in the log.
+            // Once this clock entry is applied, all such writes are applied too.
             let applied = propose(&group, command::Kind::Clock(Nothing {}).into()).await;
             Protection { store_turn: None, is_lock: applied.is_ok() }
         };
         Ok(reply::Kind::Turn(self.turns.answer(request, group.term(), deadline, barrier).await?))
     }
 
-    /// Proposes a change after the turns on its keys.
+    /// Proposes a change. A write first waits for the earlier turns on its keys.
     pub(super) async fn propose_in_order(
         &self,
         group: &Group,
@@ -84,9 +101,12 @@ impl Writes {
         if planted(Bug::FenceAlwaysLifted) {
             write.take_fences();
         }
-        let (ticket, term) = self.turns.enter(write, change.turn, || group.term());
-        if let Some(term) = term {
-            return Box::pin(in_term(group, term, self.propose_within_bound(group, change))).await;
+        // The ticket is the write's place in the queue. If the write ends an intact lock, `enter` removes its
+        // fences and returns the term of that lock.
+        let (ticket, lock_term) = self.turns.enter(write, change.turn, || group.term());
+        if let Some(lock_term) = lock_term {
+            // In a later term, another leader may have written the locked keys.
+            return Box::pin(in_term(group, lock_term, self.propose_within_bound(group, change))).await;
         }
         if !ticket.is_ready() {
             let term = group.term();
@@ -96,10 +116,12 @@ impl Writes {
         self.propose_within_bound(group, change).await
     }
 
-    /// A write takes its space only after the turns, whose holders may need it.
+    /// Proposes a change. If the store has a size bound, a write first reserves its bytes under that bound.
+    ///
+    /// The reservation comes after the wait for turns, because the holders of those turns may need the space.
     async fn propose_within_bound(&self, group: &Group, change: Box<Change>) -> Result<reply::Kind> {
         let size_bound = group.view().store().size_bound();
-        let _admitted = match (size_bound, &change.kind) {
+        let _reservation = match (size_bound, &change.kind) {
             (Some(bound), command::Kind::Write(write)) => {
                 Some(Box::pin(self.size.admit(group, bound, write)).await?)
             }
@@ -115,10 +137,11 @@ fn remote_leader(group: &Group) -> Option<LeaderHint> {
     if group.is_leader() { None } else { Some(leader) }
 }
 
-/// Polls `work` only while the term lasts.
+/// Polls `work` only while this node is in `term`. Fails with an unknown outcome when the term changes.
 async fn in_term<T>(group: &Group, term: u64, work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::select! {
         biased;
+        // The wait needs a time limit. This limit is longer than any call, so the call ends first.
         _ = group.wait_for(2 * TIMEOUT_MAX, |state| state.term != term) => {
             Err(Error::new(ErrorKind::Unavailable, "the leader changed during the write").with_unknown_outcome())
         }

@@ -1,4 +1,17 @@
-//! Executes writes: proposes them on the leader, or forwards them to it.
+//! `Writes`: executes the writes of clients, on whichever node they arrive. Prunes of the batch log take the
+//! same way.
+//!
+//! 1. `answer` checks a client's call, and turns it into a `Change`.
+//! 2. `apply_with_retries` gives the change a *request id*, unless the client has sent one. The replicas
+//!    apply each request id once, so a repetition is safe.
+//! 3. `attempt` proposes the change if this node leads. Otherwise it forwards the change to the leader, which
+//!    takes it in `answer_as_leader`.
+//! 4. If the attempt finds no leader or times out, the node tries again until the deadline of the call.
+//!
+//! A *turn* is the right of a transaction to commit next on its keys, and holds back other writes to those
+//! keys. An exclusive transaction may keep its turn for long, so the leader *turns away* the writes behind it
+//! with an error. Such a write waits in its client, or else in the waiting room of this node, and then tries
+//! again.
 //!
 //! Invariants: only the leader proposes a write, whichever node receives it. A node repeats a write only
 //! under its request id. An error says whether the write may have been applied.
@@ -14,7 +27,7 @@ use pentad_protocol::wire::complete as wire;
 use pentad_protocol::wire::complete::{call, command, reply};
 use pentad_server::accounts::off_workers;
 use pentad_server::error::timed_out;
-use pentad_server::peers::{AGAIN, forward};
+use pentad_server::peers::{AGAIN as RETRY_DELAY, forward};
 use pentad_server::writes::{RequestIds, Seat, Turns, WaitingRoom, check_write, is_long};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -28,11 +41,16 @@ use crate::raft::{Group, State};
 use crate::state::NodeState;
 use crate::{env, peers, random};
 
+/// The write path of a node.
 pub(crate) struct Writes {
     pub(super) node: Arc<NodeState>,
+    /// The queue of turns and writes, which the node uses while it leads.
     pub(super) turns: Turns<NodeTimers>,
+    /// Reserves bytes for each write under the size bound of the store.
     pub(super) size: SizeAdmission,
+    /// Makes the ids for writes that arrive without one.
     request_ids: RequestIds,
+    /// Holds the writes that were turned away, and whose clients would not repeat them.
     waiting_room: WaitingRoom,
 }
 
@@ -47,13 +65,13 @@ impl Writes {
         })
     }
 
-    /// Executes a write, a prune or the request for a turn.
+    /// Executes a client's write, prune or request for a turn. The call may take as long as `limit`.
     pub(crate) async fn answer(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
         self.node.check_not_removed()?;
         let deadline = env::now() + limit;
         match kind {
             call::Kind::Turn(request) => Box::pin(self.turn(request, deadline)).await,
-            kind => self.command(Box::new(Change::of(kind, deadline)?), deadline).await,
+            kind => self.apply_with_retries(Box::new(Change::of(kind, deadline)?), deadline).await,
         }
     }
 
@@ -63,66 +81,80 @@ impl Writes {
         if let call::Kind::Turn(request) = kind {
             return Box::pin(self.turn_as_leader(request, deadline)).await;
         }
-        let is_long = is_long(&kind);
+        let is_long_write = is_long(&kind);
         let group = self.node.group()?;
-        let proposed = async {
+        let proposing = async {
             let mut change = Box::new(Change::of(kind, deadline)?);
-            // Only the writes of an older follower wait for locks here.
+            // A follower itself repeats a write that was turned away, unless it runs an older version. Only
+            // for such a follower does the leader keep a copy, and let the write wait here.
             let copy = (!change.waits_for_locks).then(|| RetryCopy::of(&change));
             let mut seat = None;
             loop {
-                let (error, copy) = match (self.propose_in_order(&group, change, deadline).await, &copy) {
-                    (Err(error), Some(copy)) => (error, copy),
-                    (result, _) => return result,
+                let error = match self.propose_in_order(&group, change, deadline).await {
+                    Ok(reply) => return Ok(reply),
+                    Err(error) => error,
                 };
+                let Some(copy) = &copy else { return Err(error) };
                 change = self.wait_for_lock(&error, copy, &mut seat, deadline).await.ok_or(error)?;
             }
         };
-        let proposed = pin!(proposed);
+        let proposing = pin!(proposing);
+        // A long write keeps this thread busy, so `off_workers` moves the thread's other tasks away.
         group
-            .while_leader_stays(deadline, pin!(off_workers(|| is_long, proposed)))
+            .while_leader_stays(deadline, pin!(off_workers(|| is_long_write, proposing)))
             .await
             .ok_or_else(out_of_time)?
     }
 
-    /// Has a command applied, by this node or by the leader.
-    async fn command(&self, mut change: Box<Change>, deadline: Instant) -> Result<reply::Kind> {
+    /// Has the cluster apply a change. Repeats the attempt until it succeeds, fails for good or runs out of
+    /// time.
+    async fn apply_with_retries(&self, mut change: Box<Change>, deadline: Instant) -> Result<reply::Kind> {
         let group = self.node.group()?;
-        let open = change.request.is_none().then(|| self.request_ids.begin());
-        if let Some(open) = &open {
-            change.request = Some(open.id.clone());
+        // The cluster remembers the result of this request while the guard lives.
+        let open_request = change.request.is_none().then(|| self.request_ids.begin());
+        if let Some(open_request) = &open_request {
+            change.request = Some(open_request.id.clone());
         }
+
         let copy = RetryCopy::of(&change);
-        let mut is_unknown = false;
+        // Whether any attempt so far has ended with an unknown outcome.
+        let mut may_be_applied = false;
         let mut seat = None;
         loop {
+            // The wait ends with an error if the leader changes, and with `None` at the deadline.
             let attempt =
                 group.while_leader_stays(deadline, pin!(self.attempt(&group, change, deadline))).await;
             let error = match attempt.ok_or_else(out_of_time)? {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
-            is_unknown |= error.is_outcome_unknown();
+            may_be_applied |= error.is_outcome_unknown();
+            // A removed node reports its removal instead, so that the client asks another node.
             let error = self.node.check_not_removed().err().unwrap_or(error);
-            if let Some(again) = self.wait_for_lock(&error, &copy, &mut seat, deadline).await {
-                change = again;
+
+            if let Some(next_change) = self.wait_for_lock(&error, &copy, &mut seat, deadline).await {
+                change = next_change;
                 continue;
             }
+
             let is_retryable =
                 matches!(error.kind(), ErrorKind::NotLeader | ErrorKind::Unavailable | ErrorKind::TimedOut);
-            // During a shutdown, only a write that may be stored needs its result from this node.
-            if !is_retryable || (self.node.host.is_closing() && !is_unknown) {
-                return Err(if is_unknown { error.with_unknown_outcome() } else { error });
+            // During a shutdown, the node repeats only a write that may be applied, to learn its result.
+            if !is_retryable || (self.node.host.is_closing() && !may_be_applied) {
+                return Err(if may_be_applied { error.with_unknown_outcome() } else { error });
             }
-            if env::now() + AGAIN >= deadline {
-                return Err(if is_unknown { out_of_time() } else { error });
+            if env::now() + RETRY_DELAY >= deadline {
+                return Err(if may_be_applied { out_of_time() } else { error });
             }
-            env::sleep(AGAIN).await;
+            env::sleep(RETRY_DELAY).await;
             change = Box::new(copy.restore());
         }
     }
 
-    /// Returns the change for the next attempt, if an exclusive transaction has turned it away and it can wait here.
+    /// Lets a write that was turned away wait in the waiting room. Returns the change for the next attempt.
+    ///
+    /// Returns `None` if `error` has another cause, if the sender repeats the write itself, or if no room or
+    /// no time is left. `seat` keeps the write's place in the room from one attempt to the next.
     async fn wait_for_lock<'w>(
         &'w self,
         error: &Error,
@@ -139,6 +171,7 @@ impl Writes {
         tries_again.then_some(change)
     }
 
+    /// Makes one attempt: proposes the change on this node if it leads, or else forwards it to the leader.
     async fn attempt(&self, group: &Group, change: Box<Change>, deadline: Instant) -> Result<reply::Kind> {
         if group.is_leader() {
             return self.propose_in_order(group, change, deadline).await;
@@ -158,28 +191,34 @@ impl Writes {
         deadline: Instant,
     ) -> Result<reply::Kind> {
         let client = &mut peers::client(self.node.channel(&leader.address)?);
-        let left = deadline.saturating_duration_since(env::now());
+        let time_left = deadline.saturating_duration_since(env::now());
         let me = &self.node.me;
-        let note = |status: &tonic::Status| me.note_refused(status.message());
+        // A refusal may tell this node that it was removed from the cluster.
+        let note_refusal = |status: &tonic::Status| me.note_refused(status.message());
         let route = (me.now().to_wire(), &leader);
-        Ok(forward(route, kind, left, |request| client.forward(request).inspect_err(note)).await?)
+        Ok(forward(route, kind, time_left, |request| client.forward(request).inspect_err(note_refusal))
+            .await?)
     }
 }
 
+/// The error for a write that has reached its deadline. Its outcome is unknown.
 fn out_of_time() -> Error {
     timed_out(!planted(Bug::TimeoutCalledRefusal)).into()
 }
 
-/// A change and its request id. It is passed in a box, because the future of each `async fn` would hold a copy.
+/// A command for the Raft log, with the details of its request.
+///
+/// Functions pass a change in a box, because the future of each `async fn` would otherwise hold a copy.
 #[derive(Clone)]
 pub(crate) struct Change {
     pub(crate) kind: command::Kind,
     pub(crate) request: Option<wire::RequestId>,
-    /// The turn that the write ends.
+    /// The id of the turn that the write ends, if its transaction has one.
     pub(crate) turn: Option<u64>,
-    /// Whether the caller repeats a write that a turn has held back.
+    /// Whether the sender has time to repeat a write that a turn holds back for too long. If not, the write
+    /// goes ahead of that turn.
     pub(crate) can_wait: bool,
-    /// Whether the caller repeats a write that an exclusive transaction has turned away.
+    /// Whether the sender itself repeats a write that an exclusive transaction has turned away.
     pub(crate) waits_for_locks: bool,
     /// The deadline of a client's write. The node's own changes have none.
     pub(crate) deadline: Option<Instant>,
@@ -198,7 +237,8 @@ impl From<command::Kind> for Box<Change> {
 }
 
 impl Change {
-    /// Refuses unknown operations and oversized writes before they enter any log.
+    /// The change that a call asks for. Refuses unknown operations and oversized writes before they enter any
+    /// log.
     pub(crate) fn of(kind: call::Kind, deadline: Instant) -> Result<Self> {
         match kind {
             call::Kind::Write(wire::WriteRequest { write, request, turn, can_wait, waits_for_locks }) => {
@@ -220,6 +260,7 @@ impl Change {
         }
     }
 
+    /// The call that forwards this change to the leader.
     fn into_call(self) -> call::Kind {
         let Self { kind, request, turn, can_wait, .. } = self;
         let write = match kind {
@@ -230,9 +271,11 @@ impl Change {
             | command::Kind::LargeWrite(write)
             | command::Kind::ExtendedWrite(write)
             | command::Kind::MergingWrite(write) => write,
+            // No client sends these commands, so no node forwards them.
             command::Kind::Clock(_) | command::Kind::Commands(_) => wire::Write::default(),
         };
-        // A write that waited in the leader would hold a stream between the nodes.
+        // This node waits for locks itself, because a write that waited in the leader would occupy a stream
+        // between the two nodes.
         call::Kind::Write(wire::WriteRequest {
             write: Some(write),
             request,
@@ -243,14 +286,16 @@ impl Change {
     }
 }
 
-/// The copy of a change for further attempts.
+/// The copy of a change for further attempts. Each attempt consumes its own change.
 struct RetryCopy {
     change: Change,
-    /// Replaces the write of `change`. Many short operations take a sixth of the memory in this form.
+    /// If set, this is the write, and `change` has an empty one. Many short operations take a sixth of the
+    /// memory in encoded form.
     encoded_write: Option<Bytes>,
 }
 
 impl RetryCopy {
+    /// Copies `change`. Encodes a write with very many operations and conditions, if that saves memory.
     fn of(change: &Change) -> Self {
         if let command::Kind::Write(write) = &change.kind {
             let items = write.operations.len() + write.conditions.len();
@@ -263,6 +308,7 @@ impl RetryCopy {
         Self { change: change.clone(), encoded_write: None }
     }
 
+    /// A change that equals the original.
     fn restore(&self) -> Change {
         let mut change = self.change.clone();
         if let Some(bytes) = self.encoded_write.clone() {
@@ -272,6 +318,7 @@ impl RetryCopy {
     }
 }
 
+/// The error for a node that knows no leader. It names the cause if the node's own Raft group has stopped.
 fn no_leader(state: &State) -> Error {
     match &state.stopped {
         Some(why) => {
@@ -290,6 +337,7 @@ mod tests {
 
     #[test]
     fn f35_a_write_of_many_short_rows_waits_encoded_for_its_next_attempt() {
+        // The encoding saves memory with values of 1 byte, but not with values of 200 bytes.
         for (value_bytes, is_encoded) in [(1, true), (200, false)] {
             let put = wire::Put { value: vec![0; value_bytes].into(), ..Default::default() };
             let operations = vec![wire::operation::Kind::Put(put).into(); ENTRY_ITEMS_MAX + 1];
