@@ -1,4 +1,7 @@
-//! `NodeState`: the identity, the settings and the Raft group, which every part of a node needs.
+//! `NodeState`: the identity, the settings and the Raft group, which every part of a node shares.
+//!
+//! The *group* is this node's running instance of Raft. A new node has none until it founds a cluster, joins
+//! one or is invited by one. `start_group` then starts the group, and `group` hands it out.
 //!
 //! Invariant: after the node has failed, every request for the Raft group returns that error.
 
@@ -21,20 +24,26 @@ use crate::raft::{Group, GroupDirectory, LogSettings, Timing};
 pub(crate) struct Limits {
     /// The bytes of commands between two snapshots.
     pub(crate) snapshot_bytes: u64,
+    /// How much of the Raft log stays after a snapshot, and whether the store may refer to values in it.
     pub(crate) log: LogSettings,
 }
 
 pub(crate) struct NodeState {
+    /// The threads and connections of the server. It also records whether the node is closing or has failed.
     pub(crate) host: Arc<Host>,
+    /// The identity of this node, and whether it is still a member.
     pub(crate) me: Arc<LocalNode>,
+    /// The directory with the files of the group. `Opaque` acts as a box, and only shortens the build.
     pub(crate) directory: Opaque<Arc<GroupDirectory>>,
+    /// The intervals of heartbeats and elections.
     pub(crate) timing: Timing,
     pub(crate) limits: Limits,
-    /// Set when the node belongs to a cluster.
+    /// `None` until the group has started.
     pub(crate) group: watch::Sender<Option<Group>>,
-    /// Held while the group starts. An invitation may arrive during the start of the node.
+    /// Held while the group starts, so that it starts once. An invitation may arrive during the start of the
+    /// node.
     pub(crate) starting: tokio::sync::Mutex<()>,
-    /// The time that the disk needed for appends to the Raft log.
+    /// The times that the disk has needed for appends to the Raft log.
     pub(crate) appends: Arc<Durations>,
 }
 
@@ -55,7 +64,7 @@ impl NodeState {
         })
     }
 
-    /// A connection to a node, shared by all tasks.
+    /// The connection to the node at `address`, which all tasks share.
     pub(crate) fn channel(&self, address: &str) -> Result<Channel> {
         Ok(peers::channel(address, |address| self.host.peers.channel(address))?)
     }
@@ -66,26 +75,20 @@ impl NodeState {
         if self.group.borrow().is_some() {
             return self.group();
         }
+
+        // A member may have voted and acknowledged entries, so it must not start again with an empty log.
         let must_have_log = self.me.now().stage == Stage::Member;
         let directory = Arc::clone(&self.directory);
         let me = Arc::clone(&self.me);
         let appends = Arc::clone(&self.appends);
-        let group = Group::start(directory, me, self.timing, self.limits.log, must_have_log, appends).await;
-        let group = group.map_err(|error| {
-            if error.kind() != ErrorKind::Damaged || !must_have_log {
-                return error;
-            }
-            let text = format!(
-                "this node is a member of a cluster, but some of its acknowledged data is missing: {error}. \
-                 It must not vote again: remove it from the cluster, and add an empty directory"
-            );
-            Error::new(ErrorKind::Damaged, text)
-        })?;
+        let started = Group::start(directory, me, self.timing, self.limits.log, must_have_log, appends).await;
+        let group =
+            started.map_err(|error| if must_have_log { with_advice_on_damage(error) } else { error })?;
         self.group.send_replace(Some(group.clone()));
         Ok(group)
     }
 
-    /// Waits for a leader, at most for `limit`.
+    /// Waits for a leader, at most for `limit`. Returns `None` if the node still knows no leader then.
     pub(crate) async fn leader(&self, limit: Duration) -> Result<Option<wire::LeaderHint>> {
         let group = self.group()?;
         let state = group.wait_for(limit, |state| state.leader.is_some()).await;
@@ -103,4 +106,16 @@ impl NodeState {
         }
         Err(Error::new(ErrorKind::Stopped, "this node was removed from its cluster; ask another one"))
     }
+}
+
+/// Tells the operator how to replace a member whose data is damaged. Returns other errors unchanged.
+fn with_advice_on_damage(error: Error) -> Error {
+    if error.kind() != ErrorKind::Damaged {
+        return error;
+    }
+    let text = format!(
+        "this node is a member of a cluster, but some of its acknowledged data is missing: {error}. \
+         It must not vote again: remove it from the cluster, and add an empty directory"
+    );
+    Error::new(ErrorKind::Damaged, text)
 }
