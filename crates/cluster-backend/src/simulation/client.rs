@@ -1,4 +1,11 @@
-//! A client of the simulated cluster. It asks any node, including those that are cut off or removed.
+//! The calls that workloads and scripts make to the simulated cluster: writes, reads and requests for turns.
+//!
+//! `ask` sends one call to one node. The other functions build on it, and mostly pick a random node, which
+//! may be cut off or removed. All random draws come from the seed, and `chance` counts in thousandths.
+//!
+//! A *turn* is the right of a transaction to commit next on its keys. A turn that is a *lock* also lets the
+//! commit replace its conditions by a *fence*, which the leader removes only while the lock is intact. No
+//! write overtakes an *exclusive* turn, whose holder keeps it by renewals.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,20 +30,25 @@ pub(super) enum Outcome {
     ConditionFailed,
     /// The write has no effect, now or later.
     Refused,
+    /// The write may have taken effect, or may still do so.
     Unknown,
 }
 
+/// A client that sends one write after the other.
 pub(super) struct Client {
+    /// The 16 bytes that name this client in its request ids.
     id: Bytes,
-    number: u64,
+    /// The number of the last write.
+    last_number: u64,
 }
 
 impl Client {
     pub(super) fn new() -> Self {
-        Self { id: below(u64::MAX).to_be_bytes().repeat(2).into(), number: 0 }
+        Self { id: below(u64::MAX).to_be_bytes().repeat(2).into(), last_number: 0 }
     }
 
-    /// Pauses between two calls. Returns whether the phase with faults still lasts.
+    /// Often pauses, as between two calls. Returns whether the workload goes on, which it does until the
+    /// faults end.
     pub(super) async fn goes_on(&self) -> bool {
         if chance(600) {
             pass(below(cluster().plan.client_pause_ns * 2)).await;
@@ -44,24 +56,30 @@ impl Client {
         !cluster().is_calm.get()
     }
 
-    /// Sends a write once without a request id, or up to three times with one.
+    /// Sends a write of a transaction that has no turn.
     pub(super) async fn write(
         &mut self,
         conditions: Vec<wire::Condition>,
         operations: Vec<wire::Operation>,
     ) -> Outcome {
-        self.write_in(None, conditions, operations).await
+        self.write_in_turn(None, conditions, operations).await
     }
 
-    /// Sends a write that may end a `turn`: once without a request id, or up to three times with one.
-    pub(super) async fn write_in(
+    /// Sends a write, which ends the turn with the id `turn` if there is one. Each attempt goes to a random
+    /// node.
+    pub(super) async fn write_in_turn(
         &mut self,
         turn: Option<u64>,
         conditions: Vec<wire::Condition>,
         operations: Vec<wire::Operation>,
     ) -> Outcome {
-        self.number += 1;
-        let id = wire::RequestId { client: self.id.clone(), number: self.number, settled_below: self.number };
+        self.last_number += 1;
+        let id = wire::RequestId {
+            client: self.id.clone(),
+            number: self.last_number,
+            settled_below: self.last_number,
+        };
+        // Only a write with a request id is safe to repeat.
         let (request, attempts) = if chance(700) { (Some(id), 3) } else { (None, 1) };
         let write = Some(wire::Write { conditions, operations, ..Default::default() });
         let call = call::Kind::Write(wire::WriteRequest {
@@ -69,24 +87,30 @@ impl Client {
             request,
             turn,
             can_wait: chance(300),
-            waits_for_locks: self.number.is_multiple_of(2),
+            waits_for_locks: self.last_number.is_multiple_of(2),
         });
+
+        // The write counts as refused until some attempt may have applied it.
         let mut outcome = Outcome::Refused;
         for _ in 0..attempts {
             let process = cluster().any();
+            // A node that is down refuses the connection.
             if process.node().is_none() {
                 pass(latency_ns()).await;
                 continue;
             }
-            // Some replies get lost.
             let reply = ask(&process, call.clone()).await;
-            let is_lost = reply.is_some() && chance(100);
+            let is_reply_lost = reply.is_some() && chance(100);
+            if is_reply_lost {
+                outcome = Outcome::Unknown;
+                continue;
+            }
             match reply {
-                _ if is_lost => outcome = Outcome::Unknown,
                 Some(reply::Kind::Write(result)) => {
                     count("answered writes");
                     return if result.applied { Outcome::Applied } else { Outcome::ConditionFailed };
                 }
+                // This attempt had no effect, which says nothing about earlier attempts.
                 Some(reply::Kind::Failure(failure)) if !failure.outcome_unknown => {}
                 _ => outcome = Outcome::Unknown,
             }
@@ -95,7 +119,11 @@ impl Client {
         outcome
     }
 
-    /// Uploads `pieces`, each as a `step`. `None` if a step may have failed, which abandons the upload.
+    /// Uploads two pieces, each in a write of its own. `step` marks them as pieces of a value or as parts of
+    /// a write.
+    ///
+    /// Returns the reference with which a later write uses the upload. Returns `None` if a step may have
+    /// failed, which abandons the upload.
     pub(super) async fn upload(
         &mut self,
         pieces: [Bytes; 2],
@@ -116,32 +144,44 @@ impl Client {
     }
 }
 
-/// Makes one call. `None` without a reply.
+/// Sends one call to the node of `process`. Returns `None` if that node is down, ends, or does not reply in
+/// time.
 pub(super) async fn ask(process: &Rc<Process>, kind: call::Kind) -> Option<reply::Kind> {
     let timeout_ms = if cluster().is_calm.get() { 1_000 } else { pick(&[30, 300, 1_000]) };
     let call = wire::Call { number: 0, timeout_ms, kind: Some(kind) };
     pass(latency_ns()).await;
-    let answer = on_node(process, async |node| owner(node).answer(call).await);
-    timeout(Duration::from_millis(1_200), answer).await.ok()??.kind
+    let answering = on_node(process, async |node| owner(node).answer(call).await);
+    // The client waits a little longer than the longest timeout of a call.
+    let reply_if_alive = timeout(Duration::from_millis(1_200), answering).await.ok()?;
+    reply_if_alive?.kind
 }
 
-pub(super) fn turn_request(keys: &[Bytes], lock: bool) -> call::Kind {
+/// The request for a turn on `keys`. Its random ticket keeps its place in the queue when it is repeated.
+pub(super) fn turn_request(keys: &[Bytes], wants_lock: bool) -> call::Kind {
     let ranges = keys.iter().map(|key| KeyRange::only(key.clone()).into()).collect();
-    call::Kind::Turn(wire::TurnRequest { ranges, lock, ticket: Some(below(u64::MAX)), ..Default::default() })
+    call::Kind::Turn(wire::TurnRequest {
+        ranges,
+        lock: wants_lock,
+        ticket: Some(below(u64::MAX)),
+        ..Default::default()
+    })
 }
 
 /// Asks up to three times for a turn of one second. After `None` the ticket may stay in the queue.
-pub(super) async fn take_turn(keys: &[Bytes], lock: bool) -> Option<wire::TurnResponse> {
-    ask_for_turn(turn_request(keys, lock)).await
+pub(super) async fn take_turn(keys: &[Bytes], wants_lock: bool) -> Option<wire::TurnResponse> {
+    ask_for_turn(turn_request(keys, wants_lock)).await
 }
 
 /// Asks up to three times for an exclusive turn, whose holder may be idle for one second.
 pub(super) async fn take_exclusive_turn(keys: &[Bytes]) -> Option<wire::TurnResponse> {
-    let call::Kind::Turn(request) = turn_request(keys, true) else { unreachable!("it asks for a turn") };
+    let wants_lock = true;
+    let call::Kind::Turn(request) = turn_request(keys, wants_lock) else {
+        unreachable!("it asks for a turn")
+    };
     ask_for_turn(call::Kind::Turn(wire::TurnRequest { exclusive: true, ..request })).await
 }
 
-/// Whether the exclusive turn still holds; `None` without an answer of a leader.
+/// Renews an exclusive turn. Returns whether the turn still holds, or `None` if no leader has answered.
 pub(super) async fn renew(turn: wire::TurnResponse) -> Option<bool> {
     let request = wire::TurnRequest { renew: turn.id, ..Default::default() };
     let reply::Kind::Turn(answer) = ask(&cluster().any(), call::Kind::Turn(request)).await? else {
@@ -150,6 +190,7 @@ pub(super) async fn renew(turn: wire::TurnResponse) -> Option<bool> {
     answer.is_held
 }
 
+/// Sends `request` to up to three random nodes, until a reply grants the turn.
 async fn ask_for_turn(request: call::Kind) -> Option<wire::TurnResponse> {
     for _ in 0..3 {
         if let Some(reply::Kind::Turn(turn)) = ask(&cluster().any(), request.clone()).await
@@ -161,7 +202,8 @@ async fn ask_for_turn(request: call::Kind) -> Option<wire::TurnResponse> {
     None
 }
 
-/// Reads keys at one commit. Returns their values and the sequence of the commit.
+/// Reads keys at one commit. Returns their values and the sequence of that commit, or `None` if the read
+/// fails.
 pub(super) async fn read(
     process: &Rc<Process>,
     keys: &[Bytes],
@@ -169,7 +211,7 @@ pub(super) async fn read(
 ) -> Option<(Vec<Option<Bytes>>, u64)> {
     let request =
         wire::GetMultiRequest { keys: keys.to_vec(), consistency: consistency.into(), at_sequence: None };
-    let reply::Kind::GetMulti(found) = ask(process, call::Kind::GetMulti(request)).await? else {
+    let reply::Kind::GetMulti(response) = ask(process, call::Kind::GetMulti(request)).await? else {
         return None;
     };
     count(match consistency {
@@ -177,7 +219,8 @@ pub(super) async fn read(
         Consistency::Eventual => "eventual reads",
         _ => "linearizable reads",
     });
-    Some((found.values.into_iter().map(|found| found.value).collect(), found.applied_sequence))
+    let values = response.values.into_iter().map(|found| found.value).collect();
+    Some((values, response.applied_sequence))
 }
 
 /// A linearizable read that is repeated until a node answers.
@@ -194,13 +237,13 @@ pub(super) fn put(key: Bytes, value: Bytes, expiry: Option<wire::Expiry>) -> wir
     wire::Operation { kind: Some(operation::Kind::Put(wire::Put { key, value, expiry })) }
 }
 
-/// The condition that a key has this value, or none.
+/// The condition that `key` has `value`. With `None`, the key must be absent.
 pub(super) fn holds(key: Bytes, value: Option<Bytes>) -> wire::Condition {
     let absent = condition::Expect::Absent(wire::Nothing {});
     wire::Condition { key, expect: Some(value.map_or(absent, condition::Expect::Value)) }
 }
 
-/// The condition that holds only under an intact lock.
+/// A fence. The condition is always false, so the write succeeds only if the leader removes it.
 pub(super) fn fence(key: Bytes) -> wire::Condition {
     wire::Condition { key, expect: Some(condition::Expect::UnmodifiedSince(FENCE)) }
 }

@@ -1,7 +1,17 @@
-//! Runs the tasks of all processes on one thread, in simulated time.
+//! The async executor of the simulation. It runs the tasks of all processes on one thread, in simulated time.
+//! A *process* is one life of a node on a machine, and each task belongs to one process.
+//!
+//! `run` repeats these steps until the main task ends or a check fails:
+//!
+//! 1. Wake the tasks whose timers are due. If no task is ready, jump to the time of the next timer.
+//! 2. Pick a ready task at random. A task of a paused process goes back to sleep until the pause ends.
+//! 3. Poll the task. Meanwhile `here()` returns its process, so the task sees that process's clock and disk.
+//!
+//! The executor also owns the random generator of the run (`below`, `chance`, `pick`) and its report
+//! (`count`, `fail`).
 //!
 //! Invariants: the seed picks the next task among the ready ones. The order of wakeups has no influence,
-//! because Tokio's channels wake in a random order. No task runs or is dropped while the state is borrowed.
+//! because Tokio's channels wake in a random order. No task runs or is dropped while `EXECUTOR` is borrowed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,14 +32,18 @@ pub(super) const MS: u64 = 1_000_000;
 const POLL_NS: u64 = 2_000;
 /// A run with more polls is spinning.
 const POLLS_MAX: u64 = 2_000_000;
+/// The id of the main task, which starts first.
+const MAIN_TASK: usize = 0;
 
 thread_local! {
     static EXECUTOR: RefCell<Option<Executor>> = const { RefCell::new(None) };
+    /// The process of the task that is being polled or dropped, or was polled last.
     static PROCESS: RefCell<Option<Rc<Process>>> = const { RefCell::new(None) };
+    /// The true time since the run began.
     static TIME_NS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// A broken promise.
+/// A check that has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
     /// The name of the check.
@@ -40,6 +54,7 @@ pub(super) struct Finding {
 /// The result of a run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
+    /// The first failed check; `None` if the run has passed.
     pub(super) finding: Option<Finding>,
     /// A hash of every poll with its time, every message, and every operation of a disk.
     pub(super) fingerprint: u64,
@@ -56,11 +71,14 @@ pub(super) struct TimerId {
 
 struct Executor {
     rng: Rng,
-    /// A task is absent while it runs and after it has ended.
+    /// The tasks by their ids. A task is absent while it runs and after it has ended.
     tasks: Vec<Option<Task>>,
+    /// The ids of the woken tasks. The list is sorted, so that it does not show the order of the wakeups.
     ready: Arc<Mutex<Vec<usize>>>,
     timers: BTreeMap<TimerId, Waker>,
+    /// The number of timers so far, which numbers the next timer.
     timers_set: u64,
+    /// Computes the fingerprint of the run.
     hasher: DefaultHasher,
     report: Report,
 }
@@ -71,6 +89,7 @@ struct Task {
     waker: Waker,
 }
 
+/// The waker of one task. It adds the task's id to the executor's list of ready tasks.
 struct Wakeup {
     task: usize,
     ready: Arc<Mutex<Vec<usize>>>,
@@ -86,21 +105,21 @@ impl Wake for Wakeup {
 }
 
 impl Executor {
-    /// Takes out the next task to poll. Advances the time if none is ready.
-    fn next(&mut self) -> (usize, Task) {
+    /// Takes out the next task to poll, with its id. Advances the time if no task is ready.
+    fn take_next_task(&mut self) -> (usize, Task) {
         loop {
-            while let Some(timer) = self.timers.first_entry().filter(|timer| timer.key().at_ns <= time_ns()) {
-                timer.remove().wake();
-            }
+            self.wake_due_timers();
             let mut ready = self.ready.lock().unwrap();
             if ready.is_empty() {
-                let (first, _) = self.timers.first_key_value().expect("the scenario has a time limit");
-                TIME_NS.set(first.at_ns);
+                let (earliest, _) = self.timers.first_key_value().expect("the scenario has a time limit");
+                TIME_NS.set(earliest.at_ns);
                 continue;
             }
+
             let position = self.rng.index(ready.len());
             let id = ready.remove(position);
             drop(ready);
+            // A task may be woken after it has ended.
             let Some(task) = self.tasks[id].take() else { continue };
             let resumes_ns = task.process.paused_until_ns.get();
             if resumes_ns <= time_ns() {
@@ -108,8 +127,15 @@ impl Executor {
                 (id, time_ns()).hash(&mut self.hasher);
                 return (id, task);
             }
+            // The process is paused, so a timer wakes the task again when the pause ends.
             self.set_timer(resumes_ns, task.waker.clone());
             self.tasks[id] = Some(task);
+        }
+    }
+
+    fn wake_due_timers(&mut self) {
+        while let Some(timer) = self.timers.first_entry().filter(|timer| timer.key().at_ns <= time_ns()) {
+            timer.remove().wake();
         }
     }
 
@@ -121,7 +147,7 @@ impl Executor {
     }
 }
 
-fn with<T>(work: impl FnOnce(&mut Executor) -> T) -> T {
+fn with_executor<T>(work: impl FnOnce(&mut Executor) -> T) -> T {
     EXECUTOR.with_borrow_mut(|executor| work(executor.as_mut().expect("a simulation runs on this thread")))
 }
 
@@ -137,17 +163,19 @@ pub(super) fn run(seed: u64, main: impl Future<Output = ()> + 'static) -> Report
         hasher: DefaultHasher::new(),
         report: Report::default(),
     }));
+
+    // The main task belongs to the observer, a process that no fault strikes.
     start(&Process::observer(), Box::pin(main));
     let mut polls = 0;
-    while with(|executor| executor.tasks[0].is_some() && executor.report.finding.is_none()) {
+    while with_executor(|executor| executor.tasks[MAIN_TASK].is_some() && executor.report.finding.is_none()) {
         poll_one();
         polls += 1;
         if polls == POLLS_MAX {
             fail("progress", format!("the tasks still run after {POLLS_MAX} polls"));
         }
     }
-    let running = |executor: &mut Executor| Some(Rc::clone(&executor.tasks.iter().flatten().next()?.process));
-    while let Some(process) = with(running) {
+
+    while let Some(process) = any_process_with_tasks() {
         process.halt();
     }
     PROCESS.take();
@@ -155,19 +183,30 @@ pub(super) fn run(seed: u64, main: impl Future<Output = ()> + 'static) -> Report
     Report { fingerprint: executor.hasher.finish(), ..executor.report }
 }
 
+/// The process of the oldest task that has not ended.
+fn any_process_with_tasks() -> Option<Rc<Process>> {
+    with_executor(|executor| {
+        let task = executor.tasks.iter().flatten().next()?;
+        Some(Rc::clone(&task.process))
+    })
+}
+
+/// Polls the next task once. A panic in the task fails the run.
 fn poll_one() {
-    let (id, mut task) = with(Executor::next);
+    let (id, mut task) = with_executor(Executor::take_next_task);
     let process = Rc::clone(&task.process);
     PROCESS.set(Some(Rc::clone(&process)));
     let poll = || task.future.as_mut().poll(&mut Context::from_waker(&task.waker));
     match catch_unwind(AssertUnwindSafe(poll)) {
-        Ok(poll) if poll.is_pending() => with(|executor| executor.tasks[id] = Some(task)),
+        Ok(progress) if progress.is_pending() => with_executor(|executor| executor.tasks[id] = Some(task)),
         Ok(_) => drop(task),
         Err(panic) => {
+            // The message of a panic is a `String` or a `&str`.
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
             fail("no panic", text.unwrap_or("a task panicked").to_owned());
         }
     }
+    // A fault may have turned the disk off during this poll, which ends the process.
     if process.storage.is_off() {
         process.halt();
     }
@@ -176,7 +215,7 @@ fn poll_one() {
 /// Starts a task, unless its process has ended.
 pub(super) fn start(process: &Rc<Process>, future: LocalBoxFuture<'static, ()>) {
     if process.is_alive() {
-        with(|executor| {
+        with_executor(|executor| {
             let wakeup = Wakeup { task: executor.tasks.len(), ready: Arc::clone(&executor.ready) };
             let waker = Waker::from(Arc::new(wakeup));
             waker.wake_by_ref();
@@ -185,10 +224,12 @@ pub(super) fn start(process: &Rc<Process>, future: LocalBoxFuture<'static, ()>) 
     }
 }
 
-/// Drops the tasks of a process, and the rest of its `memory`. Their destructors see that process.
+/// Drops the tasks of a process, and then `memory`, which is whatever else the process owns. In their
+/// destructors, `here()` returns that process.
 pub(super) fn drop_tasks<T>(process: &Rc<Process>, memory: T) {
-    let own = |slot: &mut Option<Task>| slot.take_if(|task| Rc::ptr_eq(&task.process, process));
-    let tasks: Vec<Task> = with(|executor| executor.tasks.iter_mut().filter_map(own).collect());
+    let take_if_own = |slot: &mut Option<Task>| slot.take_if(|task| Rc::ptr_eq(&task.process, process));
+    let tasks: Vec<Task> =
+        with_executor(|executor| executor.tasks.iter_mut().filter_map(take_if_own).collect());
     let caller = PROCESS.replace(Some(Rc::clone(process)));
     drop((tasks, memory));
     PROCESS.set(caller);
@@ -214,41 +255,45 @@ pub(super) fn time_ns() -> u64 {
     TIME_NS.get()
 }
 
+/// Wakes `waker` at the true time `at_ns`.
 pub(super) fn set_timer(at_ns: u64, waker: Waker) -> TimerId {
-    with(|executor| executor.set_timer(at_ns, waker))
+    with_executor(|executor| executor.set_timer(at_ns, waker))
 }
 
 pub(super) fn cancel_timer(timer: TimerId) {
-    with(|executor| executor.timers.remove(&timer));
+    with_executor(|executor| executor.timers.remove(&timer));
 }
 
 /// A random number below `bound`.
 pub(super) fn below(bound: u64) -> u64 {
-    with(|executor| executor.rng.below(bound))
+    with_executor(|executor| executor.rng.below(bound))
 }
 
+/// Returns true in `per_mille` of 1,000 calls, on average.
 pub(super) fn chance(per_mille: u64) -> bool {
     below(1_000) < per_mille
 }
 
+/// A random element of `choices`.
 pub(super) fn pick<T: Clone>(choices: &[T]) -> T {
-    choices[with(|executor| executor.rng.index(choices.len()))].clone()
+    choices[with_executor(|executor| executor.rng.index(choices.len()))].clone()
 }
 
 /// Adds to the fingerprint of the run.
 pub(super) fn fingerprint(event: impl Hash) {
-    with(|executor| event.hash(&mut executor.hasher));
+    with_executor(|executor| event.hash(&mut executor.hasher));
 }
 
 /// Counts an event for the report.
 pub(super) fn count(event: &'static str) {
-    with(|executor| *executor.report.counts.entry(event).or_default() += 1);
+    with_executor(|executor| *executor.report.counts.entry(event).or_default() += 1);
 }
 
-/// Ends the run after the present poll. The first finding counts.
+/// Reports that `check` has failed, which ends the run after the present poll. The report keeps only the
+/// first finding.
 pub(super) fn fail(check: &'static str, text: String) {
     tracing::error!(check, "{text}");
-    with(|executor| {
+    with_executor(|executor| {
         executor.report.finding.get_or_insert(Finding { check, text });
     });
 }

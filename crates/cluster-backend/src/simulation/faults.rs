@@ -1,5 +1,11 @@
-//! Injects faults, and does what an operator may do at the worst moment. Faults overlap, and end by
-//! themselves.
+//! The faults of the simulation, including the commands that an operator may give at the worst moment.
+//!
+//! A random run starts `Fault::strike` as a task of its own for each fault, so faults overlap. `strike` picks
+//! a victim and a duration, injects the fault, waits, and takes a temporary fault back. A supervisor restarts
+//! the nodes that a fault has ended. Scripts cut links directly, with `cut` and `cut_only`.
+//!
+//! All random draws come from the seed. `below(n)` is a number below `n`, and `chance` counts in thousandths.
+//! `pass` waits in simulated time.
 
 use std::cell::Cell;
 use std::io;
@@ -14,7 +20,7 @@ use super::cluster::{MACHINES_MAX, cluster, on_node};
 use super::executor::{MS, below, chance, count, pick, time_ns};
 use super::network::{Links, NarrowLink};
 use super::process::Process;
-use super::storage::{HANGS, TOTAL_BYTES};
+use super::storage::{HANGS, Storage, TOTAL_BYTES};
 use super::timers::{pass, timeout};
 use crate::maintenance::snapshots::snapshot;
 use crate::membership::Forwarding;
@@ -31,15 +37,21 @@ pub(super) enum Fault {
     Isolation,
     /// Random links are cut.
     Partition,
+    /// The network loses some messages.
     Loss,
+    /// Some messages take up to a second.
     Delay,
+    /// Some messages of Raft arrive a second time.
     Duplication,
     /// The link into a node carries only a few kilobytes per second.
     NarrowLink,
+    /// The writes of a node's Raft log are slow.
     SlowLog,
+    /// The jobs of a node's store are slow.
     SlowStore,
     /// The log, the store or both finish nothing, often for longer than a leader may stall.
     HungDisk,
+    /// A disk has little or no free space.
     FullDisk,
     /// One write or sync fails.
     DiskError,
@@ -49,9 +61,13 @@ pub(super) enum Fault {
     Suspension,
     /// A wall clock is set, up to five hours ahead or behind.
     ClockJump,
+    /// An operator asks for a snapshot.
     Snapshot,
+    /// An operator moves the leadership.
     Transfer,
+    /// A new machine joins the cluster.
     Join,
+    /// An operator removes a member.
     Removal,
 }
 
@@ -90,15 +106,18 @@ impl Fault {
         if !victim.is_alive() {
             return;
         }
+
         let machine = victim.machine;
         let storage = &victim.storage;
-        let lasts_ns = below(4_000 * MS);
-        tracing::info!(machine, ms = lasts_ns / MS, "fault: {self:?}");
+        let duration_ns = below(4_000 * MS);
+        tracing::info!(machine, ms = duration_ns / MS, "fault: {self:?}");
         count("faults");
+
         match self {
             Self::Crash => {
+                // The process dies within its next operations on the disk, and at the latest after the wait.
                 storage.turn_off_after(below(pick(&[1, 8, 60])));
-                pass(lasts_ns / 4).await;
+                pass(duration_ns / 4).await;
                 victim.halt();
             }
             Self::Blackout => {
@@ -111,58 +130,32 @@ impl Fault {
                 drop(timeout(Duration::from_secs(3), stopped).await);
                 victim.halt();
             }
-            Self::Isolation => {
-                let (mute, deaf) = pick(&[(true, true), (true, true), (true, false), (false, true)]);
-                cut(|from, to| (mute && from == machine) || (deaf && to == machine), lasts_ns).await;
-            }
-            Self::Partition if chance(500) => cut(|_, _| chance(300), lasts_ns).await,
-            Self::Partition => {
-                let sides = below(u64::MAX);
-                cut(|from, to| (sides >> from) & 1 != (sides >> to) & 1, lasts_ns).await;
-            }
-            Self::Loss => degrade(|links| &mut links.lost_per_mille, lasts_ns).await,
-            Self::Delay => degrade(|links| &mut links.late_per_mille, lasts_ns).await,
-            Self::Duplication => degrade(|links| &mut links.duplicated_per_mille, lasts_ns).await,
-            Self::NarrowLink => {
-                let link = NarrowLink { bytes_per_ms: pick(&[2, 20]), carried_bytes: 0 };
-                cluster.links.borrow_mut().narrow.insert(machine, link);
-                pass(2 * lasts_ns).await;
-                cluster.links.borrow_mut().narrow.remove(&machine);
-            }
-            Self::SlowLog => slow_down(&storage.log_latency_ns, lasts_ns).await,
-            Self::SlowStore => slow_down(&storage.store_latency_ns, lasts_ns).await,
+            Self::Isolation => isolate(machine, duration_ns).await,
+            Self::Partition => partition(duration_ns).await,
+            Self::Loss => degrade(|links| &mut links.lost_per_mille, duration_ns).await,
+            Self::Delay => degrade(|links| &mut links.late_per_mille, duration_ns).await,
+            Self::Duplication => degrade(|links| &mut links.duplicated_per_mille, duration_ns).await,
+            Self::NarrowLink => narrow_link_into(machine, 2 * duration_ns).await,
+            Self::SlowLog => slow_down(&storage.log_latency_ns, duration_ns).await,
+            Self::SlowStore => slow_down(&storage.store_latency_ns, duration_ns).await,
             Self::HungDisk => {
                 storage.hang(pick(&HANGS));
-                pass(2_500 * MS + lasts_ns).await;
+                pass(2_500 * MS + duration_ns).await;
                 storage.hang(&[]);
             }
-            Self::FullDisk => {
-                // A node that has not started yet may refuse to, so the disk fills only under a member.
-                if victim.node().is_some_and(|node| node.node.me.is_member()) && victim.group().is_some() {
-                    storage.leave_free(pick(&[0, 1 << 20]));
-                }
-                pass(lasts_ns).await;
-                storage.leave_free(TOTAL_BYTES);
-            }
-            Self::DiskError => {
-                storage.is_faulty.set(true);
-                storage.disk.inject(sim::Fault::error(
-                    pick(&[Op::Sync, Op::Write]),
-                    1 + below(8),
-                    io::ErrorKind::Other,
-                ));
-                pass(lasts_ns).await;
-                storage.disk.take_faults();
-            }
+            Self::FullDisk => fill_disk(&victim, duration_ns).await,
+            Self::DiskError => inject_disk_error(storage, duration_ns).await,
+            // The victim stands still already.
             Self::Pause | Self::Suspension if victim.paused_until_ns.get() > time_ns() => {}
             Self::Pause | Self::Suspension => {
-                victim.paused_until_ns.set(time_ns() + lasts_ns);
+                victim.paused_until_ns.set(time_ns() + duration_ns);
                 if self == Self::Suspension {
-                    victim.clock.suspended_ns.update(|before| before + lasts_ns);
+                    victim.clock.suspended_ns.update(|before| before + duration_ns);
                 }
-                pass(lasts_ns).await;
+                pass(duration_ns).await;
             }
             Self::ClockJump => {
+                // The error is below five seconds or below five hours.
                 let error_ns = below(pick(&[5_000, 18_000_000]) * MS).cast_signed();
                 victim.clock.wall_error_ns.set(pick(&[error_ns, -error_ns]));
             }
@@ -172,14 +165,16 @@ impl Fault {
         }
     }
 
-    /// Gives a command of an operator, which the cluster may refuse.
-    async fn operate(self, asked: &Rc<Process>) {
-        let command = on_node(asked, async move |node| {
+    /// Gives the command of an operator to the node of `process`. The cluster may refuse the command.
+    async fn operate(self, process: &Rc<Process>) {
+        let command = on_node(process, async move |node| {
             let members = node.node.group()?.state().members;
             let Some(newest) = members.last() else { return Ok(()) };
+            // A transfer or a removal concerns this member.
             let id = if chance(300) { newest.info.id } else { pick(&members).info.id };
             match self {
                 Self::Transfer => {
+                    // Without a target, the leader chooses its successor.
                     let request = wire::TransferLeadershipRequest { to: chance(500).then_some(id) };
                     node.membership.ask_transfer(request, Forwarding::Allowed).await.map(drop)
                 }
@@ -195,28 +190,89 @@ impl Fault {
     }
 }
 
-/// Cuts the links from one machine to another that `is_cut` selects.
-pub(super) async fn cut(is_cut: impl Fn(usize, usize) -> bool, lasts_ns: u64) {
+/// Cuts the links of one machine: all of them in half of the cases, and else those of one direction.
+async fn isolate(machine: usize, duration_ns: u64) {
+    #[derive(Clone, Copy)]
+    enum Direction {
+        Both,
+        Outgoing,
+        Incoming,
+    }
+
+    let direction = pick(&[Direction::Both, Direction::Both, Direction::Outgoing, Direction::Incoming]);
+    let is_cut = |from: usize, to: usize| match direction {
+        Direction::Both => from == machine || to == machine,
+        Direction::Outgoing => from == machine,
+        Direction::Incoming => to == machine,
+    };
+    cut(is_cut, duration_ns).await;
+}
+
+/// Cuts random single links, or splits the machines into two sides that cannot reach each other.
+async fn partition(duration_ns: u64) {
+    if chance(500) {
+        cut(|_, _| chance(300), duration_ns).await;
+    } else {
+        // Bit `n` of this number is the side of machine `n`.
+        let sides = below(u64::MAX);
+        let side_of = |machine: usize| (sides >> machine) & 1;
+        cut(|from, to| side_of(from) != side_of(to), duration_ns).await;
+    }
+}
+
+/// Limits the speed at which a machine receives data.
+async fn narrow_link_into(machine: usize, duration_ns: u64) {
+    let link = NarrowLink { bytes_per_ms: pick(&[2, 20]), carried_bytes: 0 };
+    cluster().links.borrow_mut().narrow.insert(machine, link);
+    pass(duration_ns).await;
+    cluster().links.borrow_mut().narrow.remove(&machine);
+}
+
+/// Leaves no free space on the victim's disk, or 1 MiB.
+async fn fill_disk(victim: &Process, duration_ns: u64) {
+    // A node may refuse to start on a full disk, so the disk fills only under a running member.
+    let is_member = victim.node().is_some_and(|backend| backend.node.me.is_member());
+    if is_member && victim.group().is_some() {
+        victim.storage.leave_free(pick(&[0, 1 << 20]));
+    }
+    pass(duration_ns).await;
+    victim.storage.leave_free(TOTAL_BYTES);
+}
+
+/// Lets one of the next eight syncs or writes fail, if it happens within the duration.
+async fn inject_disk_error(storage: &Storage, duration_ns: u64) {
+    storage.is_faulty.set(true);
+    let operation = pick(&[Op::Sync, Op::Write]);
+    let nth = 1 + below(8);
+    storage.disk.inject(sim::Fault::error(operation, nth, io::ErrorKind::Other));
+    pass(duration_ns).await;
+    storage.disk.take_faults();
+}
+
+/// Cuts each link for which `is_cut(sender, receiver)` is true, and heals those links after the duration.
+pub(super) async fn cut(is_cut: impl Fn(usize, usize) -> bool, duration_ns: u64) {
     let all = (1..=MACHINES_MAX).flat_map(|from| (1..=MACHINES_MAX).map(move |to| (from, to)));
     let links: Vec<_> = all.filter(|&(from, to)| is_cut(from, to)).collect();
     cluster().links.borrow_mut().cut.extend(&links);
-    pass(lasts_ns).await;
+    pass(duration_ns).await;
     cluster().links.borrow_mut().cut.retain(|link| !links.contains(link));
 }
 
-async fn degrade(per_mille: fn(&mut Links) -> &mut u64, lasts_ns: u64) {
+/// Makes some of all messages lost, late or duplicated. `per_mille` selects the field with that rate.
+async fn degrade(per_mille: fn(&mut Links) -> &mut u64, duration_ns: u64) {
     *per_mille(&mut cluster().links.borrow_mut()) = pick(&[30, 100, 300]);
-    pass(lasts_ns).await;
+    pass(duration_ns).await;
     *per_mille(&mut cluster().links.borrow_mut()) = 0;
 }
 
-async fn slow_down(latency_ns: &Cell<u64>, lasts_ns: u64) {
+/// Raises the longest latency of a log or a store to 200 ms or 2 s, and then returns to the plan's latency.
+async fn slow_down(latency_ns: &Cell<u64>, duration_ns: u64) {
     latency_ns.set(pick(&[200, 2_000]) * MS);
-    pass(lasts_ns).await;
+    pass(duration_ns).await;
     latency_ns.set(cluster().plan.disk_latency_ns);
 }
 
-/// Cuts exactly these links.
+/// Cuts exactly these links, and heals all others. Each link is a pair of a sender and a receiver.
 pub(super) fn cut_only(links: &[(usize, usize)]) {
     cluster().links.borrow_mut().cut = links.iter().copied().collect();
 }

@@ -1,12 +1,12 @@
-//! Plants each bug, and demands that the right check catches it.
+//! Shows that the simulation can fail: plants each bug, and demands that the right check catches it.
+//!
+//! A *planted bug* is a deliberate mistake in the node's code, which a test switches on for its own thread.
+//! An example is a vote that is not synced. `crates/cluster-backend/src/planted.rs` lists these bugs, and
+//! only the unit tests of the crate compile them in.
 //!
 //! A test names the faults that expose its bug, and tries seeds until one does. So no test depends on the
-//! order of random draws.
-//!
-//! `crates/cluster-backend/src/planted.rs` lists more than 40 bugs, for example a vote that is not synced, a
-//! clock read while applying, and a retry that is applied twice. Only the unit tests of the crate compile
-//! them in. This file covers 23 of them. The scripts in `scripted_tests` expose the rest with fixed
-//! faults.
+//! order of random draws. This file covers 23 bugs. The scripts in `scripted_tests` expose the others with
+//! fixed faults.
 
 use super::executor::MS;
 use super::faults::Fault;
@@ -14,31 +14,38 @@ use super::plan::Plan;
 use super::scenario::run;
 use crate::planted::{Bug, PLANTED};
 
+/// A test fails if none of this many seeds exposes its bug.
 const SEEDS_MAX: u64 = 300;
 
+/// A run on three nodes with busy clients, in which only these kinds of faults strike.
+fn plan_with(faults: &[Fault], seed: u64) -> Plan {
+    Plan {
+        nodes: 3,
+        faults: faults.to_vec(),
+        faults_ns: 8_000 * MS,
+        fault_pause_ns: 1_000 * MS,
+        client_pause_ns: 200 * MS,
+        drift_per_mille: 0,
+        log_kept: 0,
+        recovery_ns: 15_000 * MS,
+        ..Plan::of(seed)
+    }
+}
+
+/// Plants `bug`, and runs seeds until one of `checks` fails. A failure of another check does not count.
 fn catch(bug: Bug, faults: &[Fault], checks: &[&str]) {
     PLANTED.set(Some(bug));
-    let caught = (0..SEEDS_MAX).find(|&seed| {
-        let plan = Plan {
-            nodes: 3,
-            faults: faults.to_vec(),
-            faults_ns: 8_000 * MS,
-            fault_pause_ns: 1_000 * MS,
-            client_pause_ns: 200 * MS,
-            drift_per_mille: 0,
-            log_kept: 0,
-            recovery_ns: 15_000 * MS,
-            ..Plan::of(seed)
-        };
-        let Some(finding) = run(plan).finding else { return false };
+    let is_caught = (0..SEEDS_MAX).any(|seed| {
+        let Some(finding) = run(plan_with(faults, seed)).finding else { return false };
         println!("{bug:?}: seed {seed} breaks \"{}\": {}", finding.check, finding.text);
         checks.contains(&finding.check)
     });
     PLANTED.set(None);
-    assert!(caught.is_some(), "{checks:?} did not catch {bug:?} in {SEEDS_MAX} seeds");
+    assert!(is_caught, "{checks:?} did not catch {bug:?} in {SEEDS_MAX} seeds");
 }
 
-/// Makes a test of each row. `scripted_tests` has the other bugs.
+/// Makes a test of each row. A row has the test's name, the bug, the kinds of faults, and the checks that may
+/// catch the bug. A fault that is listed twice strikes twice as often.
 macro_rules! bugs {
     ($($test:ident: $bug:ident, [$($fault:ident),+], $checks:expr;)+) => {
         $(#[test]

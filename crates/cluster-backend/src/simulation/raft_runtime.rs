@@ -1,6 +1,8 @@
 //! Gives openraft the tasks, timers and random numbers of the simulation.
 //!
-//! All unit tests use this runtime, so that their program holds openraft's generic code only once.
+//! All unit tests use this runtime, so that their program holds openraft's generic code only once. On a
+//! thread without a simulation (`is_running` is false), each call therefore falls back to real tasks, timers
+//! and randomness. Channels and mutexes are always those of the real runtime.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::time::Duration;
@@ -14,6 +16,7 @@ use super::{tasks, timers};
 use crate::env::real::RaftRuntime as Real;
 use crate::random;
 
+/// The runtime of openraft in unit tests. The real runtime inside serves only `block_on`.
 #[derive(Debug)]
 pub(crate) struct RaftRuntime(Real);
 
@@ -65,7 +68,9 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn thread_rng() -> SmallRng {
-        SmallRng::seed_from_u64(if is_running() { below(u64::MAX) } else { random::number().unwrap() })
+        // In a simulation, the seed of the run decides the random numbers of openraft too.
+        let seed = if is_running() { below(u64::MAX) } else { random::number().unwrap() };
+        SmallRng::seed_from_u64(seed)
     }
 
     fn new(threads: usize) -> Self {
@@ -77,7 +82,8 @@ impl AsyncRuntime for RaftRuntime {
     }
 }
 
-/// A time on the clock of the caller's machine.
+/// Tokio's `Instant`, except that `now` reads the clock of the caller's simulated machine. The operators only
+/// pass through, because openraft requires them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Instant(tokio::time::Instant);
 

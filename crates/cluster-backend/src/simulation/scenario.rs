@@ -1,13 +1,18 @@
-//! One run: found a cluster, inject faults under load, wait for calm, and compare everything.
+//! The course of one simulated run. The tests call `run` for random faults, and `run_script` for fixed ones.
 //!
-//! The seed chooses one to five initial members, latencies, small limits for segments, snapshots and the log,
-//! and some kinds of faults. In a third of the seeds, the stores refer to all values in the Raft logs, and
-//! not only to long ones. Eight clients and a watch then work for three, six or twelve simulated seconds,
-//! while faults overlap. Their writes include prehashed entries, conditions on ranges, uploads and staged
-//! writes. After the last fault, every member has to write and read within thirty seconds.
+//! The *plan* has the choices of a seed: one to five initial members, latencies, small limits for segments,
+//! snapshots and the log, and some kinds of faults. A random run has these steps:
 //!
-//! Some transactions take turns, stall in them, or abandon their tickets. Under a lock they send a fence and
-//! no other condition, so a wrong lock breaks serializability.
+//! 1. Found the cluster.
+//! 2. Let eight clients and a watch work for three, six or twelve simulated seconds, while faults overlap.
+//! 3. Wait for the end of all faults. From then on the cluster is *calm*, and every member has to write and
+//!    read within thirty seconds.
+//! 4. Compare the stores of the members, and check the answers that the clients have got.
+//! 5. In a few runs, slow down all disks and links, and demand that writes still go on.
+//!
+//! The writes include prehashed entries, conditions on ranges, uploads and staged writes. Some transactions
+//! take a *turn*, the right to commit next on their keys. They may stall in it, or abandon their place in the
+//! queue. If the turn is a lock, the commit relies on the lock alone, so a wrong lock breaks serializability.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -34,13 +39,15 @@ pub(super) fn run(plan: Plan) -> Report {
 pub(super) fn run_script(plan: Plan, script: impl Future<Output = ()> + 'static) -> Report {
     let seed = plan.seed;
     let main = async {
-        in_time("the bootstrap", found()).await;
+        in_time("the bootstrap", found_cluster()).await;
         script.await;
     };
     Cluster::with(plan, || executor::run(seed, main))
 }
 
-async fn found() {
+/// Starts the machines of the founders. Machine 1 bootstraps the cluster, unless the founders find each
+/// other.
+async fn found_cluster() {
     let cluster = cluster();
     let addresses: Vec<String> = (1..=cluster.plan.nodes).map(address_of).collect();
     for _ in &addresses {
@@ -49,38 +56,50 @@ async fn found() {
     if cluster.plan.founds_by_join {
         return;
     }
+
+    // Let the nodes start.
     pass(MS).await;
     let founded =
         on_node(&cluster.process(1), async move |node| node.membership.bootstrap(&addresses).await).await;
     founded.expect("the founder runs").expect("the bootstrap succeeds");
 }
 
+/// The script of a random run.
 async fn faults_under_load() {
     let cluster = cluster();
     let registers = Rc::<Registers>::default();
     let lists = Rc::<Lists>::default();
     let watcher = Rc::<Watcher>::default();
-    let mut running = vec![spawn_here(expiry::client()), spawn_here(bursts::client())];
+
+    // Start the clients. Those of the lists take a turn never, sometimes or always.
+    let mut tasks = vec![spawn_here(expiry::client()), spawn_here(bursts::client())];
     for _ in 0..3 {
-        running.push(spawn_here(Rc::clone(&registers).client()));
+        tasks.push(spawn_here(Rc::clone(&registers).client()));
     }
     for turns_per_mille in [0, 300, 1_000] {
-        running.push(spawn_here(Rc::clone(&lists).client(turns_per_mille)));
+        tasks.push(spawn_here(Rc::clone(&lists).client(turns_per_mille)));
     }
     spawn_here(Rc::clone(&watcher).follow());
+
+    // Each fault is a task of its own, so the faults overlap.
     while time_ns() < cluster.plan.faults_ns {
         pass(below(cluster.plan.fault_pause_ns)).await;
-        running.push(spawn_here(pick(&cluster.plan.faults).strike()));
+        tasks.push(spawn_here(pick(&cluster.plan.faults).strike()));
     }
+
+    // The calm ends the clients, and the last faults end by themselves.
     cluster.is_calm.set(true);
-    for task in running {
+    for task in tasks {
         task.await.expect("the observer has no faults");
     }
     recover().await;
+
     in_time("the last read of the registers", registers.check()).await;
     in_time("the last read of the lists", lists.check()).await;
     in_time("the last expiry", expiry::check_at_rest()).await;
     in_time("the watch", watcher.catch_up()).await;
+
+    // Six runs in a hundred have a slow period.
     if chance(60) {
         slow::random_period().await;
         recover().await;
@@ -99,6 +118,8 @@ pub(super) async fn recover() {
     .await;
 }
 
+/// Writes and reads through each member, and compares its store. Returns `None` if the cluster is not ready
+/// for that yet.
 async fn all_members_serve() -> Option<()> {
     let state = cluster().leader()?.group()?.state();
     if state.is_changing || state.members.iter().any(|member| !member.is_voter) {
@@ -117,14 +138,15 @@ async fn all_members_serve() -> Option<()> {
     Some(())
 }
 
-/// Whether a node acknowledges a put.
+/// Puts the key `probe` through the node of `process`, once. Returns whether the node acknowledges the put.
 pub(super) async fn write_at(process: &Rc<Process>) -> bool {
     let write = wire::Write { operations: vec![put("probe".into(), "".into(), None)], ..Default::default() };
     let call = call::Kind::from(write);
     matches!(ask(process, call).await, Some(reply::Kind::Write(_)))
 }
 
-/// Fails the run unless `work` ends in time.
+/// Fails the run unless `work` ends within the plan's time for a recovery. `name` names the work in the
+/// finding.
 pub(super) async fn in_time(name: &str, work: impl Future<Output = ()>) {
     let limit = Duration::from_nanos(cluster().plan.recovery_ns);
     if timeout(limit, work).await.is_err() {
@@ -133,6 +155,7 @@ pub(super) async fn in_time(name: &str, work: impl Future<Output = ()>) {
     }
 }
 
+/// One line with the Raft state of a node, for the finding of a run that makes no progress.
 fn describe(process: &Process) -> String {
     let machine = process.machine;
     let (Some(node), Some(group)) = (process.node(), process.group()) else {

@@ -1,6 +1,18 @@
-//! Scripts of faults for defects that the node once had, and for those that random faults seldom expose.
+//! Scripts of faults for defects that the node once had, and for those that random faults seldom expose. This
+//! file has the functions that run a script, and the scripts about crashes, members and leases.
 //!
-//! A script has to fail with its defect planted, and to pass without it. Defects of openraft cannot be planted.
+//! A *script* is an async function that drives a simulated cluster. It begins when the cluster works and
+//! machine 1 leads. Afterwards every member must write and read again. The run checks all invariants
+//! meanwhile. It ends with a *finding* if a check fails, and a failed assertion in the script is a finding of
+//! the check "no panic".
+//!
+//! `check` runs a script twice. The run has to fail with the defect *planted*, which means switched on in the
+//! node's code, and to pass without it. Defects of openraft cannot be planted, so their scripts only have to
+//! pass.
+//!
+//! In a script, `pass` lets simulated time pass, and `on_node` runs a closure on a node. A link `(a, b)`
+//! carries the messages from machine `a` to machine `b`. A node's id is normally the number of its machine.
+//! The comment of a test tells how the defect showed.
 
 mod catch_up;
 mod founding;
@@ -30,7 +42,8 @@ use crate::membership::Forwarding;
 use crate::planted::{Bug, PLANTED};
 use crate::raft::Certainty;
 
-/// Runs `script` on a working cluster. It gets the process of the leader, which is machine 1.
+/// Runs `script` on a working cluster of `nodes` nodes, and returns the finding. The script gets the process
+/// of the leader, which is machine 1.
 pub(super) fn run(seed: u64, nodes: usize, script: impl AsyncFn(Rc<Process>) + 'static) -> Option<Finding> {
     run_with(calm_plan(seed, nodes), script)
 }
@@ -56,37 +69,40 @@ pub(super) fn run_with(plan: Plan, script: impl AsyncFn(Rc<Process>) + 'static) 
         script(cluster().process(1)).await;
         recover().await;
     };
-    let run = || run_script(plan, script);
-    if std::env::var_os("RUST_LOG").is_some() { with_logs(run) } else { run() }.finding
+    let simulate = || run_script(plan, script);
+    let report = if std::env::var_os("RUST_LOG").is_some() { with_logs(simulate) } else { simulate() };
+    report.finding
 }
 
-/// Runs `script` with `bug`, and then without it.
+/// Demands that `script` fails the check `failing_check` with `bug` planted, and passes without it.
 pub(super) fn check(
     bug: Bug,
-    broken: &str,
+    failing_check: &str,
     nodes: usize,
     script: impl AsyncFn(Rc<Process>) + Copy + 'static,
 ) {
-    check_with(bug, broken, |seed| calm_plan(seed, nodes), script);
+    check_with(bug, failing_check, |seed| calm_plan(seed, nodes), script);
 }
 
-/// Runs `script` on the `plan` of a seed with `bug`, and then without it.
+/// Does what `check` does, on the plans that `plan` makes from seeds.
 pub(super) fn check_with(
     bug: Bug,
-    broken: &str,
+    failing_check: &str,
     plan: impl Fn(u64) -> Plan,
     script: impl AsyncFn(Rc<Process>) + Copy + 'static,
 ) {
     PLANTED.set(Some(bug));
-    // A script does not fix the order of all tasks.
+    // A script does not fix the order of all tasks, so the defect may need a few seeds to show.
     let exposed = (0..10).find_map(|seed| Some((seed, run_with(plan(seed), script)?)));
     let (seed, finding) = exposed.expect("the script exposes the defect");
     println!("{bug:?}: {}", finding.text);
-    assert_eq!(finding.check, broken);
+    assert_eq!(finding.check, failing_check);
+
     PLANTED.set(None);
     assert_eq!(run_with(plan(seed), script), None);
 }
 
+/// Waits until the condition holds. Fails the run if that takes longer than the plan allows for a recovery.
 pub(super) async fn until(holds: impl Fn() -> bool) {
     in_time("a step of the script", async {
         while !holds() {
@@ -96,6 +112,7 @@ pub(super) async fn until(holds: impl Fn() -> bool) {
     .await;
 }
 
+/// The index of the last entry that the store of a node has applied.
 pub(super) fn applied(process: &Process) -> Option<u64> {
     Some(process.group()?.view().progress().applied?.index)
 }
@@ -107,26 +124,33 @@ fn f20_a_node_starts_with_a_store_that_is_ahead_of_a_conflicting_log() {
     check(Bug::ConflictingLogKept, "nodes run", 3, die_with_a_store_ahead_of_the_log);
 }
 
-async fn die_with_a_store_ahead_of_the_log(old: Rc<Process>) {
+/// Ends the leader at a moment at which its store has entries of the next term, and its log on disk has not.
+async fn die_with_a_store_ahead_of_the_log(old_leader: Rc<Process>) {
+    // The isolated leader appends writes that never commit, while the other nodes elect a successor.
     let isolation = spawn_here(cut(|from, to| from == 1 || to == 1, 4_000 * MS));
-    join_all((0..8).map(|_| write_at(&old))).await;
-    let before = applied(&old);
-    old.storage.stalls_at_truncation.set(true);
+    join_all((0..8).map(|_| write_at(&old_leader))).await;
+
+    // After the isolation the old leader applies its successor's entries. Its log hangs at the truncation.
+    let before = applied(&old_leader);
+    old_leader.storage.stalls_at_truncation.set(true);
     isolation.await.unwrap();
-    until(|| applied(&old) > before).await;
-    on_node(&old, async |node| node.node.group().unwrap().view().store().sync().unwrap()).await;
-    old.halt();
+    until(|| applied(&old_leader) > before).await;
+
+    on_node(&old_leader, async |node| node.node.group().unwrap().view().store().sync().unwrap()).await;
+    old_leader.halt();
 }
 
 /// After a crash the log of a node began behind its store, and so after its newest snapshot. As a leader it
 /// could update a new member neither from the log nor from the snapshot.
 #[test]
 fn f20_f23_a_node_whose_log_begins_after_its_snapshot_takes_a_new_one() {
-    check(Bug::SnapshotOlderThanPurge, "progress", 3, async |old| {
-        on_node(&old, async |node| snapshot(&node.node).await.unwrap()).await;
-        die_with_a_store_ahead_of_the_log(old).await;
+    check(Bug::SnapshotOlderThanPurge, "progress", 3, async |old_leader| {
+        on_node(&old_leader, async |node| snapshot(&node.node).await.unwrap()).await;
+        die_with_a_store_ahead_of_the_log(old_leader).await;
         until(|| cluster().process(1).group().is_some()).await;
         recover().await;
+
+        // The restarted node leads again, and has to update a new member.
         on_node(&cluster().leader().unwrap(), async |node| node.membership.transfer(Some(1)).await.unwrap())
             .await;
         cluster().add_machine();
@@ -138,6 +162,7 @@ fn f20_f23_a_node_whose_log_begins_after_its_snapshot_takes_a_new_one() {
 /// again.
 #[test]
 fn f20_a_founder_starts_after_a_crash_right_behind_the_bootstrap() {
+    // The script begins right after the bootstrap, and the slow disk delays the first entry.
     let report = run_script(Plan { nodes: 1, disk_latency_ns: 30 * MS, ..Plan::of(0) }, async {
         cluster().process(1).halt();
         recover().await;
@@ -152,12 +177,16 @@ fn f23_a_node_that_lost_the_entry_of_its_joining_is_not_removed() {
     check(Bug::OlderMembersMeanRemoval, "membership", 1, async |leader| {
         on_node(&leader, async |node| snapshot(&node.node).await.unwrap()).await;
         cluster().add_machine();
-        let new = cluster().process(2);
-        until(|| applied(&new).is_some()).await;
-        new.storage.log_latency_ns.set(u64::MAX / 2);
-        new.storage.is_store_stalled.set(true);
-        until(|| new.node().unwrap().node.me.is_member()).await;
-        new.halt();
+        let joiner = cluster().process(2);
+        until(|| applied(&joiner).is_some()).await;
+
+        // The joiner has installed the snapshot. From here on neither its log nor its store reaches the disk.
+        joiner.storage.log_latency_ns.set(u64::MAX / 2);
+        joiner.storage.is_store_stalled.set(true);
+        until(|| joiner.node().unwrap().node.me.is_member()).await;
+
+        // After its restart the joiner hears from no other node for a while.
+        joiner.halt();
         cut(|_, _| true, 4_000 * MS).await;
     });
 }
@@ -167,8 +196,10 @@ fn f23_a_node_that_lost_the_entry_of_its_joining_is_not_removed() {
 #[test]
 fn f23_a_leader_with_a_slow_store_gives_no_id_twice() {
     check(Bug::IdFromLaggingStore, "membership", 2, async |leader| {
-        let next = cluster().process(2);
-        next.storage.is_store_stalled.set(true);
+        let successor = cluster().process(2);
+        successor.storage.is_store_stalled.set(true);
+
+        // Node 3 joins and is removed. The stalled store of node 2 sees neither change.
         cluster().add_machine();
         let is_voter = || leader.group().unwrap().state().member(3).is_some_and(|member| member.is_voter);
         until(is_voter).await;
@@ -177,9 +208,11 @@ fn f23_a_leader_with_a_slow_store_gives_no_id_twice() {
             node.membership.transfer(Some(2)).await.unwrap();
         })
         .await;
+
+        // Node 2 leads, and must not give the id 3 to the next machine.
         cluster().add_machine();
         pass(1_000 * MS).await;
-        next.storage.is_store_stalled.set(false);
+        successor.storage.is_store_stalled.set(false);
     });
 }
 
@@ -188,10 +221,12 @@ fn f23_a_leader_with_a_slow_store_gives_no_id_twice() {
 #[test]
 fn f21_f23_a_leader_that_is_being_removed_holds_no_lease() {
     check(Bug::LeaseOfLeavingLeader, "no panic", 2, async |leader| {
-        let next = cluster().process(2);
-        next.storage.log_latency_ns.set(30 * MS);
+        let successor = cluster().process(2);
+        successor.storage.log_latency_ns.set(30 * MS);
         spawn_here(async move { on_node(&leader, async |node| node.node.group()?.remove(1).await).await });
-        until(|| next.group().unwrap().is_alone()).await;
+        until(|| successor.group().unwrap().is_alone()).await;
+
+        // Node 2 has the removal in its log, and is the only voter. Node 1 must refuse a lease read.
         on_node(&cluster().process(1), async |node| {
             node.node.group().unwrap().read_index(Certainty::Lease).await.unwrap_err();
         })
@@ -206,6 +241,7 @@ fn f21_f23_a_leader_that_is_being_removed_holds_no_lease() {
 fn f23_a_removed_leader_changes_no_members() {
     check(Bug::RemovedLeaderChangesMembers, "no panic", 3, async |leader| {
         on_node(&leader, async |node| {
+            // The leader is node 1.
             node.node.group().unwrap().remove(1).await.unwrap();
             node.node.group().unwrap().remove(3).await.unwrap_err();
         })
@@ -219,17 +255,23 @@ fn f23_a_removed_leader_changes_no_members() {
 fn f22_a_follower_keeps_a_log_that_reaches_beyond_the_snapshot() {
     let finding = run(0, 3, async |leader| {
         let before = applied(&leader);
+        // The leader hears no acknowledgement.
         cluster().links.borrow_mut().cut.extend([(2, 1), (3, 1), (3, 2)]);
-        // Node 2 gets the first entry, and node 3 both. Only the first is committed.
+
+        // The leader writes twice. Node 2 is cut off after the first entry, and node 3 after the second.
         for follower in [2, 3] {
             spawn_here(async { write_at(&cluster().process(1)).await });
             pass(20 * MS).await;
             cluster().links.borrow_mut().cut.insert((1, follower));
         }
+
+        // The acknowledgement of node 2 commits only the first entry, and the snapshot ends there.
         cluster().links.borrow_mut().cut.remove(&(2, 1));
         until(|| applied(&leader) > before).await;
         on_node(&leader, async |node| snapshot(&node.node).await.unwrap()).await;
-        // From the leader's machine, the snapshot would seldom overtake all heartbeats.
+
+        // Send the leader's snapshot to node 3, from machine 2. From the leader's machine, the snapshot would
+        // seldom overtake all heartbeats.
         cluster().links.borrow_mut().cut.remove(&(3, 2));
         let group = leader.group().unwrap();
         on_node(&cluster().process(2), async move |_| group.send_snapshot(3, &address_of(3)).await).await;
@@ -248,20 +290,27 @@ fn f21_answers_from_before_a_pause_renew_no_lease() {
         let script = async {
             recover().await;
             let leader = cluster().process(1);
+
+            // Pause the leader at a random moment of a write, for long enough that the others elect a
+            // successor.
             spawn_here(async { write_at(&cluster().process(1)).await });
             pass(below(8 * MS)).await;
             leader.paused_until_ns.set(time_ns() + 3_000 * MS);
             pass(3_000 * MS).await;
+
+            // The old leader continues, and finds the old answers. It must serve no lease read beside a
+            // successor.
             for _ in 0..20 {
-                let leased =
+                let lease_read =
                     on_node(&leader, async |node| node.node.group()?.read_index(Certainty::Lease).await)
                         .await;
                 let is_replaced = cluster().leader().is_some_and(|leader| leader.machine != 1);
-                assert!(!(is_replaced && leased.unwrap().is_ok()), "a stale lease");
+                assert!(!(is_replaced && lease_read.unwrap().is_ok()), "a stale lease");
             }
         };
         run_script(plan, script).finding
     };
+    // The moment of the pause is random, so the test runs many seeds.
     assert_eq!((0..1_000).find_map(finding), None);
 }
 
@@ -269,6 +318,8 @@ fn f21_answers_from_before_a_pause_renew_no_lease() {
 #[test]
 fn f21_only_a_transfer_by_the_present_leader_ends_its_lease() {
     use pentad_protocol::wire::complete::{LogId, RaftVote, VoteRequest};
+    // Node 2 asks node 3 for its vote, and names the leader that has asked for the transfer. Node 1 is the
+    // present leader. A request that names no leader gets the vote too.
     for (asking_leader, is_granted) in [(Some(3), false), (Some(1), true), (None, true)] {
         let script = async move {
             recover().await;
@@ -280,6 +331,7 @@ fn f21_only_a_transfer_by_the_present_leader_ends_its_lease() {
                 let request = VoteRequest {
                     header,
                     vote: Some(RaftVote { term: term + 1, node_id: 2, committed: false }),
+                    // The candidate claims a longer log, so only the lease can stand against it.
                     last_log_id: Some(LogId { term, node_id: 1, index: 1_000 }),
                     leadership_transfer: true,
                     transfer_from: asking_leader.map(|node_id| RaftVote { term, node_id, committed: true }),
@@ -295,6 +347,7 @@ fn f21_only_a_transfer_by_the_present_leader_ends_its_lease() {
 #[test]
 fn f21_a_follower_gives_no_vote_while_its_leader_holds_a_lease() {
     check(Bug::LeaseWithoutVoteRefusal, "one lease", 3, async |_| {
+        // Node 3 loses the leader and campaigns. Node 2 still hears the leader, and must refuse its vote.
         cut(|from, to| from != 2 && to != 2, 3_000 * MS).await;
     });
 }
@@ -302,6 +355,8 @@ fn f21_a_follower_gives_no_vote_while_its_leader_holds_a_lease() {
 #[test]
 fn f23_a_leader_completes_a_change_that_nobody_drives() {
     check(Bug::HalfChangeLeft, "progress", 1, async |leader| {
+        // Commit a joint configuration, and omit the second step. The final recovery demands the end of the
+        // change.
         on_node(&leader, async |node| node.node.group().unwrap().change_by_half().await).await;
         pass(10 * MS).await;
     });
@@ -310,6 +365,7 @@ fn f23_a_leader_completes_a_change_that_nobody_drives() {
 #[test]
 fn f21_a_new_leader_finds_the_end_of_a_short_log() {
     check(Bug::ConflictCountsAsMatch, "progress", 3, async |leader| {
+        // Node 3 misses the writes. Node 2 then leads, and must find out where the log of node 3 ends.
         cluster().links.borrow_mut().cut.extend([(1, 3), (2, 3)]);
         join_all((0..30).map(|_| write_at(&leader))).await;
         on_node(&leader, async |node| node.membership.transfer(Some(2)).await.unwrap()).await;

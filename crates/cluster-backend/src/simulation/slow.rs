@@ -1,4 +1,8 @@
 //! A period in which all disks and links are slow. Unlike the other faults, it must not stop the writes.
+//!
+//! A caller slows the simulated cluster down with `Speed::set`, checks the progress with `demand_write`, and
+//! finishes with `end`. `demand_failover` does all three, and also cuts off the leader in between. Scripts
+//! choose their own speeds, and a few random runs call `random_period`.
 
 use std::time::Duration;
 
@@ -11,18 +15,20 @@ use super::executor::{MS, below, chance, count, fail, pick, time_ns};
 use super::faults::cut_only;
 use super::timers::{pass, timeout};
 
-/// The speed of all disks and links.
+/// The speed of all disks and links. The default is fast.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Speed {
-    /// The shortest and the longest sync.
+    /// The shortest and the longest time for a sync of a Raft log.
     pub(super) sync_ms: [u64; 2],
     /// The time that each message takes in addition.
     pub(super) link_ms: u64,
 }
 
 impl Speed {
+    /// Gives this speed to all running processes and all links.
     pub(super) fn set(self) {
         let [shortest, longest] = self.sync_ms.map(|ms| ms * MS);
+        // A sync takes the fixed delay, and a random time below the latency.
         for process in cluster().processes() {
             process.storage.log_delay_ns.set(shortest);
             process.storage.log_latency_ns.set(longest - shortest + MS);
@@ -30,11 +36,14 @@ impl Speed {
         cluster().links.borrow_mut().delay_ns = self.link_ms * MS;
     }
 
-    /// Fails the run unless `machine` acknowledges a put within ten syncs, or within the 3 s of a fast failover.
+    /// Repeats a put on `machine`, and fails the run unless the node acknowledges one in time.
     pub(super) async fn demand_write(self, machine: usize) {
-        let [_, sync_ms] = self.sync_ms;
-        let limit_ms = (10 * sync_ms).max(3_000 + 7 * sync_ms) + 20 * self.link_ms;
+        // The limit is ten syncs, or seven syncs and the 3 s of a fast failover if that is longer. Slow links
+        // add the time of twenty messages.
+        let [_, longest_sync_ms] = self.sync_ms;
+        let limit_ms = (10 * longest_sync_ms).max(3_000 + 7 * longest_sync_ms) + 20 * self.link_ms;
         let limit = Duration::from_millis(limit_ms);
+
         let attempt = async || {
             let write =
                 wire::Write { operations: vec![put("probe".into(), "".into(), None)], ..Default::default() };
@@ -51,7 +60,8 @@ impl Speed {
         }
     }
 
-    /// Writes through another node, at this speed and after the loss of the leader.
+    /// Demands a write at this speed. Then cuts off the leader, and demands a write through another member.
+    /// Does nothing if the cluster has no leader.
     pub(super) async fn demand_failover(self) {
         let Some(state) = cluster().leader().and_then(|leader| leader.group()).map(|group| group.state())
         else {
@@ -61,12 +71,16 @@ impl Speed {
         self.set();
         self.demand_write(pick(&machines)).await;
         pass(below(400 * MS)).await;
+
+        // Only three or more members have a majority without their leader.
         if let Some(leader) = cluster().leader().map(|leader| leader.machine)
             && machines.len() > 2
         {
-            let others = Vec::from_iter(machines.into_iter().filter(|machine| *machine != leader));
-            cut_only(&Vec::from_iter(others.iter().flat_map(|other| [(leader, *other), (*other, leader)])));
-            self.demand_write(pick(&others)).await;
+            let followers = Vec::from_iter(machines.into_iter().filter(|machine| *machine != leader));
+            let leader_links =
+                followers.iter().flat_map(|&follower| [(leader, follower), (follower, leader)]);
+            cut_only(&Vec::from_iter(leader_links));
+            self.demand_write(pick(&followers)).await;
             cut_only(&[]);
         }
         self.end().await;
@@ -75,11 +89,12 @@ impl Speed {
     /// Makes everything fast again, and waits for the last slow syncs.
     pub(super) async fn end(self) {
         Self::default().set();
-        pass(self.sync_ms[1] * MS).await;
+        let [_, longest_sync_ms] = self.sync_ms;
+        pass(longest_sync_ms * MS).await;
     }
 }
 
-/// Slows a recovered cluster down.
+/// Demands a failover at a random slow speed. The cluster must have recovered from all other faults.
 pub(super) async fn random_period() {
     count("slow periods");
     let longest = pick(&[1_000, 2_000, 6_000]);

@@ -1,6 +1,10 @@
-//! The disk of a simulated machine: the engine's simulated disk, with latencies and a fill level.
+//! `Storage`: the disk of a simulated machine. It adds latencies and a fill level to the engine's simulated
+//! disk.
 //!
-//! The log and the store have threads of their own in a real node, so each can lag behind the other.
+//! In a real node the Raft log and the store have threads of their own, so each can lag behind the other. The
+//! simulation has one thread, and its disk answers at once. So the node calls `delay_writes` before each
+//! write of the log, and `store_latency` before each job of the store. Faults and scripts set the fields of
+//! `Storage`, and those two functions delay the work accordingly.
 
 use std::cell::Cell;
 use std::io;
@@ -17,6 +21,7 @@ use crate::env::DiskPath;
 /// The size that the disk reports.
 pub(super) const TOTAL_BYTES: u64 = 64 << 20;
 
+/// A part of a node that uses the disk, and can hang by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     Log,
@@ -28,12 +33,13 @@ pub(super) const HANGS: [&[Part]; 3] = [&[Part::Log], &[Part::Store], &[Part::Lo
 
 pub(crate) struct Storage {
     pub(super) disk: SimDisk,
+    /// The size of the node's segment files.
     pub(crate) segment_bytes: u64,
     /// Whether the store refers to every value in the log, however short.
     pub(super) shares_every_value: Cell<bool>,
-    /// The longest time for a group of writes to the log.
+    /// A group of writes to the log takes a random time below this one.
     pub(super) log_latency_ns: Cell<u64>,
-    /// A time that each such group takes in addition.
+    /// A fixed time that each such group takes in addition.
     pub(super) log_delay_ns: Cell<u64>,
     /// The longest time for a job of the store.
     pub(super) store_latency_ns: Cell<u64>,
@@ -45,8 +51,11 @@ pub(crate) struct Storage {
     is_log_stalled: Cell<bool>,
     /// Whether the log stops writing as soon as it has to drop entries from its end.
     pub(super) stalls_at_truncation: Cell<bool>,
+    /// The free space that the disk reports. The node's own files do not change it.
     free_bytes: Cell<u64>,
+    /// The disk turns off when it has done this many operations.
     off_at: Cell<Option<u64>>,
+    /// Whether a task of `delay_writes` holds back the writes of the log.
     is_log_held: Cell<bool>,
 }
 
@@ -79,10 +88,12 @@ impl Storage {
         self.free_bytes.get()
     }
 
-    /// Lets another program take all but `free_bytes`. With 0, writes that need a block fail.
+    /// Pretends that another program takes all but `free_bytes`. Only with 0 do writes that need a block
+    /// fail.
     pub(super) fn leave_free(&self, free_bytes: u64) {
         self.free_bytes.set(free_bytes);
-        self.disk.set_capacity((free_bytes == 0).then_some(0));
+        let capacity = if free_bytes == 0 { Some(0) } else { None };
+        self.disk.set_capacity(capacity);
     }
 
     /// Lets these parts hang, and the others work.
@@ -98,37 +109,52 @@ impl Storage {
         self.off_at.set(Some(at));
     }
 
+    /// Whether the disk has turned off after `turn_off_after`. The executor then ends the process.
     pub(super) fn is_off(&self) -> bool {
         self.off_at.get().is_some_and(|at| self.disk.operations() >= at)
     }
+
+    /// Whether the waiting writes of `log` must wait longer. Before them, the log ended at
+    /// `last_index_before`.
+    fn blocks_writes(&self, log: &RecordLog, last_index_before: Option<u64>) -> bool {
+        let is_full = self.free_bytes.get() == 0;
+        if is_full || self.is_log_stalled.get() {
+            return true;
+        }
+        self.stalls_at_truncation.get() && log.last_index() < last_index_before
+    }
 }
 
-/// Whether the running node treats all values as long ones, and shares them whatever else its log holds.
+/// Whether the caller's store refers to every value in the Raft log. A real node does so only for long
+/// values.
 pub(crate) fn shares_every_value() -> bool {
     process().is_some_and(|process| process.storage.shares_every_value.get())
 }
 
-/// Stands in for the thread of the log: the next calls are written together, later, and once there is space.
+/// Stands in for the thread of the log. Holds back the next writes of `log`, and lets them go as one group
+/// after the latency of the disk. Does nothing outside a simulation.
 pub(crate) fn delay_writes(log: &RecordLog) {
     let Some(process) = process() else { return };
     let was_held = process.storage.is_log_held.replace(true);
+    // The write joins the group that is waiting already.
     if was_held {
         return;
     }
+
     let log = log.clone();
     let owner = Rc::clone(&process);
     let mut writing = Box::pin(async move {
-        let _held = log.group();
-        let last = log.last_index();
+        // The log collects its writes while this guard lives, and does them when the guard is dropped.
+        let _group = log.group();
+        let last_index_before = log.last_index();
+        // The wait is at least 1 ns, so the first poll never finishes it.
         pass(1 + owner.storage.log_delay_ns.get() + below(owner.storage.log_latency_ns.get())).await;
-        while owner.storage.free_bytes.get() == 0
-            || owner.storage.is_log_stalled.get()
-            || (owner.storage.stalls_at_truncation.get() && log.last_index() < last)
-        {
+        while owner.storage.blocks_writes(&log, last_index_before) {
             pass(100 * MS).await;
         }
         owner.storage.is_log_held.set(false);
     });
+    // The caller writes as soon as this function returns, so the task must take its guard now.
     assert!(writing.as_mut().now_or_never().is_none(), "the first poll holds the log, and waits");
     executor::start(&process, writing);
 }

@@ -1,4 +1,11 @@
-//! Runs seeds. `cargo xtask sim --cluster` chooses them with the variables that this file reads.
+//! Runs random simulations, one for each seed. `cargo xtask sim --cluster` chooses the seeds with these
+//! environment variables:
+//!
+//! | variable | meaning |
+//! | --- | --- |
+//! | `PENTAD_SIM_SEEDS` | the number of seeds |
+//! | `PENTAD_SIM_FROM` | the first seed; 0 by default |
+//! | `PENTAD_SIM_SEED` | replays only this seed, with its plan and the logs of all nodes |
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,11 +21,13 @@ use super::scenario::run;
 /// The number of seeds in `cargo test`.
 const SEEDS: u64 = 3;
 
-fn variable(name: &str) -> Option<u64> {
+/// The number in an environment variable; `None` if the variable is not set.
+fn number_from_env(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, which is no number")))
 }
 
+/// Runs a plan, and prints it and the logs of all nodes.
 fn replay(plan: Plan) -> Report {
     println!("{plan:?}");
     with_logs(|| run(plan))
@@ -37,16 +46,20 @@ pub(super) fn with_logs(run: impl FnOnce() -> Report) -> Report {
     tracing::subscriber::with_default(logs.with_test_writer().finish(), run)
 }
 
+/// No seed breaks a check, and the runs together exercise the main kinds of calls.
 #[test]
 fn f18_f19_f20_f21_f22_f23_a_simulated_cluster_keeps_its_promises_amid_all_faults() {
-    let only = variable("PENTAD_SIM_SEED");
-    let from = only.or(variable("PENTAD_SIM_FROM")).unwrap_or(0);
-    let seeds = only.map_or(variable("PENTAD_SIM_SEEDS").unwrap_or(SEEDS), |_| 1);
+    let replayed_seed = number_from_env("PENTAD_SIM_SEED");
+    let first_seed = replayed_seed.or(number_from_env("PENTAD_SIM_FROM")).unwrap_or(0);
+    let requested_seeds = number_from_env("PENTAD_SIM_SEEDS").unwrap_or(SEEDS);
+    let seeds = if replayed_seed.is_some() { 1 } else { requested_seeds };
+
     let begun = Instant::now();
     let mut counts = BTreeMap::<_, u64>::new();
     let mut failed = Vec::new();
-    for seed in (0..seeds).map(|number| from.wrapping_add(number)) {
-        let report = if only.is_some() { replay(Plan::random(seed)) } else { run(Plan::random(seed)) };
+    for seed in (0..seeds).map(|number| first_seed.wrapping_add(number)) {
+        let plan = Plan::random(seed);
+        let report = if replayed_seed.is_some() { replay(plan) } else { run(plan) };
         if let Some(finding) = report.finding {
             println!("seed {seed} breaks \"{}\": {}", finding.check, finding.text);
             failed.push(seed);
@@ -55,11 +68,14 @@ fn f18_f19_f20_f21_f22_f23_a_simulated_cluster_keeps_its_promises_amid_all_fault
             *counts.entry(event).or_default() += count;
         }
     }
+
     for (event, count) in &counts {
         println!("{count:9} {event}");
     }
     println!("seeds: {seeds} run, {} failed, {} ms, cluster", failed.len(), begun.elapsed().as_millis());
     assert!(failed.is_empty(), "replay these seeds with `cargo xtask sim --cluster --seed S`: {failed:?}");
+
+    // Runs in which the clients achieve nothing would pass every check.
     if seeds >= SEEDS {
         for event in [
             "answered writes",
@@ -75,14 +91,21 @@ fn f18_f19_f20_f21_f22_f23_a_simulated_cluster_keeps_its_promises_amid_all_fault
     }
 }
 
+/// The seed decides everything: two runs of a seed have the same report, with the same fingerprint of all
+/// events.
 #[test]
 fn one_seed_gives_the_same_run_twice() {
-    let mut previous = None;
-    for seed in 0..=variable("PENTAD_SIM_SEEDS").unwrap_or(SEEDS) / 100 {
+    // This test runs about one in a hundred of the requested seeds, and at least seed 0.
+    let last_seed = number_from_env("PENTAD_SIM_SEEDS").unwrap_or(SEEDS) / 100;
+    let mut previous_fingerprint = None;
+    for seed in 0..=last_seed {
         let first = run(Plan::random(seed));
         // Another thread has other keys for its hash maps, and other random numbers in Tokio.
         let second = std::thread::spawn(move || run(Plan::random(seed))).join().unwrap();
         assert_eq!(first, second, "seed {seed}");
-        assert_ne!(previous.replace(first.fingerprint), Some(second.fingerprint));
+
+        // Different seeds must differ in their fingerprints, or the comparison above would show nothing.
+        assert_ne!(previous_fingerprint, Some(second.fingerprint));
+        previous_fingerprint = Some(first.fingerprint);
     }
 }
