@@ -1,5 +1,11 @@
 //! Sequences have no holes: each commit gets the next number, and only its repetitions get that number too.
+//!
+//! The simulation calls `check` for each Raft entry, when the first node has applied it. For each write in
+//! the entry that has committed, the check works out the changed keys from the command itself, without a
+//! store. It records them under their sequence in the *ledger*, the simulation's own record of the run. The
+//! workloads compare their reads and watches with that record.
 
+use bytes::Bytes;
 use pentad_protocol::wire::complete::{
     Command, Write, command, command_result, operation::Kind, stage::Step,
 };
@@ -10,18 +16,20 @@ use crate::command::unbundle;
 use crate::raft::types::{CommandResults, Entry, Payload};
 use crate::simulation::executor::{count, fail};
 
+/// Checks the commands of an applied entry. An entry has one command, or a *bundle* of several writes.
 pub(super) fn check(ledger: &mut Ledger, entry: &Entry, results: &CommandResults) {
     let Payload::Normal(command) = &entry.payload else { return };
     let Some(command::Kind::Commands(bundle)) = &command.message.kind else {
-        return check_one(ledger, entry, &command.message, &results[0]);
+        return check_command(ledger, entry, &command.message, &results[0]);
     };
     for (command, result) in unbundle(bundle).expect("a bundle").iter().zip(results) {
         count("bundled writes");
-        check_one(ledger, entry, command, result);
+        check_command(ledger, entry, command, result);
     }
 }
 
-fn check_one(ledger: &mut Ledger, entry: &Entry, command: &Command, result: &command_result::Result) {
+/// Checks the sequence of one command, and records its changes. Ignores a command that has committed nothing.
+fn check_command(ledger: &mut Ledger, entry: &Entry, command: &Command, result: &command_result::Result) {
     let Some(
         command::Kind::Write(write)
         | command::Kind::ExtendedWrite(write)
@@ -31,20 +39,16 @@ fn check_one(ledger: &mut Ledger, entry: &Entry, command: &Command, result: &com
         return;
     };
     let command_result::Result::Write(result) = result else { return };
-    if let Some(Kind::Stage(stage)) = write.kinds().next()
-        && let Some(Step::Piece(bytes) | Step::Part(bytes)) = &stage.step
-    {
-        let upload = ledger.uploads.entry(stage.upload.clone()).or_default();
-        // A repeated step gets its first result.
-        if upload.len() as u64 == stage.offset {
-            upload.extend_from_slice(bytes);
-        }
-    }
+    record_upload_step(ledger, write);
+
     let Some(sequence) = result.sequence else { return };
-    let changes = changes(ledger, write);
+    let changes = changes_of(ledger, write);
     let next = ledger.commits.len() as u64 + 1;
-    // The repetition of a commit under a lock has kept its fence, and has lost its operations.
-    if write.has_fence() && command.request.is_some() && sequence < next {
+    // A commit under a lock has a fence, which the leader removes while the lock is intact. When the client
+    // repeats the commit, the lock has ended. The leader then keeps the fence and drops the operations, so
+    // the changes of the repetition cannot be compared.
+    let is_repeated = command.request.is_some() && sequence < next;
+    if is_repeated && write.has_fence() {
         return count("repeated commits under a lock");
     }
     if sequence == next {
@@ -54,28 +58,45 @@ fn check_one(ledger: &mut Ledger, entry: &Entry, command: &Command, result: &com
     }
 }
 
-fn changes(ledger: &Ledger, write: &Write) -> Changes {
-    let mut all = Changes::new();
+/// If `write` adds bytes to an upload, adds them to the ledger's copy. A later write commits the upload.
+fn record_upload_step(ledger: &mut Ledger, write: &Write) {
+    if let Some(Kind::Stage(stage)) = write.kinds().next()
+        && let Some(Step::Piece(bytes) | Step::Part(bytes)) = &stage.step
+    {
+        let upload = ledger.uploads.entry(stage.upload.clone()).or_default();
+        // A repeated step has an older offset, and adds nothing.
+        if upload.len() as u64 == stage.offset {
+            upload.extend_from_slice(bytes);
+        }
+    }
+}
+
+/// The keys that `write` changes, each with its new value or with `None` for a delete.
+fn changes_of(ledger: &Ledger, write: &Write) -> Changes {
+    let mut changes = Changes::new();
     for kind in write.kinds().cloned() {
         match kind {
             Kind::Put(put) => {
-                all.insert(put.key, Some(put.value));
+                changes.insert(put.key, Some(put.value));
             }
             Kind::PutStaged(put) => {
                 count("committed uploads");
-                all.insert(put.key, put.value.map(|staged| ledger.uploads[&staged.upload].clone().into()));
+                let value = put.value.map(|staged| Bytes::from(ledger.uploads[&staged.upload].clone()));
+                changes.insert(put.key, value);
             }
             Kind::StagedWrite(staged) => {
                 count("committed uploads");
+                // The parts of the upload together are one encoded write.
                 let joined = Write::decode(&*ledger.uploads[&staged.upload]).expect("a write");
-                all.extend(changes(ledger, &joined));
+                changes.extend(changes_of(ledger, &joined));
             }
             Kind::Delete(delete) | Kind::DeleteWithHashed(delete) => {
-                all.insert(delete.key, None);
+                changes.insert(delete.key, None);
             }
+            // These operations name no key.
             Kind::PutHashed(_) | Kind::DeleteHashed(_) | Kind::Tail(_) => {}
             other => unreachable!("no workload sends {other:?}"),
         }
     }
-    all
+    changes
 }
