@@ -1,4 +1,12 @@
-//! Scripts for the turns of transactions.
+//! Scripts for the turns of transactions. All of them use the one key `probe`, which `write_at` puts too.
+//!
+//! A *turn* is the right of a transaction to commit next on its keys, and lasts one second here. Under a turn
+//! that is a *lock*, the commit has only a *fence*: a false condition, which the leader removes while the
+//! lock is intact. A waiting write may overtake a plain lock, but not an *exclusive* one, whose holder keeps
+//! it by renewals.
+//!
+//! `run` returns the check that has failed, if any. `check` demands that a script fails with the named bug
+//! planted in the nodes, and passes without it.
 
 use std::rc::Rc;
 
@@ -14,8 +22,8 @@ use crate::simulation::process::Process;
 use crate::simulation::scenario::write_at;
 use crate::simulation::timers::pass;
 
-/// Whether the leader applies a put of `probe` that only the lock guards.
-async fn commits(process: &Rc<Process>, lock: wire::TurnResponse) -> bool {
+/// Sends a put of `probe` that only `lock` guards. Returns whether it was applied.
+async fn commit_under_lock(process: &Rc<Process>, lock: wire::TurnResponse) -> bool {
     assert!(lock.is_lock);
     let conditions = vec![fence("probe".into())];
     let operations = vec![put("probe".into(), "".into(), None)];
@@ -24,35 +32,42 @@ async fn commits(process: &Rc<Process>, lock: wire::TurnResponse) -> bool {
     matches!(ask(process, call).await, Some(reply::Kind::Write(result)) if result.applied)
 }
 
-async fn lock() -> wire::TurnResponse {
-    take_turn(&["probe".into()], true).await.expect("the cluster is calm")
+async fn take_lock() -> wire::TurnResponse {
+    let wants_lock = true;
+    take_turn(&["probe".into()], wants_lock).await.expect("the cluster is calm")
 }
 
 #[test]
 fn f32_a_lock_that_was_overtaken_or_has_run_out_lifts_no_fence() {
     check(Bug::FenceAlwaysLifted, "serializability", 3, async |leader| {
-        assert!(commits(&leader, lock().await).await);
+        assert!(commit_under_lock(&leader, take_lock().await).await);
+
+        // Another write breaks the lock: it overtakes the lock, or comes after the lock's second has passed.
         for stall_ns in [0, 1_100 * MS] {
-            let stalled = lock().await;
+            let stalled = take_lock().await;
             pass(stall_ns).await;
             assert!(write_at(&leader).await);
-            if commits(&leader, stalled).await {
+            if commit_under_lock(&leader, stalled).await {
                 fail("serializability", "a commit has relied on a broken lock".to_owned());
             }
         }
     });
 }
 
-/// Nobody releases the tickets of a follower that dies. Each of them blocked the key for a second.
+/// A *ticket* is a place in the queue of turns. Nobody releases the tickets of a follower that dies, and each
+/// of them blocked the key for a second.
 #[test]
 fn f35_abandoned_tickets_together_cost_less_than_a_turn() {
     let finding = run(0, 3, async |leader| {
-        let first = lock().await;
+        // Twenty requests queue up behind a lock, and never come back for their turns.
+        let first = take_lock().await;
         let follower = cluster().process(2);
-        join_all((0..20).map(|_| ask(&follower, turn_request(&["probe".into()], false)))).await;
-        assert!(commits(&leader, first).await);
+        let wants_lock = false;
+        join_all((0..20).map(|_| ask(&follower, turn_request(&["probe".into()], wants_lock)))).await;
+        assert!(commit_under_lock(&leader, first).await);
+
         let began_ns = time_ns();
-        assert!(commits(&leader, lock().await).await);
+        assert!(commit_under_lock(&leader, take_lock().await).await);
         assert!(time_ns() - began_ns < 1_000 * MS);
     });
     assert_eq!(finding, None);
@@ -62,23 +77,27 @@ fn f35_abandoned_tickets_together_cost_less_than_a_turn() {
 #[test]
 fn f39_renewals_keep_a_lock_and_report_its_loss() {
     let finding = run(0, 3, async |leader| {
+        // The holder renews its lock three times for twelve seconds. Each time, a competing write fails.
         let active = take_exclusive_turn(&["probe".into()]).await.unwrap();
         for _ in 0..3 {
-            let work = async {
+            let renewing = async {
                 for _ in 0..40 {
                     pass(300 * MS).await;
                     assert_eq!(renew(active).await, Some(true));
                 }
             };
-            assert!(!join(write_at(&cluster().any()), work).await.0);
+            let (is_written, ()) = join(write_at(&cluster().any()), renewing).await;
+            assert!(!is_written);
         }
-        assert!(commits(&leader, active).await);
+        assert!(commit_under_lock(&leader, active).await);
 
+        // A holder that is idle for more than a second loses its lock to a write, and the next renewal says
+        // so.
         let idle = take_exclusive_turn(&["probe".into()]).await.unwrap();
         pass(1_100 * MS).await;
         assert!(write_at(&leader).await);
         assert_eq!(renew(idle).await, Some(false));
-        assert!(!commits(&leader, idle).await);
+        assert!(!commit_under_lock(&leader, idle).await);
     });
     assert_eq!(finding, None);
 }
