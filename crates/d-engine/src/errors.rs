@@ -1,9 +1,15 @@
-//! Converts failures so that the client of d-engine reports the matching error.
+//! Converts a `Failure` of Pentad so that the client library of d-engine reports the matching error.
 //!
-//! That client understands a few status codes and keeps their message. It understands every code in a
-//! response, but drops the message. So a failure becomes a status wherever a matching one exists.
+//! A failure can reach that client in two forms:
+//!
+//! - As a gRPC status (`status`). The client keeps the message, but understands only a few status codes.
+//! - As an error code in a successful gRPC response (`in_response`). The client understands every such code,
+//!   but drops the message. Only reads and writes have such a response.
+//!
+//! So a failure becomes a status wherever the client understands one, and otherwise goes into the response.
 //!
 //! Invariant: a write with an unknown outcome reaches the program as `ConnectionTimeout`, never as a refusal.
+//! The client gives that error for the status `CANCELLED`.
 
 use pentad_protocol::{ErrorCode, Failure, FailureKind};
 use tonic::{Code, Status};
@@ -12,9 +18,13 @@ use crate::wire::{ClientResponse, ErrorMetadata};
 
 /// The status code that the client turns into the error for `failure`, if there is one.
 fn understood_code(failure: &Failure) -> Option<Code> {
+    if failure.outcome_unknown {
+        return Some(Code::Cancelled);
+    }
+    if is_denied(failure) {
+        return None;
+    }
     match failure.kind() {
-        _ if failure.outcome_unknown => Some(Code::Cancelled),
-        _ if is_denied(failure) => None,
         FailureKind::TimedOut => Some(Code::Cancelled),
         FailureKind::NotLeader if failure.leader.is_some() => Some(Code::FailedPrecondition),
         FailureKind::NotLeader
@@ -26,15 +36,17 @@ fn understood_code(failure: &Failure) -> Option<Code> {
     }
 }
 
+/// Whether the failure says that a permission is missing.
 fn is_denied(failure: &Failure) -> bool {
     failure.code == i32::from(ErrorCode::StoragePermissionDenied)
 }
 
-/// Puts a failure into a response, unless a status expresses it better.
+/// Puts a failure into a response. Returns the failure itself if it should become a status instead.
 #[expect(clippy::result_large_err, reason = "every call of a node has this error type")]
 pub(crate) fn in_response(failure: impl Into<Failure>) -> Result<ClientResponse, Failure> {
     let failure = failure.into();
-    if understood_code(&failure).is_some() || failure.code == i32::from(ErrorCode::Success) {
+    let would_read_as_success = failure.code == i32::from(ErrorCode::Success);
+    if understood_code(&failure).is_some() || would_read_as_success {
         return Err(failure);
     }
     let metadata =
@@ -42,12 +54,18 @@ pub(crate) fn in_response(failure: impl Into<Failure>) -> Result<ClientResponse,
     Ok(ClientResponse { error: failure.code, success: None, metadata: Some(metadata) })
 }
 
-/// The status for a client that reaches the leader through `address`.
+/// The status for a failure. If the failure names a leader, the status has a hint with the leader's id.
+///
+/// The hint names `address`, which the client has dialled, in place of the leader's own address. Every node
+/// forwards calls to the leader.
 pub(crate) fn status(failure: Failure, address: &str) -> Status {
-    // The client would read PERMISSION_DENIED as "not the leader".
-    let code = understood_code(&failure).or(is_denied(&failure).then_some(Code::Unauthenticated));
+    // A denial becomes UNAUTHENTICATED, because the client would read PERMISSION_DENIED as "not the leader".
+    let denied_code = is_denied(&failure).then_some(Code::Unauthenticated);
+    let code = understood_code(&failure).or(denied_code);
     let leader_id = failure.leader.as_ref().map(|leader| leader.id);
     let hint = leader_id.map(|id| format!(r#"{{"leader_id":"{id}","address":"{address}"}}"#));
+
+    // Pentad's own status supplies the message, and the code for all other failures.
     let native = Status::from(failure);
     let mut status = Status::new(code.unwrap_or(native.code()), native.message());
     if let Some(hint) = hint.and_then(|hint| hint.parse().ok()) {
@@ -83,7 +101,9 @@ mod tests {
 
     #[test]
     fn a_full_disk_keeps_its_code_and_no_failure_reads_as_success() {
+        // 3001 is the error code of a full disk.
         assert_eq!(in_response(Failure::new(FailureKind::DiskFull, "")).unwrap().error, 3001);
+        // The default failure has the code of a success.
         assert!(in_response(Failure::default()).is_err());
     }
 }

@@ -1,4 +1,8 @@
-//! Serves gRPC on one connection.
+//! `DEngine`: serves d-engine's two gRPC services on the connections that Pentad's server accepts.
+//!
+//! The server calls `serve` for each connection, with a `Gateway`: the way to check tokens and to reach the
+//! keys. `serve` runs HTTP/2 on the connection. Each request passes the connection's *account*, which counts
+//! its memory against the server's budget, and then goes to the service that it names.
 
 use std::sync::Arc;
 
@@ -22,12 +26,13 @@ use crate::service::{Service, token};
 use crate::wire::cluster_management_service_server::ClusterManagementServiceServer;
 use crate::wire::raft_client_service_server::RaftClientServiceServer;
 
-/// Streams of one connection.
+/// The most concurrent calls on one connection.
 const STREAMS_MAX: u32 = 1_024;
 
 /// The client protocol of d-engine, for [`Server::serve_protocol`](pentad_server::Server::serve_protocol).
 #[derive(Debug, Default)]
 pub struct DEngine {
+    /// All connections share the last observation of the members.
     membership: Arc<Membership>,
 }
 
@@ -39,24 +44,28 @@ async fn admit(gateway: Gateway, metadata: MetadataMap) -> Result<(), tonic::Sta
 
 impl Protocol for DEngine {
     const NAME: &'static str = "d-engine";
-    /// Two frames of HTTP/2: empty SETTINGS, and GOAWAY with INADEQUATE_SECURITY.
+    /// The answer to a client without TLS on a node that requires it. These are two frames of HTTP/2: empty
+    /// SETTINGS, and GOAWAY with INADEQUATE_SECURITY and a text.
     const PLAIN_REFUSAL: &'static [u8] =
         b"\0\0\0\x04\0\0\0\0\0\0\0\x32\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis node takes encrypted connections only";
 
     async fn serve(&self, connection: Connection, gateway: Gateway) {
         let service = Service { gateway: gateway.clone(), membership: Arc::clone(&self.membership) };
-        let cluster = ClusterManagementServiceServer::new(service.clone()).accept_compressed(Gzip);
-        let client = RaftClientServiceServer::new(service)
+        let cluster_service = ClusterManagementServiceServer::new(service.clone()).accept_compressed(Gzip);
+        let client_service = RaftClientServiceServer::new(service)
             .accept_compressed(Gzip)
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let routes = TowerToHyperService::new(Routes::new(client).add_service(cluster));
-        // The services need the address that the client dialled, and tonic drops the URI.
-        let with_uri = service_fn(move |mut request: hyper::Request<Incoming>| {
+        let routes = TowerToHyperService::new(Routes::new(client_service).add_service(cluster_service));
+
+        let handle_request = service_fn(move |mut request: hyper::Request<Incoming>| {
+            // The services need the address that the client dialled. tonic drops the URI, but keeps
+            // extensions.
             let uri = request.uri().clone();
             request.extensions_mut().insert(uri);
             let gateway = gateway.clone();
             let routes = routes.clone();
             async move {
+                // The account runs this check on a connection that has shown no valid token yet.
                 let admission = |headers: &hyper::HeaderMap| {
                     admit(gateway.clone(), MetadataMap::from_headers(headers.clone())).boxed()
                 };
@@ -64,14 +73,16 @@ impl Protocol for DEngine {
                 let response = account
                     .serve_grpc(request.map(Body::new), admission, |request| routes.call(request))
                     .await;
+                // The account counts the body of the response too.
                 response.map(|response| account.send(response))
             }
         });
+
         let served = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .serve_connection(TokioIo::new(connection), with_uri)
+            .serve_connection(TokioIo::new(connection), handle_request)
             .await;
         if let Err(error) = served {
             tracing::debug!(%error, "a connection of a d-engine client ended");

@@ -1,4 +1,10 @@
-//! The six calls: each one admits its client, and converts a failure for it.
+//! `Service`: the six gRPC calls of d-engine's protocol. Every call has the same steps:
+//!
+//! 1. `admit` checks the client's token. It returns a `Guest`, which acts with the rights of that token, and
+//!    the address that the client dialled.
+//! 2. The module `keys`, `watch` or `membership` does the work.
+//! 3. A failure becomes a gRPC status. Reads and writes put some failures into their response instead, where
+//!    d-engine's client understands them better (`errors::in_response`).
 //!
 //! Invariant: a client is only ever sent to the address that it dialled. Every node forwards calls to the
 //! leader, and no other address is known to work from behind a tunnel or a proxy.
@@ -22,43 +28,52 @@ use crate::wire::{
 };
 use crate::{errors, keys, watch};
 
+/// The result of a call.
 type Answer<T> = Result<Response<T>, Status>;
+/// The body of a call that answers with a stream.
 type Messages<T> = BoxStream<'static, Result<T, Status>>;
 
-/// Both services of a connection.
+/// Implements both gRPC services for one connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Service {
+    /// Checks tokens, and gives access to the server.
     pub(crate) gateway: Gateway,
+    /// The observer of the cluster's members, which all connections share.
     pub(crate) membership: Arc<Membership>,
 }
 
 impl Service {
-    /// The client of a request, and the address that it dialled.
+    /// Checks the token of a request. Returns its client, and the address that the client dialled.
     async fn admit<T>(&self, request: &Request<T>) -> Result<(Guest, String), Status> {
-        let address =
-            dialled(request).ok_or_else(|| Status::invalid_argument("the request has no :authority"))?;
-        let caller = self.gateway.admit(token(request.metadata())).await;
-        Ok((caller.map_err(|failure| errors::status(failure, &address))?, address))
+        let address = dialled_address(request)
+            .ok_or_else(|| Status::invalid_argument("the request has no :authority"))?;
+        let admitted = self.gateway.admit(token(request.metadata())).await;
+        let caller = admitted.map_err(|failure| errors::status(failure, &address))?;
+        Ok((caller, address))
     }
 }
 
+/// The token in the header `authorization: Bearer TOKEN`.
 pub(crate) fn token(metadata: &MetadataMap) -> Option<&str> {
     let (scheme, token) = metadata.get("authorization")?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
 /// The host and port that the client dialled. Clients assume `http://`, so only `https://` is spelled out.
-fn dialled<T>(request: &Request<T>) -> Option<String> {
+fn dialled_address<T>(request: &Request<T>) -> Option<String> {
+    // The server has put the URI of the request into its extensions.
     let uri = request.extensions().get::<Uri>()?;
     let scheme = if uri.scheme_str() == Some("https") { "https://" } else { "" };
     Some(format!("{scheme}{}", uri.authority()?))
 }
 
+/// Turns a result into a response, or into a status for the client that dialled `address`.
 fn answer<T>(result: Result<T, impl Into<Failure>>, address: &str) -> Answer<T> {
     result.map(Response::new).map_err(|error| errors::status(error.into(), address))
 }
 
-fn messages<T>(
+/// Turns the failures of a stream into statuses for the client that dialled `address`.
+fn with_statuses<T>(
     stream: impl Stream<Item = Result<T, impl Into<Failure>>> + Send + 'static,
     address: String,
 ) -> Messages<T> {
@@ -79,9 +94,11 @@ impl RaftClientService for Service {
     async fn handle_client_read(&self, request: Request<ReadRequest>) -> Answer<ClientResponse> {
         let (caller, address) = self.admit(&request).await?;
         let read = || async {
-            let read = keys::read(&*caller.keyspace(), request.get_ref().clone()).await;
-            answer(read.or_else(errors::in_response), &address)
+            let found = keys::read(&*caller.keyspace(), request.get_ref().clone()).await;
+            answer(found.or_else(errors::in_response), &address)
         };
+        // The account reserves memory for the reply. If it has to wait for that memory, it drops the reply
+        // and reads again, so it takes a closure.
         caller.account().read(read).await
     }
 
@@ -97,7 +114,8 @@ impl RaftClientService for Service {
     async fn watch(&self, request: Request<WatchRequest>) -> Answer<Self::WatchStream> {
         let (caller, address) = self.admit(&request).await?;
         let events = watch::start(&*caller.keyspace(), request.into_inner()).await;
-        answer(events.map(|events| messages(events, address.clone())), &address)
+        let messages = events.map(|events| with_statuses(events, address.clone()));
+        answer(messages, &address)
     }
 
     async fn watch_membership(
@@ -105,9 +123,10 @@ impl RaftClientService for Service {
         request: Request<WatchMembershipRequest>,
     ) -> Answer<Self::WatchMembershipStream> {
         let (_, address) = self.admit(&request).await?;
+        // The stream checks the token again at each poll.
         let token = token(request.metadata()).map(str::to_owned);
         let snapshots = Arc::clone(&self.membership).watch(self.gateway.clone(), token);
-        Ok(Response::new(messages(snapshots, address)))
+        Ok(Response::new(with_statuses(snapshots, address)))
     }
 }
 
@@ -115,7 +134,8 @@ impl RaftClientService for Service {
 impl ClusterManagementService for Service {
     async fn get_cluster_metadata(&self, request: Request<MetadataRequest>) -> Answer<ClusterMembership> {
         let (_, address) = self.admit(&request).await?;
-        // Every admitted client needs the leader, whichever keys its token covers.
+        // Every admitted client needs the leader, whichever keys its token covers. So the call runs with all
+        // rights.
         answer(self.membership.metadata(&self.gateway.trusted(), &address).await, &address)
     }
 }
