@@ -1,7 +1,12 @@
-//! `Draft`: the reads and the writes of a transaction in one namespace.
+//! `Draft`: the reads and the writes of a transaction in one namespace, before its commit.
 //!
-//! A transaction has one *draft* for each namespace. A write appends its key and a short value to one buffer.
-//! The draft indexes its writes only for a read:
+//! A transaction has one draft for each namespace. It records what it has read in `reads`, so that the commit
+//! can detect conflicts. It buffers its writes in `writes`, and its later reads see them. The draft reads no
+//! store itself: for a range, the caller opens a `Source` of the stored rows in a *span*, an interval of
+//! keys.
+//!
+//! A write only appends its key and a short value to one buffer. The draft indexes its writes when a read
+//! needs that:
 //!
 //! | read | index |
 //! | --- | --- |
@@ -9,11 +14,11 @@
 //! | a range | persistent sorted maps, which the range copies in constant time |
 //! | a count | a sorted set of the written keys |
 //!
-//! So a load allocates nothing for a row. Millions of freed rows would stall a later commit for seconds,
-//! while the allocator joins them.
+//! So a transaction that only writes makes no allocation for each row. That matters for a large load: the
+//! allocator would stall a later commit for seconds while it joins millions of freed rows.
 //!
-//! A range records how far each of its ends has come. When it passes deleted rows, it joins them into one
-//! *gap*, and the next range skips them with one seek. Successive pops of a prefix share one range.
+//! A *pop* deletes and returns the first or the last row of a prefix. Successive pops of one prefix continue
+//! the same range, instead of opening a range for each row.
 
 use std::task::{Context, Poll, Waker, ready};
 
@@ -26,6 +31,9 @@ use crate::spans::{End, prefix_span};
 use crate::writes::{CountChange, Memory, Writes};
 
 /// The reads and the writes of a transaction in one namespace.
+///
+/// `V` is a value that the buffer does not copy, `E` is an expiry, and `S` supplies the stored rows of a
+/// range.
 #[derive(Debug)]
 pub struct Draft<V, E, S: Source> {
     /// The keys and ranges on which the commit depends.
@@ -40,7 +48,8 @@ pub struct Draft<V, E, S: Source> {
 struct PopRange<S: Source> {
     prefix: Vec<u8>,
     rows: Merge<S>,
-    /// Whether another call has written in the prefix.
+    /// Whether a write other than a pop has changed the prefix since the range began. The range does not show
+    /// that write, so the next pop needs a new range.
     is_outdated: bool,
 }
 
@@ -54,6 +63,7 @@ impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
     #[inline]
     pub fn write(&mut self, key: &[u8], write: Write<'_, V, E>) {
         if let Some(pop_range) = &mut self.pop_range {
+            // Every key has the empty prefix, which needs no comparison.
             pop_range.is_outdated |= pop_range.prefix.is_empty() || key.starts_with(&pop_range.prefix);
         }
         self.writes.push(key, write);
@@ -65,10 +75,13 @@ impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
         self.writes.delete_range(span);
     }
 
-    /// Begins a range. `open` returns the stored rows of the span.
+    /// Begins a range over the stored rows and the writes so far. `open` returns the stored rows of the span,
+    /// and `dependency` says how much of the span the commit depends on.
     #[inline]
     pub fn rows(&mut self, span: Span, dependency: Dependency, open: impl FnOnce(&Span) -> S) -> Merge<S> {
-        Merge::new(open(&span), self.reads.add_range(span, dependency), self.writes.overlay())
+        let stored_rows = open(&span);
+        let read = self.reads.add_range(span, dependency);
+        Merge::new(stored_rows, read, self.writes.overlay())
     }
 
     /// Makes the commit depend on all of `span`, and returns how the writes change its number of rows.
@@ -77,7 +90,8 @@ impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
         self.writes.count_change(span)
     }
 
-    /// Deletes and returns the row at one end of a prefix.
+    /// Deletes and returns the row at one end of a prefix. Calls `open` only if it needs a new source of
+    /// stored rows.
     #[inline]
     pub fn poll_pop(
         &mut self,
@@ -92,14 +106,17 @@ impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
         };
         let item = ready!(pop_range.rows.poll_next(end, context));
         match &item {
+            // The range has passed this row, so the delete does not outdate the range.
             Some(Ok(row)) => self.writes.push(S::key(row), Write::Delete),
-            // The next pop must meet the same row.
+            // The next pop must meet the unreadable row again, so it needs a new range.
             Some(Err(_)) => self.pop_range = None,
             None => {}
         }
         Poll::Ready(item)
     }
 
+    /// Begins a new range for the pops of `prefix`. If an outdated range has the same prefix, the new range
+    /// restarts its source instead of opening another one.
     fn begin_pop_range(&mut self, prefix: &[u8], open: impl FnOnce(&Span) -> S) -> &mut PopRange<S> {
         let outdated = self.pop_range.take().filter(|pop_range| pop_range.prefix == prefix);
         let rows = self.rows(prefix_span(prefix), Dependency::PartRead, |span| {

@@ -1,6 +1,17 @@
-//! `Log`: a list of writes. Their keys and short values share one buffer, which a batch of the engine takes over.
+//! `Log`: the list of a transaction's writes, in memory. It has nothing to do with the log on disk.
 //!
-//! In all types, `V` is a value outside that buffer, and `E` is an expiry.
+//! The keys and the short values share one buffer, so a write needs no allocation of its own. At the commit,
+//! a batch of the engine takes that buffer over. After `put("a", "xy")` and `delete("bc")` the log is:
+//!
+//! ```text
+//! bytes:    a x y b c
+//! entries:  { key: 0..1, change: Copied(2, expiry) }, { key: 3..5, change: Delete }
+//! ```
+//!
+//! Callers pass and get a `Write`, and the log stores it as a `Change`. A long value is *held*: it stays
+//! outside the buffer. A held value may also be a *stream*, whose bytes are not in memory.
+//!
+//! In all types, `V` is a held value, and `E` is an expiry.
 
 use std::ops::Range;
 
@@ -12,8 +23,10 @@ use crate::aligned::{aligned_copy, padding};
 const COPIED_OWNED_MAX: usize = 512;
 /// Longer borrowed values get their own allocation, so that the buffer does not have to move for them.
 const COPIED_BORROWED_MAX: usize = 32 << 10;
-/// A few short writes need only one allocation.
+/// The least capacity of the buffer, so that a few short writes need only one allocation.
 const FIRST_BYTES: usize = 512;
+/// The least capacity of a vector's first allocation, in elements.
+const FIRST_CAPACITY_MIN: usize = 4;
 
 /// A value outside the buffer.
 pub trait HeldValue: Clone + From<Bytes> {
@@ -37,7 +50,7 @@ pub enum Value<'a, V> {
 }
 
 impl<'a, V: HeldValue> Value<'a, V> {
-    /// The cheaper form of shared bytes.
+    /// The value for `bytes`: the log copies short bytes, and shares long ones.
     #[inline]
     pub fn of(bytes: &'a Bytes) -> Self {
         if bytes.len() <= COPIED_OWNED_MAX { Self::Borrowed(bytes) } else { Self::Held(bytes.clone().into()) }
@@ -51,7 +64,7 @@ impl<'a, V: HeldValue> Value<'a, V> {
         }
     }
 
-    /// The length in memory.
+    /// The length in memory; 0 for a stream.
     #[inline]
     pub fn length(&self) -> usize {
         match self {
@@ -73,6 +86,7 @@ pub enum Write<'a, V, E> {
 }
 
 impl<V: HeldValue, E> Write<'_, V, E> {
+    /// The length of a put's value in memory; 0 for other writes.
     #[inline]
     pub(crate) fn value_bytes(&self) -> usize {
         if let Self::Put(value, _) = self { value.length() } else { 0 }
@@ -91,22 +105,22 @@ pub enum OwnValue {
 /// A [`Write`] as the log stores it.
 #[derive(Debug)]
 pub enum Change<V, E> {
-    /// A put whose value of this length follows the key.
+    /// A put whose value follows its key in the buffer. The number is the length of the value.
     Copied(u16, E),
-    /// A put of another value.
+    /// A put whose value lies outside the buffer.
     Held(Box<V>, E),
     /// A new deadline.
     SetExpiry(E),
     /// A delete.
     Delete,
-    /// A later delete of a range has replaced the write.
+    /// A later write of the key, or a later delete of a range, has replaced the write.
     Cancelled,
 }
 
 /// An element of a [`Log`].
 #[derive(Debug)]
 pub struct Entry<V, E> {
-    /// The key in [`Log::bytes`].
+    /// The position of the key in [`Log::bytes`].
     pub key: Range<usize>,
     /// The write of that key.
     pub change: Change<V, E>,
@@ -119,7 +133,7 @@ pub struct Log<V, E> {
     pub bytes: Vec<u8>,
     /// The writes.
     pub entries: Vec<Entry<V, E>>,
-    /// Whether each key is greater than the one before it.
+    /// Whether each key is greater than the one before it. If so, no key is repeated.
     pub is_ascending: bool,
 }
 
@@ -128,13 +142,13 @@ impl<V: HeldValue, E: Copy> Log<V, E> {
         Self { bytes: Vec::new(), entries: Vec::new(), is_ascending: true }
     }
 
-    /// The key of an entry.
+    /// The key of the entry at index `at`.
     #[inline]
     pub fn key(&self, at: usize) -> &[u8] {
         &self.bytes[self.entries[at].key.clone()]
     }
 
-    /// The write of an entry, unless it is cancelled.
+    /// The write of the entry at index `at`, unless it is cancelled.
     #[inline]
     pub fn write(&self, at: usize) -> Option<Write<'_, V, E>> {
         let Entry { key, change } = &self.entries[at];
@@ -149,7 +163,10 @@ impl<V: HeldValue, E: Copy> Log<V, E> {
         })
     }
 
-    /// The value that a read finds in an entry; `None` unless the entry is a put or a delete.
+    /// The value that a read finds in the entry at index `at`; `None` unless the entry is a put or a delete.
+    ///
+    /// The bytes start at a multiple of `alignment`, like those of a stored value. A held value at another
+    /// address is replaced by an aligned copy.
     #[inline]
     pub(crate) fn read(&mut self, at: usize, alignment: usize) -> Option<OwnValue> {
         let Entry { key, change } = &mut self.entries[at];
@@ -172,20 +189,22 @@ impl<V: HeldValue, E: Copy> Log<V, E> {
         }
     }
 
-    /// The keys and their writes.
+    /// The keys and their writes, without the cancelled ones.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], Write<'_, V, E>)> {
         (0..self.entries.len()).filter_map(|at| Some((self.key(at), self.write(at)?)))
     }
 
+    /// Appends a write. `advise` gets the addresses of each new allocation, and may ask for huge pages.
     #[inline]
     pub(crate) fn push(&mut self, key: &[u8], write: Write<'_, V, E>, advise: fn(Range<usize>)) {
         if self.is_ascending && !self.entries.is_empty() {
             self.is_ascending = self.key(self.entries.len() - 1) < key;
         }
-        let mut copied: &[u8] = &[];
+
+        let mut copied_value: &[u8] = &[];
         let change = match write {
             Write::Put(Value::Borrowed(bytes), expiry) if bytes.len() <= COPIED_BORROWED_MAX => {
-                copied = bytes;
+                copied_value = bytes;
                 Change::Copied(u16::try_from(bytes.len()).expect("the value is short"), expiry)
             }
             Write::Put(Value::Borrowed(bytes), expiry) => {
@@ -195,20 +214,23 @@ impl<V: HeldValue, E: Copy> Log<V, E> {
             Write::SetExpiry(expiry) => Change::SetExpiry(expiry),
             Write::Delete => Change::Delete,
         };
+
         let start = self.bytes.len();
-        reserve(&mut self.bytes, (key.len() + copied.len()).max(FIRST_BYTES.saturating_sub(start)), advise);
+        let needed_bytes = key.len() + copied_value.len();
+        reserve(&mut self.bytes, needed_bytes.max(FIRST_BYTES.saturating_sub(start)), advise);
         reserve(&mut self.entries, 1, advise);
         self.bytes.extend_from_slice(key);
-        self.bytes.extend_from_slice(copied);
+        self.bytes.extend_from_slice(copied_value);
         self.entries.push(Entry { key: start..start + key.len(), change });
     }
 }
 
+/// Makes room for `additional` elements. If that takes a new allocation, passes its addresses to `advise`.
 #[inline]
 fn reserve<T>(vector: &mut Vec<T>, additional: usize, advise: fn(Range<usize>)) {
     if vector.capacity() - vector.len() < additional {
         if vector.capacity() == 0 {
-            *vector = Vec::with_capacity(additional.max(4));
+            *vector = Vec::with_capacity(additional.max(FIRST_CAPACITY_MIN));
         } else {
             vector.reserve(additional);
         }

@@ -1,10 +1,17 @@
-//! `Merge`: a range of a transaction, which merges the stored rows with its own writes.
+//! `Merge`: a range of a transaction, which merges the stored rows with the transaction's own writes.
 //!
-//! A *gap* is a span in which the transaction has deleted all stored rows. A range joins the gaps that have no row
-//! between them, so the next range crosses them with one seek. For example, the store has `a`, `c` and `e`, and the
-//! transaction deletes `a` and `c`. The first range skips both rows, and leaves one gap that reaches up to `e`.
+//! The caller takes rows from the front, from the back, or from both ends. A *cut* is a position between two
+//! keys, and a *span* has the keys between two cuts. A *gap* is a span in which the transaction has deleted
+//! all stored rows. Each end finds its next row in these steps:
 //!
-//! It is a two-way merge from each end: the next stored row competes with the next put, and the put wins a tie.
+//! 1. It takes stored rows from the `Source` until one lies in no gap. In a long gap it seeks instead.
+//! 2. It compares that row with the transaction's next put, and returns whichever comes first. The put wins a
+//!    tie.
+//! 3. It records the returned key, because the commit depends on the part of the range that was read.
+//!
+//! A range joins the gaps that have no row between them, so the next range crosses them with one seek. For
+//! example, the store has `a`, `c` and `e`, and the transaction deletes `a` and `c`. The first range skips
+//! both rows, and leaves one gap that reaches up to `e`.
 //!
 //! Invariants: a range shows the writes that preceded it, and no later ones. A pending poll loses no row.
 
@@ -19,7 +26,7 @@ use crate::reads::{Dependency, RangeRead};
 use crate::spans::{End, Spans, intersection};
 use crate::writes::Overlay;
 
-/// After this many rows of one gap, a seek is cheaper than further rows.
+/// After an end has skipped this many rows of one gap, a seek is cheaper than skipping further rows.
 const SKIPPED_MAX: usize = 16;
 
 /// The stored rows of a range. Each row comes once, from either end.
@@ -32,7 +39,7 @@ pub trait Source {
     /// The key of a row.
     fn key(row: &Self::Row) -> &Bytes;
 
-    /// The row for a put of the transaction. A stream has no value.
+    /// The row for a put of the transaction. `value` is `None` for a stream, whose bytes are not in memory.
     fn own_row(key: Bytes, value: Option<Bytes>) -> Result<Self::Row, Self::Error>;
 
     /// The next row of one end. After a `None`, no end has further rows.
@@ -41,29 +48,36 @@ pub trait Source {
     /// Moves one end past `gap`, which that end has reached.
     fn seek_past(&mut self, gap: &Span, end: End);
 
-    /// Begins again with the rows of `span`, which is empty or a part of the first span.
+    /// Begins again with the rows of `span`. That span is empty, or lies within the span for which the source
+    /// was opened.
     fn restart(&mut self, span: &Span);
 }
 
+/// A row of a source, or the failure to read it.
 pub(crate) type Item<S> = Result<<S as Source>::Row, <S as Source>::Error>;
 
 /// The rows of a range from both ends, as the transaction saw them when the range began.
 pub struct Merge<S: Source> {
     source: S,
+    /// The span of the range, and how far each end has come. The transaction shares this record for its
+    /// commit.
     read: Arc<RangeRead>,
-    /// `None` if the transaction had no writes.
+    /// `None` if the transaction had no writes. The rows then come straight from the source.
     own: Option<Box<OwnWrites<S>>>,
 }
 
 /// The writes of the transaction, and the state of their merge with the stored rows.
 struct OwnWrites<S: Source> {
+    /// The puts when the range began, and the gaps that all ranges of the transaction share.
     overlay: Overlay,
-    /// The gaps when the range began.
+    /// A copy of the gaps from when the range began. The shared gaps also get later deletes, which this range
+    /// must not show.
     gaps: Spans,
-    /// The keys of the last restart.
-    restarted: Option<Span>,
+    /// The span of the last restart; `None` if the range has not restarted.
+    restart_span: Option<Span>,
     /// Neither end has returned the puts in this span.
     unread_puts: Span,
+    /// Whether the source has returned all its rows, at either end.
     is_source_exhausted: bool,
     /// Indexed by [`End`].
     cursors: [Cursor<S::Row>; 2],
@@ -78,17 +92,21 @@ struct Put {
 
 /// The state of one end.
 struct Cursor<R> {
+    /// Whether this end has looked up its first put and its first gap.
     has_begun: bool,
-    /// The next stored row that is in no gap.
+    /// The next stored row that is in no gap. It waits here while puts come before it.
     stored: Option<R>,
     /// The next put, unless the other end has taken it.
     put: Option<Put>,
-    /// The next gap, and the number of its rows that the source has returned.
+    /// The gap that this end is in, or else the next gap ahead.
     gap: Option<Span>,
+    /// The number of rows in `gap` that this end has skipped.
     skipped: usize,
     /// The span from the first to the last gap that this end has crossed since its last live row.
     crossed: Option<Span>,
-    has_found_row: bool,
+    /// Whether this end has met a live or unreadable row, or the end of the source. Until then, it has seen
+    /// only deleted rows since the start of the range.
+    has_left_start: bool,
 }
 
 impl<R> Cursor<R> {
@@ -100,7 +118,7 @@ impl<R> Cursor<R> {
             gap: None,
             skipped: 0,
             crossed: None,
-            has_found_row: false,
+            has_left_start: false,
         }
     }
 }
@@ -113,7 +131,7 @@ impl<S: Source> Merge<S> {
             Box::new(OwnWrites {
                 overlay,
                 gaps,
-                restarted: None,
+                restart_span: None,
                 unread_puts: read.span.clone(),
                 is_source_exhausted: false,
                 cursors,
@@ -127,7 +145,7 @@ impl<S: Source> Merge<S> {
         let span = intersection(span, &self.read.span);
         self.source.restart(&span);
         if let Some(own) = &mut self.own {
-            own.restarted = Some(span.clone());
+            own.restart_span = Some(span.clone());
             own.unread_puts = span.clone();
             own.is_source_exhausted = false;
             own.cursors = [Cursor::new(), Cursor::new()];
@@ -140,7 +158,7 @@ impl<S: Source> Merge<S> {
         self.read.remaining()
     }
 
-    /// Ends the range. Another one can restart its source.
+    /// Ends the range, and returns its source, which another range can restart.
     pub fn into_source(self) -> S {
         self.source
     }
@@ -158,7 +176,7 @@ impl<S: Source> Merge<S> {
             Some(own) => own.poll_next(&mut self.source, &self.read, end, context),
         });
         match &item {
-            Some(Ok(row)) => record(&self.read, S::key(row), end),
+            Some(Ok(row)) => record_last_key(&self.read, S::key(row), end),
             Some(Err(_)) => {}
             None => self.read.progress().is_finished = true,
         }
@@ -177,11 +195,12 @@ impl<S: Source> Merge<S> {
 
 /// Notes `key` as the last key that one end has returned.
 #[inline]
-fn record(read: &RangeRead, key: &[u8], end: End) {
+fn record_last_key(read: &RangeRead, key: &[u8], end: End) {
     key.clone_into(read.progress().last_keys[end as usize].get_or_insert_default());
 }
 
 impl<S: Source> OwnWrites<S> {
+    /// The next row of one end: a stored row or a put.
     fn poll_next(
         &mut self,
         source: &mut S,
@@ -193,27 +212,32 @@ impl<S: Source> OwnWrites<S> {
             self.begin(source, &read.span, end);
         }
         ready!(self.poll_stored(source, &read.span, end, context))?;
+
+        // `near` is the cursor of this end, and `far` is that of the other end.
         let [near, far] =
             self.cursors.get_disjoint_mut([end as usize, end.opposite() as usize]).expect("two ends");
-        // The other end may have fetched the last row.
+        // If this end has no stored row, the source is exhausted. The other end may still hold its last row.
         let stored = if near.stored.is_some() { &mut near.stored } else { &mut far.stored };
-        let comes_first = |put: &mut Put| match (stored.as_ref(), end) {
+        let put_comes_first = |put: &mut Put| match (stored.as_ref(), end) {
             (None, _) => true,
             (Some(row), End::Front) => put.key <= *S::key(row),
             (Some(row), End::Back) => put.key >= *S::key(row),
         };
-        let Some(Put { key, value }) = near.put.take_if(comes_first) else {
+        let Some(Put { key, value }) = near.put.take_if(put_comes_first) else {
             return Poll::Ready(stored.take().map(Ok));
         };
+
         // The put replaces a stored row of its key, and the other end must not return the put again.
         stored.take_if(|row| *S::key(row) == key);
         far.put.take_if(|put| put.key == key);
         end.pass(&mut self.unread_puts, Cut::around(key.clone()));
         self.fetch_put(end);
+
         let row = S::own_row(key.clone(), value);
         if row.is_err() {
-            // The error of a stream tells its position, and does not stop the commit.
-            record(read, &key, end);
+            // The source could make no row of a stream. The caller records only the keys of rows, but the
+            // range has passed this key too, and the transaction may still commit.
+            record_last_key(read, &key, end);
         }
         Poll::Ready(Some(row))
     }
@@ -222,10 +246,13 @@ impl<S: Source> OwnWrites<S> {
     fn begin(&mut self, source: &mut S, span: &Span, end: End) {
         self.fetch_put(end);
         let cursor = &mut self.cursors[end as usize];
-        let start = end.cut(self.restarted.as_ref().unwrap_or(span));
+        let start = end.cut(self.restart_span.as_ref().unwrap_or(span));
         cursor.has_begun = true;
         cursor.gap = self.gaps.ahead_of(start, end);
-        if let Some(gap) = cursor.gap.as_ref().filter(|gap| gap.start <= *start && *start <= gap.end) {
+        if let Some(gap) = &cursor.gap
+            && gap.start <= *start
+            && *start <= gap.end
+        {
             source.seek_past(gap, end);
             cursor.crossed = Some(gap.clone());
         }
@@ -242,7 +269,8 @@ impl<S: Source> OwnWrites<S> {
             put.map(|(key, value)| Put { key: key.clone(), value: value.clone() });
     }
 
-    /// Moves one end to its next stored row that is in no gap.
+    /// Moves one end to its next stored row that is in no gap, and leaves that row in the cursor. `span` is
+    /// the whole span of the range.
     fn poll_stored(
         &mut self,
         source: &mut S,
@@ -254,61 +282,72 @@ impl<S: Source> OwnWrites<S> {
         while cursor.stored.is_none() && !self.is_source_exhausted {
             match ready!(source.poll_row(end, context)) {
                 None => self.is_source_exhausted = true,
-                Some(Ok(row)) => match cursor.cross(S::key(&row), &self.gaps, end) {
+                Some(Ok(row)) => match cursor.skip_if_in_gap(S::key(&row), &self.gaps, end) {
+                    // The gap has proved long, so seek past the rest of it.
                     Some((gap, SKIPPED_MAX)) => source.seek_past(gap, end),
+                    // The row is deleted, and the loop takes the next one.
                     Some(_) => {}
                     None => cursor.stored = Some(row),
                 },
                 Some(Err(error)) => {
-                    // No gap may hide the unreadable row.
+                    // The unreadable row may be live, so no joined gap may reach over it.
                     cursor.crossed = None;
-                    cursor.has_found_row = true;
+                    cursor.has_left_start = true;
                     return Poll::Ready(Err(error));
                 }
             }
         }
-        // Join the crossed gaps into one, because no live row lies between them.
-        if let Some(mut crossed) = cursor.crossed.take() {
-            if !cursor.has_found_row {
-                extend(&mut crossed, end.cut(self.restarted.as_ref().unwrap_or(span)));
-            }
-            // The gap reaches up to the row, so a delete of that row joins it.
-            if let Some(row) = &cursor.stored {
-                extend(&mut crossed, end.cut(&Cut::around(S::key(row).clone())));
-            }
-            // Only a range that restarts comes this way again.
-            if self.restarted.is_some() {
-                self.gaps.insert(crossed.clone());
-            }
-            self.overlay.gaps().insert(crossed);
+        if let Some(crossed) = cursor.crossed.take() {
+            self.join_gaps(crossed, span, end);
         }
-        cursor.has_found_row = true;
+        self.cursors[end as usize].has_left_start = true;
         Poll::Ready(Ok(()))
+    }
+
+    /// Records `crossed` as one gap. One end has just crossed that span without meeting a live row.
+    #[inline]
+    fn join_gaps(&mut self, mut crossed: Span, span: &Span, end: End) {
+        let cursor = &self.cursors[end as usize];
+        // If no live row came before, the gap reaches back to where this end started.
+        if !cursor.has_left_start {
+            widen(&mut crossed, end.cut(self.restart_span.as_ref().unwrap_or(span)));
+        }
+        // The gap reaches up to the next live row, so that a delete of that row will join it.
+        if let Some(row) = &cursor.stored {
+            widen(&mut crossed, end.cut(&Cut::around(S::key(row).clone())));
+        }
+        // Only a range that restarts comes this way again, and needs the gap in its own copy.
+        if self.restart_span.is_some() {
+            self.gaps.insert(crossed.clone());
+        }
+        self.overlay.gaps().insert(crossed);
     }
 }
 
 impl<R> Cursor<R> {
-    /// Moves to the stored row `key`. If that row is in a gap, returns the gap and the number of its rows so far.
-    fn cross(&mut self, key: &Bytes, gaps: &Spans, end: End) -> Option<(&Span, usize)> {
+    /// Moves to the stored row `key`. If that row is in a gap, counts it as skipped, and returns the gap and
+    /// the number of its skipped rows. Returns `None` for a live row.
+    fn skip_if_in_gap(&mut self, key: &Bytes, gaps: &Spans, end: End) -> Option<(&Span, usize)> {
         let gap_exit = end.opposite().cut(self.gap.as_ref()?);
         if end.meets_first(gap_exit, key) {
-            // The row is beyond the present gap.
+            // The row lies beyond the present gap, so look up the next gap from the row on.
             self.gap = gaps.ahead_of(end.cut(&Cut::around(key.clone())), end);
             self.skipped = 0;
         }
         let gap = self.gap.as_ref()?;
         if end.excludes(gap, key) {
+            // The row comes before the gap.
             return None;
         }
         let crossed = self.crossed.get_or_insert_with(|| gap.clone());
-        extend(crossed, end.opposite().cut(gap));
+        widen(crossed, end.opposite().cut(gap));
         self.skipped += 1;
         Some((gap, self.skipped))
     }
 }
 
 /// Widens `span` until it reaches `cut`.
-fn extend(span: &mut Span, cut: &Cut) {
+fn widen(span: &mut Span, cut: &Cut) {
     if *cut < span.start {
         span.start = cut.clone();
     } else if *cut > span.end {

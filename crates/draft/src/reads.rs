@@ -1,7 +1,18 @@
-//! `Reads`: the keys and ranges of one namespace on which a commit depends.
+//! `Reads`: the keys and ranges that a transaction has read in one namespace. Its commit depends on them: it
+//! is a conflict if another commit has changed one of them.
 //!
-//! Invariant: a range records each row before its caller gets it. Ranges do not borrow their transaction, and may
-//! outlive its commit.
+//! Single keys go into a set, `Keys`. A range is recorded as *spans*, which are intervals of keys:
+//!
+//! 1. `add_range` makes a `RangeRead`, which the range's iterator shares with the transaction.
+//! 2. The iterator notes there the last key that each of its two ends has returned.
+//! 3. For the commit, `ranges` turns those keys into the *parts* that were read. For example, a range over
+//!    `a..z` whose front has come to `c` gives the part from `a` through `c`.
+//!
+//! A range is *closed* once its iterator is dropped. From time to time the closed ranges are merged, so that
+//! many ranges over the same keys take little memory.
+//!
+//! Invariant: a range records each row before its caller gets it. Ranges do not borrow their transaction, and
+//! may outlive its commit.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,11 +22,15 @@ use pentad_turns::{Cut, Span, merge};
 use crate::key_index::KeyIndex;
 use crate::spans::End;
 
-/// From this many ranges on, the record merges the closed ones.
+/// A merge waits for at least this many new ranges, or new parts of one range.
 const UNMERGED_RANGES_MAX: usize = 64;
 
-/// Fewer keys are compared one by one.
+/// A set with fewer keys compares them one by one, and needs no hash table.
 const HASHED_KEYS_MIN: usize = 8;
+/// The least capacity of the buffer of a set, so that a few short keys need only one allocation.
+const FIRST_BYTES: usize = 128;
+/// The estimated memory for a key of a set, beside its bytes.
+const KEY_OVERHEAD_BYTES: usize = 32;
 
 /// The keys of a range on which the commit depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,17 +46,23 @@ pub enum Dependency {
 /// A set of keys in one buffer.
 #[derive(Clone, Debug, Default)]
 pub struct Keys {
+    /// All keys, one after the other.
     bytes: Vec<u8>,
+    /// The offset in `bytes` at which each key ends.
     ends: Vec<usize>,
+    /// Maps a key to its index in `ends`. It is empty while the set has fewer than `HASHED_KEYS_MIN` keys.
     index: KeyIndex,
 }
 
+/// The key at index `at` of a set. It takes two fields, so that the caller can change the set's index
+/// meanwhile.
 fn key_at<'k>(bytes: &'k [u8], ends: &[usize], at: usize) -> &'k [u8] {
     let start = if at == 0 { 0 } else { ends[at - 1] };
     &bytes[start..ends[at]]
 }
 
 impl Keys {
+    /// Adds `key`, unless the set has it.
     fn insert(&mut self, key: &[u8]) {
         let Self { bytes, ends, index } = self;
         let is_new = if ends.len() < HASHED_KEYS_MIN {
@@ -52,12 +73,15 @@ impl Keys {
         if !is_new {
             return;
         }
+
         if ends.is_empty() {
-            *bytes = Vec::with_capacity(key.len().max(128));
+            *bytes = Vec::with_capacity(key.len().max(FIRST_BYTES));
             *ends = Vec::with_capacity(HASHED_KEYS_MIN);
         }
         bytes.extend_from_slice(key);
         ends.push(bytes.len());
+
+        // The set has just become large enough for the hash table, which gets all keys so far.
         if ends.len() == HASHED_KEYS_MIN {
             for at in 0..HASHED_KEYS_MIN {
                 index.find_or_insert(key_at(bytes, ends, at), at, |at| key_at(bytes, ends, at));
@@ -72,30 +96,33 @@ impl Keys {
 
     /// The approximate memory in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes.len() + 32 * self.ends.len()
+        self.bytes.len() + KEY_OVERHEAD_BYTES * self.ends.len()
     }
 }
 
 /// The state that a range shares with its transaction.
 #[derive(Debug)]
 pub(crate) struct RangeRead {
+    /// The whole span for which the range was opened.
     pub(crate) span: Span,
     progress: Mutex<Progress>,
 }
 
+/// How far a range has been read.
 #[derive(Debug)]
 pub(crate) struct Progress {
     pub(crate) dependency: Dependency,
-    /// The last key that each end has returned.
+    /// The last key that each end has returned, indexed by `End`.
     pub(crate) last_keys: [Option<Vec<u8>>; 2],
+    /// Whether the range has run out of rows. Its whole span then counts as read.
     pub(crate) is_finished: bool,
     restarts: Option<Box<Restarts>>,
 }
 
-/// The state of a range that has restarted.
+/// The state of a range that has *restarted*: it has begun again in a part of its span, as for a seek.
 #[derive(Debug)]
 struct Restarts {
-    /// The keys of the last restart.
+    /// The span of the last restart.
     span: Span,
     /// The parts that were read before the last restart.
     earlier_parts: Vec<Span>,
@@ -104,13 +131,19 @@ struct Restarts {
 }
 
 impl Progress {
-    /// Adds the parts of `span` that were read since the last restart.
+    /// Adds the parts that were read since the last restart to `parts`. `span` is the span that the range has
+    /// had since then.
     fn add_parts_of(&self, span: &Span, parts: &mut Vec<Span>) {
         if self.is_finished {
-            return parts.push(span.clone());
+            parts.push(span.clone());
+            return;
         }
-        parts.extend(self.last_key(End::Front).map(|key| span.start.clone()..Cut::after(key)));
-        parts.extend(self.last_key(End::Back).map(|key| Cut::before(key)..span.end.clone()));
+        if let Some(key) = self.last_key(End::Front) {
+            parts.push(span.start.clone()..Cut::after(key));
+        }
+        if let Some(key) = self.last_key(End::Back) {
+            parts.push(Cut::before(key)..span.end.clone());
+        }
     }
 
     fn last_key(&self, end: End) -> Option<Bytes> {
@@ -124,6 +157,7 @@ impl RangeRead {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Adds all parts of this range on which the commit depends to `spans`.
     fn add_parts_to(&self, spans: &mut Vec<Span>) {
         let progress = self.progress();
         if progress.dependency == Dependency::WholeRange {
@@ -136,13 +170,14 @@ impl RangeRead {
         }
     }
 
-    /// Keeps the parts that were read, and moves both ends to those of `span`.
+    /// Keeps the parts that were read so far, and begins again at both ends of `span`.
     pub(crate) fn restart(&self, span: Span) {
         let mut progress = self.progress();
         let mut restarts = progress.restarts.take().unwrap_or_else(|| {
             Box::new(Restarts { span: self.span.clone(), earlier_parts: Vec::new(), merged_parts: 0 })
         });
         progress.add_parts_of(&restarts.span, &mut restarts.earlier_parts);
+        // A merge sorts all parts, so the next merge waits until their number has doubled.
         if restarts.earlier_parts.len() >= 2 * restarts.merged_parts + UNMERGED_RANGES_MAX {
             merge(&mut restarts.earlier_parts);
             restarts.merged_parts = restarts.earlier_parts.len();
@@ -168,12 +203,13 @@ impl RangeRead {
 pub struct Reads {
     /// The single keys. The batch of the commit shares them.
     keys: Arc<Keys>,
+    /// The open ranges, and those that were closed since the last merge.
     ranges: Vec<Arc<RangeRead>>,
-    /// The parts that were read of the ranges that have left `ranges`.
+    /// The parts that were read of the closed ranges that a merge has taken out of `ranges`.
     closed_parts: Vec<Span>,
-    /// The whole spans of the ranges that have left `ranges`.
+    /// The whole spans of those closed ranges.
     closed_ranges: Vec<Span>,
-    /// Delays the next merge by as many new ranges as the last merge has left, so that these share its cost.
+    /// The next merge is due when `ranges` is longer than this by `UNMERGED_RANGES_MAX`.
     next_merge: usize,
 }
 
@@ -183,6 +219,7 @@ impl Reads {
         Arc::make_mut(&mut self.keys).insert(key);
     }
 
+    /// Begins the record of a range. The range's iterator keeps the result, and notes its progress there.
     pub(crate) fn add_range(&mut self, span: Span, dependency: Dependency) -> Arc<RangeRead> {
         if self.ranges.len() >= self.next_merge + UNMERGED_RANGES_MAX {
             self.merge_closed_ranges();
@@ -198,12 +235,15 @@ impl Reads {
 
     /// Replaces the ranges that their callers have dropped by merged spans.
     fn merge_closed_ranges(&mut self) {
+        // A range is closed if this list has the only reference to it.
         for range in self.ranges.extract_if(.., |range| Arc::get_mut(range).is_some()) {
             range.add_parts_to(&mut self.closed_parts);
             self.closed_ranges.push(range.span.clone());
         }
         merge(&mut self.closed_parts);
         merge(&mut self.closed_ranges);
+        // The next merge waits for as many new ranges as this merge has left over, so that they share its
+        // cost.
         self.next_merge = 2 * self.ranges.len() + self.closed_parts.len() + self.closed_ranges.len();
     }
 
@@ -222,7 +262,7 @@ impl Reads {
         &self.keys
     }
 
-    /// The ranges, ascending and merged.
+    /// The parts of all ranges on which the commit depends, ascending and merged.
     pub fn ranges(&self) -> Vec<Span> {
         let mut spans = self.closed_parts.clone();
         for range in &self.ranges {
@@ -232,7 +272,8 @@ impl Reads {
         spans
     }
 
-    /// The keys and the ranges, for a turn. `has_whole_ranges` adds the unread rest of each range.
+    /// A span for each single key, followed by the parts of the ranges. With `has_whole_ranges`, each range
+    /// counts with its whole span, including the keys that it has not reached.
     pub fn spans(&self, has_whole_ranges: bool) -> impl Iterator<Item = Span> {
         let ranges = if has_whole_ranges {
             self.ranges.iter().map(|range| &range.span).chain(&self.closed_ranges).cloned().collect()
@@ -252,10 +293,13 @@ mod tests {
         let span = |number: u8| Cut::around(vec![number].into());
         let mut reads = Reads::default();
         let range = reads.add_range(Cut::START..Cut::END, Dependency::PartRead);
+
+        // Read the same three keys again and again. Without merges, each restart would leave a part behind.
         for number in (0..3).cycle().take(10_000) {
             range.restart(span(number));
             range.progress().is_finished = true;
         }
+
         assert!(range.progress().restarts.as_ref().unwrap().earlier_parts.capacity() < 200);
         assert_eq!(reads.ranges(), [0, 1, 2].map(span));
     }

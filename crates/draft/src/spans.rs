@@ -1,4 +1,11 @@
-//! The two ends of a span, and a set of spans.
+//! Intervals of keys: `End`, the direction from which a range reads an interval, and `Spans`, a set of
+//! intervals.
+//!
+//! A `Cut` is a position between two keys, such as "before `b`" or "after `b`". A `Span` has the keys between
+//! two cuts, so it needs no inclusive and exclusive bounds. A *listing* walks through a span from one end.
+//! The methods of `End` let the same code serve both directions.
+//!
+//! A transaction keeps its deleted ranges in `Spans`.
 
 use std::ops::Bound;
 
@@ -37,23 +44,24 @@ impl End {
         }
     }
 
-    /// Whether a listing from this end meets `cut` before `key`.
+    /// Whether a listing from this end meets `cut` before it meets `key`.
     #[inline]
     pub(crate) fn meets_first(self, cut: &Cut, key: &[u8]) -> bool {
         cut.is_before(key) == (self == Self::Front)
     }
 
-    /// Whether `key` lies outside of `span`, on the side of this end.
+    /// Whether `key` lies outside of `span` on the side of this end: below the span for `Front`, above it for
+    /// `Back`.
     #[inline]
     pub fn excludes(self, span: &Span, key: &[u8]) -> bool {
         !self.meets_first(self.cut(span), key)
     }
 
-    /// Moves this end of `rest` past `passed`.
-    pub fn pass(self, rest: &mut Span, passed: Span) {
+    /// Shrinks `remaining` at this end, so that it begins after the span `passed`.
+    pub fn pass(self, remaining: &mut Span, passed: Span) {
         match self {
-            Self::Front => rest.start = passed.end,
-            Self::Back => rest.end = passed.start,
+            Self::Front => remaining.start = passed.end,
+            Self::Back => remaining.end = passed.start,
         }
     }
 }
@@ -63,16 +71,18 @@ pub fn prefix_span(prefix: &[u8]) -> Span {
     if prefix.is_empty() {
         return Cut::START..Cut::END;
     }
+    // The span ends before the prefix with its last byte increased. Bytes of 0xff at the end cannot be
+    // increased, and are dropped. If the prefix has no other bytes, all later keys start with it.
     let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
         return Cut::before(Bytes::copy_from_slice(prefix))..Cut::END;
     };
-    // Both keys share one allocation.
+    // The start key and the end key share one allocation, which is then split.
     let mut start = Bytes::from([prefix, &prefix[..last], &[prefix[last] + 1]].concat());
     let end = start.split_off(prefix.len());
     Cut::before(start)..Cut::before(end)
 }
 
-/// The keys that both spans have.
+/// The keys that both spans have. The result is empty if the spans do not overlap.
 pub fn intersection(mut span: Span, other: &Span) -> Span {
     if span.start < other.start {
         span.start = other.start.clone();
@@ -88,7 +98,8 @@ pub fn encloses(outer: &Span, inner: &Span) -> bool {
     outer.start <= inner.start && inner.end <= outer.end
 }
 
-/// A set of spans that do not touch. It maps the start of each span to its end. A clone takes constant time.
+/// A set of spans that neither overlap nor touch. It maps the start of each span to its end. The map is
+/// persistent, so a clone takes constant time.
 #[derive(Clone, Debug, Default)]
 pub struct Spans(RedBlackTreeMapSync<Cut, Cut>);
 
@@ -102,21 +113,26 @@ impl Spans {
         self.0.iter().map(|(start, end)| start.clone()..end.clone())
     }
 
-    fn last_up_to(&self, start: Bound<&Cut>) -> Option<Span> {
-        let (start, end) = self.0.range((Bound::Unbounded, start)).next_back()?;
+    /// The last span whose start does not exceed `limit`.
+    fn last_starting_up_to(&self, limit: Bound<&Cut>) -> Option<Span> {
+        let (start, end) = self.0.range((Bound::Unbounded, limit)).next_back()?;
         Some(start.clone()..end.clone())
     }
 
-    /// The first span that a listing from `end` has not passed when it stands at `cut`.
+    /// The next span for a listing from `end` that stands at `cut`: the span around `cut`, or else the
+    /// nearest one in the listing's direction.
     pub(crate) fn ahead_of(&self, cut: &Cut, end: End) -> Option<Span> {
-        let before = self.last_up_to(Bound::Excluded(cut));
-        match end {
-            End::Back => before,
-            End::Front => before.filter(|span| *cut < span.end).or_else(|| {
-                let (start, end) = self.0.range((Bound::Included(cut), Bound::Unbounded)).next()?;
-                Some(start.clone()..end.clone())
-            }),
+        let starts_before = self.last_starting_up_to(Bound::Excluded(cut));
+        if end == End::Back {
+            return starts_before;
         }
+        if let Some(span) = starts_before
+            && *cut < span.end
+        {
+            return Some(span);
+        }
+        let (next_start, next_end) = self.0.range((Bound::Included(cut), Bound::Unbounded)).next()?;
+        Some(next_start.clone()..next_end.clone())
     }
 
     /// The parts of the spans that lie within `outer`, ascending.
@@ -126,16 +142,17 @@ impl Spans {
         spans.map(|span| intersection(span, outer)).take_while(|span| !span.is_empty())
     }
 
-    /// Adds a span. Returns its parts that are new, ascending.
+    /// Adds a span. Returns its parts that the set did not have before, ascending.
     pub fn cover(&mut self, span: Span) -> Vec<Span> {
         let mut new_parts = Vec::new();
         if span.is_empty() {
             return new_parts;
         }
+        // The new parts are the holes between the existing spans.
         let mut start = span.start.clone();
-        for known in self.within(&span) {
-            new_parts.push(start..known.start);
-            start = known.end;
+        for existing in self.within(&span) {
+            new_parts.push(start..existing.start);
+            start = existing.end;
         }
         new_parts.push(start..span.end.clone());
         new_parts.retain(|part| !part.is_empty());
@@ -146,16 +163,17 @@ impl Spans {
     /// Whether one of the spans has `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         let cut = Cut::before(Bytes::copy_from_slice(key));
-        self.last_up_to(Bound::Included(&cut)).is_some_and(|span| cut < span.end)
+        self.last_starting_up_to(Bound::Included(&cut)).is_some_and(|span| cut < span.end)
     }
 
     /// Adds a span, and joins it with the spans that it touches.
     pub(crate) fn insert(&mut self, mut span: Span) {
-        while let Some(other) = self.last_up_to(Bound::Included(&span.end))
-            && span.start <= other.end
+        // Absorb the touching spans one by one, from the last to the first.
+        while let Some(touching) = self.last_starting_up_to(Bound::Included(&span.end))
+            && span.start <= touching.end
         {
-            self.0.remove_mut(&other.start);
-            span = span.start.min(other.start)..span.end.max(other.end);
+            self.0.remove_mut(&touching.start);
+            span = span.start.min(touching.start)..span.end.max(touching.end);
         }
         self.0.insert_mut(span.start, span.end);
     }

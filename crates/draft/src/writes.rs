@@ -1,10 +1,19 @@
-//! `Writes`: the buffered writes of a transaction in one namespace.
+//! `Writes`: the buffered writes of a transaction in one namespace, and the indexes that let it read them.
 //!
-//! A write only appends to a log. A read of a key first adds the new entries to a hash table, and a range also adds
-//! them to sorted maps. So a transaction pays only for the reads that it uses.
+//! A write only appends an entry to a `Log` in memory. Three indexes each cover the first entries of that
+//! log, and catch up when a read needs them. So a transaction pays only for the kinds of reads that it uses.
 //!
-//! Invariants: the hashed entries have distinct keys, in the order of their first writes. The sorted entries are the
-//! first hashed ones. The commit applies the deleted ranges before the log.
+//! 1. The read of a key *hashes* the new entries: it adds them to a hash table. A repeated key then replaces
+//!    its earlier entry, whose bytes stay in the log's buffer as garbage until a compaction.
+//! 2. A range also *sorts* the new entries into an `Overlay`, which it merges with the stored rows.
+//! 3. A count also adds the new keys to a sorted set.
+//!
+//! The delete of a range has no entry. It cancels the earlier entries in its *span*, its interval of keys,
+//! and is kept in a set of spans.
+//!
+//! Invariants: the hashed entries that are not cancelled have distinct keys, in the order of their first
+//! writes. The sorted entries are the first hashed ones. The commit applies the deleted ranges before the
+//! log.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -26,7 +35,8 @@ const GARBAGE_BYTES_MIN: usize = 64 << 10;
 /// How a buffer uses memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Memory {
-    /// After this many bytes of writes, the buffer looks for repeated keys even without a read.
+    /// After this many bytes of writes, the buffer looks for repeated keys even without a read. That bounds
+    /// the memory of a transaction that overwrites its own keys.
     pub unhashed_bytes_max: usize,
     /// Gets the addresses of each new allocation of the log, and may ask for huge pages.
     pub advise: fn(Range<usize>),
@@ -34,16 +44,18 @@ pub struct Memory {
     pub alignment: usize,
 }
 
-/// The writes as ranges see them. A clone takes constant time, and does not see later puts.
+/// The writes as ranges see them. A clone takes constant time. It does not see later puts, but shares the
+/// gaps.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Overlay {
-    /// A stream has no value here.
+    /// The value of each put. It is `None` for a stream, whose bytes are not in memory.
     pub(crate) puts: RedBlackTreeMapSync<Bytes, Option<Bytes>>,
     gaps: Arc<Mutex<Spans>>,
 }
 
 impl Overlay {
-    /// The transaction has deleted all stored rows in these spans. They only grow.
+    /// The *gaps*: spans in which the transaction has deleted all stored rows. They only grow. A later put in
+    /// a gap stands in `puts`, and leaves the gap as it is.
     pub(crate) fn gaps(&self) -> MutexGuard<'_, Spans> {
         self.gaps.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -52,6 +64,7 @@ impl Overlay {
 /// The first entries of the log in key order.
 #[derive(Debug, Default)]
 struct SortedIndex {
+    /// How many entries of the log this index covers.
     entries: usize,
     overlay: Overlay,
     /// The keys that only get a new deadline.
@@ -59,6 +72,7 @@ struct SortedIndex {
 }
 
 impl SortedIndex {
+    /// Adds the entry at index `at`, which replaces any earlier write of its key.
     fn insert<V: HeldValue, E: Copy>(&mut self, log: &mut Log<V, E>, at: usize, alignment: usize) {
         if matches!(log.entries[at].change, Change::Cancelled) {
             return;
@@ -67,6 +81,7 @@ impl SortedIndex {
         self.renewed.remove(&key);
         match log.read(at, alignment) {
             Some(OwnValue::Put(value)) => self.overlay.puts.insert_mut(key, value),
+            // The entry only sets a deadline.
             None => {
                 self.renewed.insert(key);
             }
@@ -78,14 +93,17 @@ impl SortedIndex {
     }
 }
 
-/// The keys of the first entries of the log. A count needs the deleted ones too, and no values.
+/// The keys of the first entries of the log, for counts. Unlike a range, a count needs each deleted key, and
+/// no values.
 #[derive(Debug, Default)]
 struct CountedKeys {
+    /// How many entries of the log this set covers.
     entries: usize,
     keys: BTreeSet<Bytes>,
 }
 
-/// How the writes change the number of rows in a span.
+/// How the writes change the number of rows in a span. The new number is that of the stored rows, less the
+/// stored rows in `deleted_ranges` and `replaced_keys`, plus `puts`.
 #[derive(Debug, Default)]
 pub struct CountChange {
     /// The number of keys that the transaction has put.
@@ -100,12 +118,18 @@ pub struct CountChange {
 #[derive(Debug)]
 pub struct Writes<V, E> {
     log: Log<V, E>,
+    /// Maps a key to the index of its entry in the log.
     index: KeyIndex,
+    /// How many entries of the log `index` covers.
     hashed_entries: usize,
+    /// The bytes of the later entries.
     unhashed_bytes: usize,
+    /// Made by the first range, or the first delete of a range.
     sorted: Option<Box<SortedIndex>>,
+    /// Made by the first count.
     counted: Option<Box<CountedKeys>>,
     deleted_ranges: Spans,
+    /// The bytes of the values of all entries that are not cancelled.
     value_bytes: usize,
     /// The bytes of the log that belong to replaced writes.
     garbage_bytes: usize,
@@ -134,6 +158,7 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         self.log.entries.is_empty() && self.deleted_ranges.is_empty()
     }
 
+    /// Appends a write.
     #[inline]
     pub(crate) fn push(&mut self, key: &[u8], write: Write<'_, V, E>) {
         let value_bytes = write.value_bytes();
@@ -141,24 +166,33 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         self.unhashed_bytes += ENTRY_BYTES + key.len() + value_bytes;
         self.log.push(key, write, self.memory.advise);
         if self.unhashed_bytes > self.memory.unhashed_bytes_max {
+            // The call drops the replaced writes.
             self.last_writes();
         }
     }
 
+    /// Deletes the keys in `span`: the stored rows, and the earlier writes.
     pub(crate) fn delete_range(&mut self, span: Span) {
         if span.is_empty() {
             return;
         }
-        let SortedIndex { overlay, renewed, .. } = self.sort();
+
+        // Take the puts and the new deadlines in the span out of the sorted index. Deletes of single keys may
+        // stay.
+        let SortedIndex { overlay, renewed, .. } = self.sort_new_entries();
         let bounds = Cut::bounds(span.clone());
-        let mut keys = Vec::from_iter(overlay.puts.range(bounds.clone()).map(|(key, _)| key.clone()));
-        for key in &keys {
+        let mut cancelled_keys =
+            Vec::from_iter(overlay.puts.range(bounds.clone()).map(|(key, _)| key.clone()));
+        for key in &cancelled_keys {
             overlay.puts.remove_mut(key);
         }
-        keys.extend(renewed.extract_if(bounds, |_| true));
+        cancelled_keys.extend(renewed.extract_if(bounds, |_| true));
+
         overlay.gaps().insert(span.clone());
         self.deleted_ranges.insert(span);
-        for key in keys {
+
+        // Cancel their entries, because the commit applies the log after the deleted ranges.
+        for key in cancelled_keys {
             let at = self.index.find(&key, |at| self.log.key(at)).expect("a sorted entry is hashed");
             self.index.remove(&key, at);
             self.cancel(at);
@@ -168,13 +202,13 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         }
     }
 
-    /// The last write of `key`.
+    /// The last write of `key`. A key in a deleted range without a later write counts as deleted.
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Option<Write<'_, V, E>> {
         if self.is_empty() {
             return None;
         }
-        self.hash();
+        self.hash_new_entries();
         match self.index.find(key, |at| self.log.key(at)) {
             Some(at) => self.log.write(at),
             None if self.deleted_ranges.is_empty() => None,
@@ -182,13 +216,14 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         }
     }
 
-    /// The value of `key`; `None` if the store decides it.
+    /// The value of `key` after the writes. `None` if the transaction has neither put nor deleted the key, so
+    /// that the caller must read the store.
     #[inline]
     pub fn read(&mut self, key: &[u8]) -> Option<OwnValue> {
         if self.is_empty() {
             return None;
         }
-        self.hash();
+        self.hash_new_entries();
         match self.index.find(key, |at| self.log.key(at)) {
             Some(at) => self.log.read(at, self.memory.alignment),
             None if self.deleted_ranges.is_empty() => None,
@@ -203,7 +238,9 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         if span.is_empty() || self.is_empty() {
             return change;
         }
-        self.hash();
+        self.hash_new_entries();
+
+        // Add the keys of the new entries to the sorted set. A cancelled entry has no write.
         let log = &self.log;
         let counted = self.counted.get_or_insert_default();
         let new_entries = (counted.entries..self.hashed_entries).filter(|at| log.write(*at).is_some());
@@ -217,6 +254,7 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
                 Some(Write::Delete) => {}
                 Some(Write::SetExpiry(_)) | None => continue,
             }
+            // A deleted range already removes its stored rows from the count.
             if change.deleted_ranges.is_empty() || !self.deleted_ranges.contains(key) {
                 change.replaced_keys.push(key.clone());
             }
@@ -235,10 +273,12 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         if self.deleted_ranges.is_empty() { Vec::new() } else { self.deleted_ranges.iter().collect() }
     }
 
-    /// Leaves only the last write of each key in the log, in the order of their first writes.
+    /// Leaves only the last write of each key in the log, in the order of their first writes. Returns the
+    /// log.
     pub fn last_writes(&mut self) -> &Log<V, E> {
+        // Ascending keys are distinct, and need no hash table.
         if !self.log.is_ascending {
-            self.hash();
+            self.hash_new_entries();
         }
         &self.log
     }
@@ -254,39 +294,54 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         self.log
     }
 
+    /// Returns all writes, and leaves an empty buffer.
     pub(crate) fn take(&mut self) -> Self {
         std::mem::replace(self, Self::new(self.memory))
     }
 
     /// The writes so far, for a range; `None` if there are none.
     pub(crate) fn overlay(&mut self) -> Option<Overlay> {
-        if self.is_empty() { None } else { Some(self.sort().overlay.clone()) }
+        if self.is_empty() { None } else { Some(self.sort_new_entries().overlay.clone()) }
     }
 
     /// Hashes the new entries. A repeated key takes the position of its first write.
     ///
     /// For example, the log `a=1, b=2, a=3` becomes `a=3, b=2`.
-    fn hash(&mut self) {
+    fn hash_new_entries(&mut self) {
         self.index.reserve(self.log.entries.len() - self.hashed_entries);
         for at in self.hashed_entries..self.log.entries.len() {
             let log = &self.log;
-            let Some(first) = self.index.find_or_insert(log.key(at), self.hashed_entries, |at| log.key(at))
-            else {
+            let earlier = self.index.find_or_insert(log.key(at), self.hashed_entries, |at| log.key(at));
+            if let Some(first) = earlier {
+                self.replace_entry(first, at);
+            } else {
+                // The entry of a new key moves up to the hashed entries, past any cancelled ones.
                 self.log.entries.swap(self.hashed_entries, at);
                 self.hashed_entries += 1;
-                continue;
-            };
-            self.cancel(first);
-            self.log.entries.swap(first, at);
-            if let Some(sorted) = self.sorted.as_mut().filter(|sorted| first < sorted.entries) {
-                sorted.insert(&mut self.log, first, self.memory.alignment);
             }
         }
+        // Only replaced entries remain behind the hashed ones.
         self.log.entries.truncate(self.hashed_entries);
         self.unhashed_bytes = 0;
+
+        // Compact when more than half of the log is garbage.
         let log_bytes = self.log.bytes.len() + self.hashed_entries * ENTRY_BYTES;
         if self.garbage_bytes > GARBAGE_BYTES_MIN.max(log_bytes / 2) {
             self.compact();
+        }
+    }
+
+    /// Moves the entry at index `newer` to the index `first`, where an earlier write of its key stands. The
+    /// earlier write is cancelled, and ends up at `newer`.
+    #[inline]
+    fn replace_entry(&mut self, first: usize, newer: usize) {
+        self.cancel(first);
+        self.log.entries.swap(first, newer);
+        // The sorted index will not come back to an entry that it has passed.
+        if let Some(sorted) = &mut self.sorted
+            && first < sorted.entries
+        {
+            sorted.insert(&mut self.log, first, self.memory.alignment);
         }
     }
 
@@ -308,18 +363,22 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
             self.log.push(key, write, self.memory.advise);
         }
         if let Some(sorted) = &mut self.sorted {
+            // The sorted maps hold no positions, so they stay valid. They cover fewer entries without the
+            // cancelled ones.
             sorted.entries = (0..sorted.entries).filter_map(|at| old.write(at)).count();
         }
+        // The positions have changed, so the hash table is built again. The next count builds its set again
+        // too.
         self.counted = None;
         self.index = KeyIndex::default();
         self.hashed_entries = 0;
         self.garbage_bytes = 0;
-        self.hash();
+        self.hash_new_entries();
     }
 
     /// Adds the new entries to the sorted maps.
-    fn sort(&mut self) -> &mut SortedIndex {
-        self.hash();
+    fn sort_new_entries(&mut self) -> &mut SortedIndex {
+        self.hash_new_entries();
         let sorted = self.sorted.get_or_insert_default();
         for at in sorted.entries..self.hashed_entries {
             sorted.insert(&mut self.log, at, self.memory.alignment);
