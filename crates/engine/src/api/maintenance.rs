@@ -1,4 +1,9 @@
-//! Runs maintenance on request: compaction, checkpoints and verification.
+//! The methods of `Store` that run maintenance on request: compaction, checkpoints and verification. The
+//! function `verify` also checks a store that is not open.
+//!
+//! These methods only pass the work on. Several processes may share a store, and only one of them, the
+//! *leader*, changes its files. `Handle::command` runs a command in that process. `Handle::route` tells
+//! whether that process is this one, which matters for work with a progress callback.
 
 use std::path::Path;
 
@@ -57,17 +62,23 @@ impl Store {
         Ok(report)
     }
 
+    /// Compacts in this process if it writes the store. Otherwise asks the leader, and reports no progress.
     fn route_compaction<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<CompactReport> {
+        // The empty list says that this work commits no batch. The permit lets this process change files.
         let Route::Local(store, _permit) = self.handle.route(&[])? else {
             return self.handle.command(&Command::Compact);
         };
-        let mut report = |done| progress(done).flow();
-        let limiter = RateLimiter::with_progress(&store.state, &mut report);
+        // The compaction reports its progress through the rate limiter.
+        let mut report_progress = |done| progress(done).flow();
+        let limiter = RateLimiter::with_progress(&store.state, &mut report_progress);
         store.state.lifecycle.poison_on_panic("compacting", || store.maintenance.compact(&limiter))
     }
 
-    /// For tools that have filled a new store up to the commit `last`: if dictionaries would shrink it, prunes those
-    /// commits and compacts. Leaves the batch log alone if the store has a retention of its own, or later commits.
+    /// For tools that have filled a new store up to the commit `last`: compacts the store if compression
+    /// dictionaries would shrink it.
+    ///
+    /// A compaction skips the segments with retained commits, so this first prunes the commits up to `last`.
+    /// It prunes nothing if the store has a retention of its own, or later commits.
     #[doc(hidden)]
     pub fn compress_load<A: Answer>(
         &self,
@@ -83,7 +94,7 @@ impl Store {
         self.compact_with(progress).map(drop)
     }
 
-    /// The compression of the options, or else the recorded one.
+    /// The compression that the options state, or else the one that the store has recorded.
     pub fn compression(&self) -> Compression {
         self.state().compression
     }
@@ -152,16 +163,21 @@ pub fn verify<A: Answer>(
     options: &Options,
     progress: &mut dyn FnMut(Progress) -> A,
 ) -> Result<VerifyReport> {
-    let mut flow = |done| progress(done).flow();
-    // With the whole history, an open would ignore the checkpoint.
+    let mut report_progress = |done| progress(done).flow();
+    // With the whole history, an open would ignore the checkpoint, so its indexes would not be verified.
     let options = &options.clone().whole_history(false);
+    // `while_locked` repeats the attempt while the store is locked, up to the timeout of the options.
     options.while_locked(|| {
+        // This opens the directory, and takes no lock yet.
         let (dir, options) = LockedStore::hold(path, options)?;
-        if let Some(flags) = Flags::open(&*options.environment.disk, &dir, false)?
+        // The flags show whether a writer that admits readers has the store open.
+        let is_writer = false;
+        if let Some(flags) = Flags::open(&*options.environment.disk, &dir, is_writer)?
             && flags.has_writer()?
         {
-            return PinnedStore::open(&dir, &options)?.store.verify(&mut flow);
+            // The pins of this open keep the writer from removing segments during the check.
+            return PinnedStore::open(&dir, &options)?.store.verify(&mut report_progress);
         }
-        verify_closed(LockedStore::lock(dir, options)?, &mut flow)
+        verify_closed(LockedStore::lock(dir, options)?, &mut report_progress)
     })
 }

@@ -1,4 +1,9 @@
-//! Creates, finds and drops namespaces. A handle of a namespace is a [`Store`] with its own keys.
+//! The methods of `Store` that create, find and drop namespaces.
+//!
+//! A *keyspace* is a separate set of keys within a store. Every store has its own keyspace, and a *namespace*
+//! is a further one with a name. The store gives each namespace a number, and records the name and the number
+//! in a *registration*. A handle of a namespace is a [`Store`] that reads and writes the keyspace with that
+//! number.
 
 use super::store::Store;
 use crate::error::{Error, ErrorKind, Result, escape_key};
@@ -18,9 +23,8 @@ impl Store {
     /// closing.
     ///
     /// [`Batch::in_namespace`] puts changes to several namespaces into one commit. A namespace costs a few
-    /// hundred bytes, so there can be very many. Its [`Store::len`] takes time in proportion to its keys,
-    /// unlike that of the store's own keyspace. Creating a namespace takes a commit without a sequence, which
-    /// is as durable as any other.
+    /// hundred bytes, so there can be very many. Creating a namespace takes a commit without a sequence,
+    /// which is as durable as any other.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -44,7 +48,7 @@ impl Store {
     /// that could be the requested one, and its number must not be assigned again.
     pub fn namespace(&self, name: &str) -> Result<Self> {
         check_name(name)?;
-        // Another caller may drop the namespace right after its creation.
+        // Another caller may drop the namespace right after its creation, so the lookup can fail again.
         loop {
             if let Some(found) = self.find_namespace(name)? {
                 return Ok(found);
@@ -82,6 +86,8 @@ impl Store {
         self.in_keyspace(Keyspace::OWN)
     }
 
+    /// Identifies this handle's keyspace together with its store, so that a commit can refuse the namespace
+    /// of another store.
     pub(crate) fn place(&self) -> StoreKeyspace {
         StoreKeyspace { incarnation: self.state().log.identity.incarnation, keyspace: self.keyspace() }
     }
@@ -106,6 +112,7 @@ impl Store {
     }
 }
 
+/// Refuses a name that is empty or too long.
 fn check_name(name: &str) -> Result<()> {
     if !name.is_empty() && name.len() <= NAME_BYTES_MAX {
         return Ok(());

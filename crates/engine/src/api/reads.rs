@@ -1,4 +1,19 @@
-//! The reads of a store: single keys, many keys, ranges, pages and snapshots.
+//! The methods of `Store` that read: single keys, many keys, ranges, pages and snapshots. They are thin, and
+//! the folder `read` does the work.
+//!
+//! A *view* is the state of the store after one commit, at one time. The read of a single key takes the
+//! present view with `PointReader::now`. A read of many keys or of a range *pins* its view with
+//! `self.pinned()`, so that the store keeps the versions that the view sees. A value *in place* points into
+//! the mapped file, and is no copy.
+//!
+//! An entry may be *hash-only*: stored under the hash of a key, without the key. So point reads come in three
+//! families:
+//!
+//! | methods | `Target` | finds |
+//! | --- | --- | --- |
+//! | `get`, `contains_key` and others | `Key` | the entry of the key |
+//! | `get_hashed`, `contains_hash` and others | `Hash` | the newest entry with that hash |
+//! | `get_with_hashed` and others | `KeyOrHash` | the key's entry or a hash-only one, whichever is newer |
 //!
 //! Invariant: each call reads one consistent view.
 
@@ -31,8 +46,8 @@ impl Store {
         PointReader::now(&self.state(), self.keyspace).get(Target::Key(key.as_ref()))
     }
 
-    /// About the bytes that a read of `keys` returns. `None` if it would fail, or would first catch up with another
-    /// process, which can wait for the disk.
+    /// Estimates the bytes that a read of `keys` returns. `None` if the read would fail, or would first have
+    /// to catch up with another process, which can wait for the disk.
     #[doc(hidden)]
     pub fn read_cost<K: AsRef<[u8]>>(&self, keys: &[K]) -> Option<u64> {
         let current = self.handle.try_current()?;
@@ -152,16 +167,21 @@ impl Store {
         PointReader::now(&self.state(), self.keyspace).get(Target::KeyOrHash(key.as_ref()))
     }
 
-    /// For `pentad-local-backend`: the value of [`Store::get_with_hashed`], and the expiry for its copy in `target`. Returns
-    /// `None` unless the value is short and readable, and `target` is certainly another keyspace.
+    /// For `pentad-local-backend`, which copies an entry into `target`: the value of
+    /// [`Store::get_with_hashed`], and the expiry that the copy needs.
+    ///
+    /// Returns `None` unless the value is short and readable, and `target` is certainly another keyspace. So
+    /// `None` does not mean that the key is absent.
     #[doc(hidden)]
     pub fn short_entry_for(&self, key: &[u8], target: &Self) -> Option<(Value, crate::Expiry)> {
+        // A place names the store and the keyspace of a handle.
         if self.place() == target.place() {
             return None;
         }
         let state = self.state();
         let (value, deadline) =
             PointReader::now(&state, self.keyspace).short_entry(Target::KeyOrHash(key))?;
+        // Each store has a clock of its own, so the deadline is converted by way of the wall clock.
         let expiry = match deadline {
             Some(deadline) => crate::Expiry::At(target.to_store_time(state.to_wall_time(deadline))),
             None => crate::Expiry::Never,
@@ -206,6 +226,7 @@ impl Store {
         let pinned = self.pinned();
         let state = &pinned.state;
         state.lifecycle.check_open()?;
+        // The first closure finds the entry, and the second reads its value.
         state.read_with_retry(|| state.newest_hit(pinned.keyspace, pinned.view), |hit| state.value_of(hit))
     }
 
