@@ -1,10 +1,22 @@
-//! Transactions: comparisons, and a branch of operations for each outcome. A single delete is a
-//! transaction too, and so is a put with options.
+//! Executes etcd's transactions. Such a request has comparisons, a branch of operations for the case that
+//! they all hold, and a branch for the other case. The KV service also runs each delete, and each put with
+//! options, as a transaction.
 //!
-//! Invariants: the commit depends on the keys and ranges of the comparisons, and on the keys whose value or lease a
-//! put keeps. It does not depend on rows that the answer only reports. If other commits came between the view and
-//! the commit, these rows are read again from the revision just before the commit. The locks and elections of etcd's
-//! clients rely on that.
+//! `perform` maps the request to an optimistic `Transaction` of the store. One attempt has four steps:
+//!
+//! 1. `choose_branches` evaluates the comparisons on the view of the transaction. Its result is the *path*:
+//!    one boolean for the request, and one for each nested transaction that runs.
+//! 2. `Branches::run` follows the path. It collects the writes in a batch, and builds the answer.
+//! 3. The transaction commits the batch. After a conflict, the next attempt begins with a new view.
+//! 4. `fill_in_commit` writes the revision of the commit into the answer.
+//!
+//! The commit *depends* on a key if a change of that key by another client makes the commit a conflict. A
+//! read through the `Transaction` creates such a dependency, and a read from its view does not.
+//!
+//! Invariants: the commit depends on the keys and ranges of the comparisons, and on the keys whose value or
+//! lease a put keeps. It does not depend on rows that the answer only reports. If other commits came between
+//! the view and the commit, the reported rows are read again from the revision just before the commit. The
+//! locks and elections of etcd's clients rely on that.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -13,7 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::{
-    At, Batch, Consistency, ErrorKind, Expiry, KeyRange, Keyspace, Scan, Transaction, View,
+    At, Batch, Consistency, ErrorKind, Expiry, KeyRange, Keyspace, Outcome, Scan, Transaction, View,
 };
 use pentad_server::Guest;
 use pentad_server::accounts::Reservation;
@@ -31,11 +43,12 @@ use crate::wire::{
 };
 use crate::{errors, leases};
 
-/// Stands for the revision of this transaction, or for its count of deleted keys, until the commit has decided them.
-/// As a revision, it sorts after all others.
+/// A placeholder in the answer for a number that only the commit decides: the revision of this transaction,
+/// or its count of deleted keys. As a revision, it sorts after all others.
 const UNKNOWN_YET: i64 = i64::MAX;
 
-/// Executes a transaction. It commits only once the memory budget covers its answer.
+/// Executes a transaction. Returns its answer, and the share of the node's memory budget that is reserved for
+/// the answer. The transaction commits only after that reservation has succeeded.
 pub(crate) async fn perform(
     caller: &Guest,
     keyspace: &Arc<dyn Keyspace>,
@@ -43,126 +56,145 @@ pub(crate) async fn perform(
 ) -> Result<(TxnResponse, Reservation), Status> {
     validation::check(request)?;
     permission::check(caller, request)?;
-    let consistency = if is_blind(request) { Consistency::Eventual } else { Consistency::Linearizable };
+    let consistency = if is_blind_put(request) { Consistency::Eventual } else { Consistency::Linearizable };
     let begin = || Transaction::begin_with(Arc::clone(keyspace), consistency);
     let mut transaction = begin().await.map_err(errors::of)?;
-    let mut has_range_conditions = true;
+    // Whether the commit may have conditions on whole ranges. An old member of the cluster refuses them.
+    let mut uses_range_conditions = true;
     let mut has_conflicted = false;
     let mut memory = caller.account().reservation();
     loop {
         let view = Arc::clone(transaction.view());
         let mut path = Vec::new();
-        choose_branches(&mut transaction, request, has_range_conditions, &mut path).await?;
+        choose_branches(&mut transaction, request, uses_range_conditions, &mut path).await?;
         let mut branches = Branches::new(&**keyspace, &view, request);
         branches.answer_bytes_max = branches.answer_bytes_max.min(caller.account().call_bytes_max());
         let mut response = branches.run(request, &mut path.iter()).await?;
+
         let answer_bytes = branches.answer_bytes;
         let fits = memory.try_resize(answer_bytes);
         if !fits {
-            // A waiting transaction holds neither rows nor a turn.
+            // Wait for the memory, and start again. Meanwhile the call holds no rows, and no turn that would
+            // make other writers wait.
             drop((response, branches, transaction));
             memory.resize(answer_bytes).await.map_err(errors::of)?;
             transaction = begin().await.map_err(errors::of)?;
             continue;
         }
         if !branches.has_writes {
-            fill_in_commit(&mut response, caller, revision_of(&*view), 0);
+            let deleted = 0;
+            fill_in_commit(&mut response, caller, revision_of(&*view), deleted);
             return Ok((response, memory));
         }
+
         // Reading a key through the transaction makes the commit depend on it.
-        for key in &branches.kept {
+        for key in &branches.kept_keys {
             transaction.info(key).await.map_err(errors::of)?;
         }
         leases::attach(caller, &*view, &mut branches.batch, &branches.leased).await?;
-        let next = match transaction.commit_with(branches.batch).await {
-            // Other commits have deleted the rows first, so the answer has no revision.
-            Ok(outcome) if outcome.sequence.is_none() => begin().await,
-            Ok(outcome) => {
-                let sequence = outcome.sequence.unwrap_or(view.sequence());
-                if branches.has_reports && sequence > view.sequence() + 1 {
+        let next_attempt = match transaction.commit_with(branches.batch).await {
+            // The commit changed nothing, because other commits had deleted its rows first. The answer would
+            // have no revision, so start again.
+            Ok(Outcome { sequence: None, .. }) => begin().await,
+            Ok(Outcome { sequence: Some(sequence), deleted, .. }) => {
+                let has_commits_between = sequence > view.sequence() + 1;
+                if branches.has_reports && has_commits_between {
                     response = answer_as_of(&**keyspace, request, &path, sequence - 1)
                         .await
                         .map_err(errors::answer_lost)?;
                 }
-                fill_in_commit(
-                    &mut response,
-                    caller,
-                    Revisions::of_view(&*view).revision(sequence),
-                    outcome.deleted,
-                );
+                let revision = Revisions::of_view(&*view).revision(sequence);
+                fill_in_commit(&mut response, caller, revision, deleted);
                 return Ok((response, memory));
             }
-            // After a conflict the comparison mostly fails, and the transaction needs no turn then.
+            // After the first conflict a comparison usually fails, so the next attempt does not queue.
             Err(error) if error.kind() == ErrorKind::Conflict && !has_conflicted => {
                 has_conflicted = true;
                 begin().await
             }
+            // `again` queues for a turn on the keys. Other writers then wait for the next attempt.
             Err(error) if error.kind() == ErrorKind::Conflict => transaction.again().await,
             // A member is too old for conditions on ranges.
             Err(error)
                 if error.kind() == ErrorKind::Unsupported
                     && !error.is_outcome_unknown()
-                    && has_range_conditions =>
+                    && uses_range_conditions =>
             {
-                has_range_conditions = false;
+                uses_range_conditions = false;
                 begin().await
             }
             Err(error) => Err(error),
         };
-        transaction = next.map_err(errors::of)?;
+        transaction = next_attempt.map_err(errors::of)?;
     }
 }
 
-/// Whether the request is one put that depends on nothing in the store, and so needs no read index.
-fn is_blind(request: &TxnRequest) -> bool {
+/// Whether the request is one put whose write depends on nothing in the store. Its view may be stale, so it
+/// needs no read index.
+fn is_blind_put(request: &TxnRequest) -> bool {
     let [RequestOp { request: Some(Op::RequestPut(put)) }] = &request.success[..] else { return false };
-    request.compare.is_empty() && put.lease == 0 && !(put.ignore_value || put.ignore_lease)
+    let keeps_value_or_lease = put.ignore_value || put.ignore_lease;
+    request.compare.is_empty() && put.lease == 0 && !keeps_value_or_lease
 }
 
-/// Adds the outcome of the comparisons to `path`, then those of the nested transactions. As in etcd, no comparison
-/// sees a write of the same request.
+/// Appends to `path` whether all comparisons of `request` hold. Then does the same for each nested
+/// transaction in the chosen branch. As in etcd, no comparison sees a write of the same request.
 async fn choose_branches(
     transaction: &mut Transaction,
     request: &TxnRequest,
-    has_range_conditions: bool,
+    uses_range_conditions: bool,
     path: &mut Vec<bool>,
 ) -> Result<(), Status> {
     let mut succeeded = true;
     for compare in &request.compare {
-        let range = range_of(&compare.key, &compare.range_end)?;
-        let scan = if compare.target() == compare::CompareTarget::Value { Scan::new } else { Scan::keys };
-        let found = rows(transaction.view(), scan(range.clone())).await?;
-        // These reads make the commit depend on the whole range, or else on its single keys.
-        if single_key(&range).is_none() && has_range_conditions {
-            drop(transaction.scan(Scan::keys(range)));
-        } else {
-            for key in found.iter().map(|row| &row.key).chain(single_key(&range)) {
-                transaction.info(key).await.map_err(errors::of)?;
-            }
-        }
-        succeeded &= match found.is_empty() {
-            // An absent key, and a range without keys, has no value and 0 for all numbers.
-            true => compare.target() != compare::CompareTarget::Value && holds(compare, &KeyValue::default()),
-            false => found.iter().all(|row| holds(compare, row)),
-        };
+        // The loop goes on after a failed comparison, so the commit depends on the keys of all comparisons.
+        succeeded &= evaluate_comparison(transaction, compare, uses_range_conditions).await?;
     }
     path.push(succeeded);
     for operation in if succeeded { &request.success } else { &request.failure } {
         if let Some(Op::RequestTxn(inner)) = &operation.request {
-            Box::pin(choose_branches(transaction, inner, has_range_conditions, path)).await?;
+            Box::pin(choose_branches(transaction, inner, uses_range_conditions, path)).await?;
         }
     }
     Ok(())
 }
 
-/// The answer of a transaction whose commit follows the commit `before`.
+/// Whether a comparison holds for all rows of its range. Makes the commit depend on that range.
+async fn evaluate_comparison(
+    transaction: &mut Transaction,
+    compare: &Compare,
+    uses_range_conditions: bool,
+) -> Result<bool, Status> {
+    let range = range_of(&compare.key, &compare.range_end)?;
+    let compares_values = compare.target() == compare::CompareTarget::Value;
+    let scan = if compares_values { Scan::new(range.clone()) } else { Scan::keys(range.clone()) };
+    let found = rows(transaction.view(), scan).await?;
+
+    if single_key(&range).is_none() && uses_range_conditions {
+        // Opening a scan is enough to make the commit depend on the whole range.
+        drop(transaction.scan(Scan::keys(range)));
+    } else {
+        // The commit depends on each key that was found, and on a single key even if that key is absent.
+        for key in found.iter().map(|row| &row.key).chain(single_key(&range)) {
+            transaction.info(key).await.map_err(errors::of)?;
+        }
+    }
+
+    if found.is_empty() {
+        // Without a row, a comparison of values fails, and every number counts as 0.
+        return Ok(!compares_values && holds(compare, &KeyValue::default()));
+    }
+    Ok(found.iter().all(|row| holds(compare, row)))
+}
+
+/// Builds the answer again along the same `path`, from the view of the commit `sequence`. Writes nothing.
 async fn answer_as_of(
     keyspace: &dyn Keyspace,
     request: &TxnRequest,
     path: &[bool],
-    before: u64,
+    sequence: u64,
 ) -> Result<TxnResponse, Status> {
-    let view = keyspace.view(At::Commit(before)).await.map_err(errors::of)?;
+    let view = keyspace.view(At::Commit(sequence)).await.map_err(errors::of)?;
     Branches::new(keyspace, &view, request).run(request, &mut path.iter()).await
 }
 
@@ -170,18 +202,24 @@ async fn answer_as_of(
 struct Branches<'a> {
     keyspace: &'a dyn Keyspace,
     view: &'a Arc<dyn View>,
+    /// The outermost transaction.
     request: &'a TxnRequest,
+    /// The writes of the operations so far.
     batch: Batch,
-    /// Puts that have a lease.
+    /// The key and the id of the lease, for each put that has a lease.
     leased: Vec<(Bytes, i64)>,
-    /// Puts that keep the value or the lease of their key.
-    kept: Vec<Bytes>,
-    /// Rows as this transaction leaves them.
+    /// The keys of the puts that keep the old value or the old lease. The commit must depend on these keys.
+    kept_keys: Vec<Bytes>,
+    /// The rows that the operations so far have changed; `None` for a deleted key. Later operations see these
+    /// changes.
     changed: BTreeMap<Bytes, Option<KeyValue>>,
+    /// The encoded length of the answers so far.
     answer_bytes: usize,
+    /// A longer answer fails the request. The default is 2 GiB, the limit of a gRPC message.
     answer_bytes_max: usize,
+    /// Whether the batch would change anything in the view. If not, the transaction needs no commit.
     has_writes: bool,
-    /// Whether the answer shows rows that the commit does not depend on.
+    /// Whether the answer may show rows that the commit does not depend on.
     has_reports: bool,
 }
 
@@ -193,7 +231,7 @@ impl<'a> Branches<'a> {
             request,
             batch: Batch::default(),
             leased: Vec::new(),
-            kept: Vec::new(),
+            kept_keys: Vec::new(),
             changed: BTreeMap::new(),
             answer_bytes: 0,
             answer_bytes_max: i32::MAX as usize,
@@ -202,14 +240,16 @@ impl<'a> Branches<'a> {
         }
     }
 
-    /// Whether there is one operation and no comparison, so that nothing reads its changes.
-    fn is_single(&self) -> bool {
+    /// Whether the request has no comparison and only one operation, which is not a nested transaction. No
+    /// later operation then reads the changes of that operation.
+    fn has_one_operation(&self) -> bool {
         let TxnRequest { compare, success, .. } = self.request;
-        compare.is_empty()
-            && matches!(&success[..], [only] if !matches!(only.request, Some(Op::RequestTxn(_))))
+        let [only] = &success[..] else { return false };
+        compare.is_empty() && !matches!(only.request, Some(Op::RequestTxn(_)))
     }
 
-    /// Runs the branches that `path` selects.
+    /// Runs the branch of `request` that the next item of `path` selects. Nested transactions take the
+    /// following items.
     async fn run(
         &mut self,
         request: &TxnRequest,
@@ -224,8 +264,9 @@ impl<'a> Branches<'a> {
                 Some(Op::RequestRange(range)) => {
                     let scan = scan_of(range, range_of(&range.key, &range.range_end)?);
                     let found = match range.revision {
-                        ..=0 => self.rows(scan).await?,
-                        older => rows(&view_at(self.keyspace, self.view, older).await?, scan).await?,
+                        // Without a revision, the range sees the earlier writes of this transaction.
+                        ..=0 => self.rows_for_answer(scan).await?,
+                        revision => rows(&view_at(self.keyspace, self.view, revision).await?, scan).await?,
                     };
                     Answer::ResponseRange(select(range, found))
                 }
@@ -248,46 +289,48 @@ impl<'a> Branches<'a> {
         Ok(TxnResponse { header: None, succeeded, responses })
     }
 
-    /// Rows for the answer, with the changes so far.
-    async fn rows(&mut self, scan: Scan) -> Result<Vec<KeyValue>, Status> {
+    /// The rows of `scan`, merged with the changes of the operations so far. Sets `has_reports`, unless the
+    /// scan reads one key that a comparison of the outermost transaction names.
+    async fn rows_for_answer(&mut self, scan: Scan) -> Result<Vec<KeyValue>, Status> {
         let range = scan.range.clone();
         let is_compared =
             |compare: &Compare| single_key(&range) == Some(&compare.key) && compare.range_end.is_empty();
         self.has_reports |= !self.request.compare.iter().any(is_compared);
-        let found = rows(self.view, scan).await?.into_iter().map(|row| (row.key.clone(), Some(row)));
+
+        let stored = rows(self.view, scan).await?.into_iter().map(|row| (row.key.clone(), Some(row)));
         let changed = self.changed.iter().filter(|(key, _)| range.holds(key));
-        let merged = BTreeMap::from_iter(found.chain(changed.map(|(key, row)| (key.clone(), row.clone()))));
+        // The changes come last, so they replace the stored rows of their keys.
+        let merged = BTreeMap::from_iter(stored.chain(changed.map(|(key, row)| (key.clone(), row.clone()))));
+        // `flatten` leaves out the deleted keys.
         Ok(merged.into_values().flatten().collect())
     }
 
+    /// Adds a put to the batch, and records the new row in `changed`.
     async fn put(&mut self, put: &PutRequest) -> Result<PutResponse, Status> {
-        let keeps = put.ignore_value || put.ignore_lease;
-        let before = match self.changed.get(&put.key) {
-            _ if put.prev_kv => self.rows(Scan::new(KeyRange::only(put.key.clone()))).await?.pop(),
-            Some(changed) => changed.clone(),
-            None if self.is_single() && !keeps => None,
-            None => row(&**self.view, &put.key).await?,
-        };
+        let old_row = self.row_before(put).await?;
         let mut value = put.value.clone();
         let mut lease = put.lease;
-        if keeps {
-            let before = before.as_ref().ok_or_else(errors::key_not_found)?;
+        // In etcd, to "ignore" the value or the lease means to keep that of the old row.
+        if put.ignore_value || put.ignore_lease {
+            let kept_row = old_row.as_ref().ok_or_else(errors::key_not_found)?;
             if put.ignore_value {
-                value = before.value.clone();
+                value = kept_row.value.clone();
             }
             if put.ignore_lease {
-                lease = before.lease;
+                lease = kept_row.lease;
             }
-            self.kept.push(put.key.clone());
+            self.kept_keys.push(put.key.clone());
         }
         if lease != 0 {
             self.leased.push((put.key.clone(), lease));
         }
-        let (create_revision, version) =
-            before.as_ref().map_or((UNKNOWN_YET, 1), |row| (row.create_revision, row.version + 1));
+        let (create_revision, version) = match &old_row {
+            Some(row) => (row.create_revision, row.version + 1),
+            None => (UNKNOWN_YET, 1),
+        };
         self.batch.put_content(&put.key, value.clone(), Expiry::Never);
         self.has_writes = true;
-        let row = KeyValue {
+        let new_row = KeyValue {
             key: put.key.clone(),
             value,
             create_revision,
@@ -295,23 +338,41 @@ impl<'a> Branches<'a> {
             version,
             lease,
         };
-        self.changed.insert(put.key.clone(), Some(row));
-        Ok(PutResponse { header: None, prev_kv: if put.prev_kv { before } else { None } })
+        self.changed.insert(put.key.clone(), Some(new_row));
+        Ok(PutResponse { header: None, prev_kv: if put.prev_kv { old_row } else { None } })
     }
 
+    /// The row that `put` replaces. `None` if the key is absent, or if nothing needs the row.
+    async fn row_before(&mut self, put: &PutRequest) -> Result<Option<KeyValue>, Status> {
+        if put.prev_kv {
+            let scan = Scan::new(KeyRange::only(put.key.clone()));
+            return Ok(self.rows_for_answer(scan).await?.pop());
+        }
+        if let Some(changed) = self.changed.get(&put.key) {
+            return Ok(changed.clone());
+        }
+        let keeps_value_or_lease = put.ignore_value || put.ignore_lease;
+        if self.has_one_operation() && !keeps_value_or_lease {
+            return Ok(None);
+        }
+        row(&**self.view, &put.key).await
+    }
+
+    /// Adds a delete to the batch. Records the deleted rows in `changed`, if a later operation may read them.
     async fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse, Status> {
         let range = range_of(&delete.key, &delete.range_end)?;
         match single_key(&range) {
             Some(key) => self.batch.delete(key),
             None => self.batch.delete_range(range.clone()),
         };
-        if self.is_single() && !delete.prev_kv {
-            // The commit counts them, however many there are.
+        if self.has_one_operation() && !delete.prev_kv {
+            // The commit counts the deleted keys, so this only checks whether the range has any key.
             self.has_writes =
                 stream_rows(Arc::clone(self.view), Scan::keys(range)).try_next().await?.is_some();
             return Ok(DeleteRangeResponse { header: None, deleted: UNKNOWN_YET, prev_kvs: Vec::new() });
         }
-        let rows = self.rows(if delete.prev_kv { Scan::new(range) } else { Scan::keys(range) }).await?;
+        let scan = if delete.prev_kv { Scan::new(range) } else { Scan::keys(range) };
+        let rows = self.rows_for_answer(scan).await?;
         self.changed.extend(rows.iter().map(|row| (row.key.clone(), None)));
         self.has_writes |= !rows.is_empty();
         let deleted = i64::try_from(rows.len()).unwrap_or(i64::MAX);
@@ -346,7 +407,8 @@ fn holds(compare: &Compare, row: &KeyValue) -> bool {
     }
 }
 
-/// Sets the headers, and replaces each [`UNKNOWN_YET`] by the revision `committed` or by the count `deleted`.
+/// Sets the headers of the answer, and replaces each `UNKNOWN_YET` by the revision `committed` or by the
+/// count `deleted`.
 fn fill_in_commit(response: &mut TxnResponse, caller: &Guest, committed: i64, deleted: u64) {
     let header = header(caller, committed);
     response.header.clone_from(&header);
