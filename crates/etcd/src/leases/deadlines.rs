@@ -1,11 +1,23 @@
-//! The deadlines of all leases, in the memory of the lessor.
+//! `Deadlines`: the deadlines of all leases, in the memory of the *lessor*, the one node that renews and
+//! expires leases.
+//!
+//! The store has a record for each lease with its time to live, and one record that names the lessor. It has
+//! no deadlines, so a renewal writes nothing. The *version* of a record is the sequence of the commit that
+//! wrote it.
+//!
+//! A node calls `take_over` to become the lessor. Its loop in `lessor.rs` then repeats these calls:
+//!
+//! 1. `finish_expiries` collects the results of earlier expiries.
+//! 2. `follow` learns which leases clients have granted or revoked.
+//! 3. `remaining` answers a query, and renews the lease if the query asks for that.
+//! 4. `expire` starts a task for each lease that is due. The task deletes the lease and its keys.
 //!
 //! Invariant: no lease expires before its time to live has passed since its last acknowledged renewal.
 //! - A node becomes the lessor by a commit, and then gives every lease its whole time to live.
 //! - It acknowledges a renewal only after a linearizable read has shown that it is still the lessor.
 //! - It expires a lease only on the condition that it is still the lessor.
 //! - It renews no lease whose expiry has begun. Each expiry is a task of its own, and delays no other lease.
-//! - After an unknown outcome, the node becomes the lessor anew.
+//! - If the outcome of an expiry is unknown, the node stops being the lessor, and must take over again.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::future::poll_fn;
@@ -18,13 +30,14 @@ use pentad_keyspace::{
     At, Batch, Error, ErrorKind, Event, Expect, Expiry, Keyspace, Lookup, Result, View, Watch, WatchFilter,
     WatchRequest,
 };
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-use super::records::{Granted, LEASES, LESSOR, LISTINGS, id, ids, record, written};
+use super::records::{Grant, LEASES, LESSOR, LISTINGS, id, lease_ids, lease_key, version_of};
 use super::removal::revoke;
 
-/// The time that clients get to reconnect after an election or an outage, beyond the time to live.
+/// The time that clients get to reconnect after an election or an outage, beyond the time to live. A failed
+/// expiry is also tried again after this time.
 const GRACE: Duration = Duration::from_secs(2);
 /// The most leases that expire at the same time.
 const EXPIRIES_MAX: usize = 256;
@@ -33,53 +46,79 @@ const EXPIRIES_MAX: usize = 256;
 struct Lease {
     time_to_live: Duration,
     deadline: Instant,
-    /// The version of its record; `None` if only its keys are left.
+    /// The version of the lease's record; `None` if the record is gone and only attached keys may be left.
     sequence: Option<u64>,
 }
 
+/// The result of the task of one expiry.
+struct FinishedExpiry {
+    id: i64,
+    /// The lease as it was when the expiry began.
+    lease: Lease,
+    outcome: Result<()>,
+}
+
 pub(super) struct Deadlines {
+    /// The namespace with the records.
     records: Arc<dyn Keyspace>,
-    /// The commit that made this node the lessor.
+    /// The version of the record that names this node as the lessor. Any other version means that another
+    /// takeover has happened.
     epoch: Option<u64>,
-    changes: Box<dyn Watch>,
-    /// The leases that have changed, each with the commit that a view must include to show the change.
+    /// A watch of the records of the leases.
+    watch: Box<dyn Watch>,
+    /// The ids that the watch has reported, each with the commit of its last change. An id stays here until
+    /// `follow` has read its record from a view that includes that commit.
     changed: HashMap<i64, u64>,
     leases: HashMap<i64, Lease>,
+    /// The deadline and the id of each lease whose expiry has not begun, earliest first.
     by_deadline: BTreeSet<(Instant, i64)>,
-    /// The leases whose expiry has begun, with the versions of their records. They are not in `by_deadline`.
-    ending: HashSet<(i64, Option<u64>)>,
-    expiries: JoinSet<(i64, Lease, Result<()>)>,
+    /// The id and the record's version of each lease whose expiry has begun. The version tells such a lease
+    /// from a later grant of the same id.
+    expiring: HashSet<(i64, Option<u64>)>,
+    expiries: JoinSet<FinishedExpiry>,
 }
 
 fn no_longer_lessor() -> Error {
     Error::new(ErrorKind::Conflict, "this node is no longer the lessor")
 }
 
+/// The id in the key of a lease's record, which is one letter followed by the id.
+fn id_in_key(key: &[u8]) -> Option<i64> {
+    id(&key[1..])
+}
+
 impl Deadlines {
-    /// Makes this node the lessor, unless another node has replaced the record with the version `seen`.
-    pub(super) async fn take_over(records: Arc<dyn Keyspace>, node: u32, seen: Option<u64>) -> Result<Self> {
-        let changes = records
+    /// Makes `node` the lessor, and loads all leases. `seen_version` is the version of the lessor's record
+    /// that the caller has read. If the record has changed since, another node was faster, and this fails.
+    pub(super) async fn take_over(
+        records: Arc<dyn Keyspace>,
+        node: u32,
+        seen_version: Option<u64>,
+    ) -> Result<Self> {
+        // The watch opens before the view is taken, so that no grant falls between the two.
+        let watch = records
             .watch(WatchRequest { filter: WatchFilter::prefix(LEASES), ..WatchRequest::default() })
             .await?;
         let mut batch = Batch::new();
         batch
-            .ensure(LESSOR, seen.map_or(Expect::Absent, Expect::Unmodified))
+            .ensure(LESSOR, seen_version.map_or(Expect::Absent, Expect::Unmodified))
             .put(LESSOR, i64::from(node).to_be_bytes());
         let epoch = records.commit(batch).await?.sequence;
         let view = records.view(At::NOW).await?;
         let mut deadlines = Self {
             records,
             epoch,
-            changes,
+            watch,
             changed: HashMap::new(),
             leases: HashMap::new(),
             by_deadline: BTreeSet::new(),
-            ending: HashSet::new(),
+            expiring: HashSet::new(),
             expiries: JoinSet::new(),
         };
-        deadlines.load(&*view, ids(&*view, LEASES).await?).await?;
-        // Version 0.1.0 lets the record of a lease expire before its keys.
-        for id in ids(&*view, LISTINGS).await? {
+        deadlines.load(&*view, lease_ids(&*view, LEASES).await?).await?;
+        // Version 0.1.0 lets the record of a lease expire before its keys. The listings, which name the keys
+        // of each lease, show such leftovers.
+        for id in lease_ids(&*view, LISTINGS).await? {
             deadlines.expire_if_unknown(id);
         }
         deadlines.extend_all();
@@ -88,17 +127,22 @@ impl Deadlines {
 
     /// Learns the grants and revocations up to a view. Fails if this node is no longer the lessor.
     pub(super) async fn follow(&mut self, view: &dyn View) -> Result<()> {
-        if written(view, LESSOR).await? != self.epoch {
+        if version_of(view, LESSOR).await? != self.epoch {
             return Err(no_longer_lessor());
         }
         while let Some(event) = self.next_change(view.sequence()).await? {
             match event {
                 Event::Commit(commit) => {
-                    let ids = commit.changes.iter().filter_map(|change| id(&change.key[1..]));
-                    self.changed.extend(ids.map(|id| (id, commit.sequence)));
+                    for change in &commit.changes {
+                        if let Some(id) = id_in_key(&change.key) {
+                            self.changed.insert(id, commit.sequence);
+                        }
+                    }
                 }
+                // Only a record of version 0.1.0 has a deadline in the store. The keys of its lease remain,
+                // so the lease becomes due at once.
                 Event::Expired { key, .. } => {
-                    if let Some(id) = id(&key[1..]) {
+                    if let Some(id) = id_in_key(&key) {
                         self.set(id, None);
                         self.expire_if_unknown(id);
                     }
@@ -107,14 +151,16 @@ impl Deadlines {
             }
         }
         let ids = self.changed.keys().copied().collect();
+        // The watch may be ahead of the view. The next call reads the records of those changes again.
         self.changed.retain(|_, sequence| *sequence > view.sequence());
         self.load(view, ids).await
     }
 
-    /// The next event of the watch. `None` if the watch has passed the commit `last`, and has no event at hand.
+    /// The next event of the watch. Waits while the watch has not reported all commits up to the sequence
+    /// `last`. After that, returns `None` if no event is ready.
     async fn next_change(&mut self, last: u64) -> Result<Option<Event>> {
-        poll_fn(|context| match self.changes.poll_next_unpin(context) {
-            Poll::Pending if self.changes.resume_at() > last => Poll::Ready(Ok(None)),
+        poll_fn(|context| match self.watch.poll_next_unpin(context) {
+            Poll::Pending if self.watch.resume_at() > last => Poll::Ready(Ok(None)),
             Poll::Pending => Poll::Pending,
             Poll::Ready(None) => Poll::Ready(Err(no_longer_lessor())),
             Poll::Ready(Some(event)) => Poll::Ready(event.map(Some)),
@@ -122,30 +168,35 @@ impl Deadlines {
         .await
     }
 
-    /// Reads the records of these leases. Each lease that exists gets its whole time to live.
+    /// Reads the records of these leases. Each lease that exists gets its whole time to live, and each lease
+    /// whose record is gone is forgotten.
     async fn load(&mut self, view: &dyn View, ids: Vec<i64>) -> Result<()> {
-        let mut persist = Batch::new();
+        let mut clear_deadlines = Batch::new();
         for id in ids {
-            let Some((value, info)) = view.entry(Lookup::Key(&record(id))).await? else {
+            let Some((value, info)) = view.entry(Lookup::Key(&lease_key(id))).await? else {
+                // A lease that never had a record here must stay, because its keys still await their
+                // deletion.
                 if self.leases.get(&id).is_some_and(|lease| lease.sequence.is_some()) {
                     self.set(id, None);
                 }
                 continue;
             };
-            // Version 0.1.0 grants and renews a lease by a time to live on its record.
+            // Version 0.1.0 grants and renews a lease by a time to live on its record. The store must not
+            // expire that record, because renewals here do not write it.
             if info.deadline.is_some() {
-                persist.set_expiry(record(id), Expiry::Never);
+                clear_deadlines.set_expiry(lease_key(id), Expiry::Never);
             }
-            let time_to_live = Duration::from_secs(Granted::decode(&value).seconds);
+            let time_to_live = Duration::from_secs(Grant::decode(&value).seconds);
             let deadline = Instant::now() + time_to_live;
             self.set(id, Some(Lease { time_to_live, deadline, sequence: Some(info.sequence) }));
         }
-        if !persist.is_empty() {
-            self.records.commit(persist).await?;
+        if !clear_deadlines.is_empty() {
+            self.records.commit(clear_deadlines).await?;
         }
         Ok(())
     }
 
+    /// Makes a lease without a record due at once, so that its expiry deletes its keys.
     fn expire_if_unknown(&mut self, id: i64) {
         if !self.leases.contains_key(&id) {
             let due_now = Lease { time_to_live: Duration::ZERO, deadline: Instant::now(), sequence: None };
@@ -159,37 +210,40 @@ impl Deadlines {
             self.by_deadline.remove(&(old.deadline, id));
         }
         let Some(lease) = lease else { return };
-        if !self.ending.contains(&(id, lease.sequence)) {
+        if !self.expiring.contains(&(id, lease.sequence)) {
             self.by_deadline.insert((lease.deadline, id));
         }
         self.leases.insert(id, lease);
     }
 
-    /// Gives every lease its whole time to live after an outage.
+    /// Gives every lease its whole time to live and the grace period, after a takeover or an outage.
     pub(super) fn extend_all(&mut self) {
         self.extend(|lease| lease.time_to_live);
     }
 
-    /// Extends every lease after a pause of the lessor, normally by its whole time to live.
+    /// Extends every lease after the lessor has paused, normally as after an outage.
     ///
-    /// If the commit of a large expiry may have caused the pause, the clients have
-    /// kept their connections, and only their waiting renewals need time.
+    /// If an expiry is running, its large commit may have caused the pause. The clients have kept their
+    /// connections then, and only their waiting renewals need time. So the leases get only the grace period.
     pub(super) fn extend_after_stall(&mut self) {
-        if self.ending.is_empty() { self.extend_all() } else { self.extend(|_| Duration::ZERO) }
+        if self.expiring.is_empty() { self.extend_all() } else { self.extend(|_| Duration::ZERO) }
     }
 
-    fn extend(&mut self, time: fn(&Lease) -> Duration) {
-        let start = Instant::now() + GRACE;
+    /// Moves each deadline to at least `GRACE` plus `extra_time` from now.
+    fn extend(&mut self, extra_time: fn(&Lease) -> Duration) {
+        let grace_end = Instant::now() + GRACE;
         for (id, lease) in self.leases.clone() {
-            self.set(id, Some(Lease { deadline: lease.deadline.max(start + time(&lease)), ..lease }));
+            let deadline = lease.deadline.max(grace_end + extra_time(&lease));
+            self.set(id, Some(Lease { deadline, ..lease }));
         }
     }
 
-    /// The remaining seconds of a lease, after a renewal if `renews`; `None` if there is no such lease.
+    /// The remaining seconds of a lease, after a renewal if `renews`. Returns 0 if its expiry has begun, and
+    /// `None` if there is no such lease.
     pub(super) fn remaining(&mut self, id: i64, renews: bool) -> Option<u64> {
         let mut lease = *self.leases.get(&id).filter(|lease| lease.sequence.is_some())?;
         let now = Instant::now();
-        if self.ending.contains(&(id, lease.sequence)) {
+        if self.expiring.contains(&(id, lease.sequence)) {
             return Some(0);
         }
         if renews {
@@ -199,8 +253,9 @@ impl Deadlines {
         Some((lease.deadline - now).as_secs())
     }
 
+    /// Whether a deadline has passed at `now`, and there is room for another expiry.
     pub(super) fn is_any_due(&self, now: Instant) -> bool {
-        self.ending.len() < EXPIRIES_MAX
+        self.expiring.len() < EXPIRIES_MAX
             && self.by_deadline.first().is_some_and(|(deadline, _)| *deadline <= now)
     }
 
@@ -211,35 +266,49 @@ impl Deadlines {
         {
             let lease = self.leases[&id];
             let records = Arc::clone(&self.records);
-            let expected = [(LESSOR.into(), self.epoch), (record(id), lease.sequence)];
-            self.ending.insert((id, lease.sequence));
-            self.expiries.spawn(async move { (id, lease, revoke(&records, id, &expected).await) });
+            // The task deletes nothing if the lessor or the record of the lease has changed.
+            let expected = [(LESSOR.into(), self.epoch), (lease_key(id), lease.sequence)];
+            self.expiring.insert((id, lease.sequence));
+            self.expiries.spawn(async move {
+                let outcome = revoke(&records, id, &expected).await;
+                FinishedExpiry { id, lease, outcome }
+            });
         }
     }
 
-    /// Waits until at least one expiry has finished. Dropping the future loses none.
+    /// Waits until at least one expiry has finished, and applies the results of all finished expiries. Waits
+    /// for ever if none is running. Dropping the future loses no result.
     pub(super) async fn finish_expiries(&mut self) -> Result<()> {
         let Some(first) = self.expiries.join_next().await else { return std::future::pending().await };
-        let mut first = Some(first);
-        while let Some(joined) = first.take().or_else(|| self.expiries.try_join_next()) {
-            let (id, lease, outcome) =
-                joined.map_err(|error| Error::new(ErrorKind::Closed, error.to_string()))?;
-            self.ending.remove(&(id, lease.sequence));
-            let left = match outcome {
-                // If its record has changed instead, the next view brings the lease back.
-                Ok(()) => None,
-                Err(error) if error.is_outcome_unknown() || error.kind() == ErrorKind::Unavailable => {
-                    return Err(error);
-                }
-                Err(error) => {
-                    tracing::warn!(id, %error, "cannot delete the keys of an expired lease; retrying");
-                    Some(Lease { deadline: Instant::now() + GRACE, ..lease })
-                }
-            };
-            // A client may have granted the same id again.
-            if self.leases.get(&id).is_some_and(|known| known.sequence == lease.sequence) {
-                self.set(id, left);
+        self.finish_expiry(first)?;
+        while let Some(joined) = self.expiries.try_join_next() {
+            self.finish_expiry(joined)?;
+        }
+        Ok(())
+    }
+
+    /// Forgets the lease of a finished expiry, or schedules another attempt. An error means that this node
+    /// must stop being the lessor.
+    fn finish_expiry(&mut self, joined: Result<FinishedExpiry, JoinError>) -> Result<()> {
+        let FinishedExpiry { id, lease, outcome } =
+            joined.map_err(|error| Error::new(ErrorKind::Closed, error.to_string()))?;
+        self.expiring.remove(&(id, lease.sequence));
+        let lease_to_retry = match outcome {
+            // The task also succeeds if it gave up because the record had changed. `follow` then loads the
+            // lease again.
+            Ok(()) => None,
+            Err(error) if error.is_outcome_unknown() || error.kind() == ErrorKind::Unavailable => {
+                return Err(error);
             }
+            Err(error) => {
+                tracing::warn!(id, %error, "cannot delete the keys of an expired lease; retrying");
+                Some(Lease { deadline: Instant::now() + GRACE, ..lease })
+            }
+        };
+        // A client may have granted the same id again. That new lease must stay as it is.
+        let is_same_lease = self.leases.get(&id).is_some_and(|current| current.sequence == lease.sequence);
+        if is_same_lease {
+            self.set(id, lease_to_retry);
         }
         Ok(())
     }
@@ -250,26 +319,32 @@ mod tests {
     use super::super::records::NAMESPACE;
     use super::*;
 
-    /// The lessor used to wait for each expiry, and neither renewed nor expired another lease meanwhile. The runtime
-    /// of this test has one thread, so no expiry advances between two `await`s.
+    /// While expiries are unfinished, the lessor still renews and expires other leases. The runtime of this
+    /// test has one thread, so the task of an expiry advances only at an `await`.
     #[tokio::test]
     async fn f33_an_unfinished_expiry_delays_no_other_lease() {
         let node = pentad_testkit_nodes::Member::start(&|builder| builder).await;
         let records = node.keyspace().namespace(NAMESPACE, true).await.unwrap().unwrap();
+        // Three leases, of 1,000, 3,000 and 9,000 seconds.
         let mut batch = Batch::new();
-        batch.put(record(1), "1000").put(record(2), "3000").put(record(3), "9000");
+        batch.put(lease_key(1), "1000").put(lease_key(2), "3000").put(lease_key(3), "9000");
         records.commit(batch).await.unwrap();
         let mut deadlines = Deadlines::take_over(Arc::clone(&records), 1, None).await.unwrap();
+
+        // Lease 1 is due after 2,000 seconds, and lease 2 after 4,000. Once the expiry of a lease has begun,
+        // neither an extension nor a renewal gives it time again.
         for (later, expected) in [(2_000, [0, 3_000, 9_000]), (4_000, [0, 0, 9_000])] {
             deadlines.expire(Instant::now() + Duration::from_secs(later));
             deadlines.extend_all();
             assert_eq!([1, 2, 3].map(|id| deadlines.remaining(id, true).unwrap()), expected);
         }
         assert_eq!(deadlines.expiries.len(), 2);
-        while !deadlines.ending.is_empty() {
+
+        // Both expiries finish, and only lease 3 is left.
+        while !deadlines.expiring.is_empty() {
             deadlines.finish_expiries().await.unwrap();
         }
-        assert_eq!(ids(&*records.view(At::NOW).await.unwrap(), LEASES).await.unwrap(), [3]);
+        assert_eq!(lease_ids(&*records.view(At::NOW).await.unwrap(), LEASES).await.unwrap(), [3]);
         assert_eq!(deadlines.remaining(1, true), None);
         node.shutdown().await;
     }

@@ -1,6 +1,15 @@
-//! The lessor: the one node that keeps the deadlines of leases. The other nodes relay their renewals to it.
+//! The *lessor*: the one node that keeps the deadlines of leases in its memory. A record in the store names
+//! that node.
 //!
-//! The leader is the lessor if it serves etcd. Otherwise another node takes over when the lessor stops answering.
+//! The file has two sides:
+//!
+//! - The Lease service calls `ask` to renew leases or to read their remaining time. `ask` finds the lessor,
+//!   and puts the query into this node's queue or relays it to the other node.
+//! - Every node that serves etcd runs `run`. It checks every `TICK` whether this node should take over. As
+//!   the lessor, the node then answers the queries in its queue and expires leases (`serve`).
+//!
+//! The Raft leader is the lessor if it serves etcd. Otherwise another node takes over when the lessor stops
+//! answering.
 
 use std::time::Duration;
 
@@ -12,24 +21,28 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::deadlines::Deadlines;
-use super::records::{LESSOR, NAMESPACE, id, present};
+use super::records::{LESSOR, NAMESPACE, current_view, id};
 use super::removal::sweep;
 use crate::errors;
 use crate::member::Member;
 
-/// The precision of expiries.
+/// How often an idle lessor looks for due leases, and so the precision of expiries.
 const TICK: Duration = Duration::from_millis(200);
 /// A longer pause of the lessor counts as an outage.
 const STALL_MAX: Duration = Duration::from_secs(2);
 /// How long a renewal looks for the lessor.
 const QUERY_MAX: Duration = Duration::from_secs(7);
+/// The capacity of a node's queue of queries.
 const WAITING_MAX: usize = 4_096;
+/// The remaining time of a lease that does not exist.
+const NO_SUCH_LEASE: i64 = -1;
 
 /// Asks for the remaining time of leases.
 #[derive(Clone, Message)]
 pub(crate) struct Query {
     #[prost(sfixed64, repeated, tag = "1")]
     pub(super) ids: Vec<i64>,
+    /// Whether the lessor renews the leases first.
     #[prost(bool, tag = "2")]
     pub(super) renews: bool,
 }
@@ -37,17 +50,20 @@ pub(crate) struct Query {
 /// The answer to a [`Query`].
 #[derive(Message)]
 pub(crate) struct Remaining {
-    /// -1 for a lease that does not exist.
+    /// One number for each id of the query, in the same order; `NO_SUCH_LEASE` for a lease that does not
+    /// exist.
     #[prost(sint64, repeated, tag = "1")]
     pub(super) seconds: Vec<i64>,
 }
 
+/// A query, and the channel for its answer. Dropping the channel says that this node is not the lessor.
 type WaitingQuery = (Query, oneshot::Sender<Remaining>);
 
 /// The queue of queries for this node.
 #[derive(Debug)]
 pub(crate) struct Lessor {
     sender: mpsc::Sender<WaitingQuery>,
+    /// `run` holds this lock for as long as it runs.
     receiver: Mutex<mpsc::Receiver<WaitingQuery>>,
 }
 
@@ -57,7 +73,7 @@ impl Lessor {
         Self { sender, receiver: Mutex::new(receiver) }
     }
 
-    /// `None` unless this node is the lessor.
+    /// Queues a query on this node, and waits for the answer. `None` unless this node is the lessor.
     pub(crate) async fn answer(&self, query: Query) -> Option<Remaining> {
         let (sender, answer) = oneshot::channel();
         self.sender.send((query, sender)).await.ok()?;
@@ -65,26 +81,30 @@ impl Lessor {
     }
 }
 
-/// Sends a query to the lessor, and waits for a new one if necessary.
+/// Sends a query to the lessor. If no lessor answers, this tries again for up to `QUERY_MAX`.
 pub(super) async fn ask(member: &Member, query: Query) -> std::result::Result<Remaining, Status> {
-    let asking = async {
-        while !query.ids.is_empty() {
-            let lessor = recorded(member).await.map_err(errors::of)?.and_then(|record| record.node);
-            let answer = match lessor {
-                Some(node) if node != member.id() => match member.ask(node, Some(query.clone())).await {
-                    Ok(Some(answer)) => answer.leases,
-                    Ok(None) | Err(_) => None,
-                },
-                _ => member.lessor.answer(query.clone()).await,
-            };
-            match answer {
-                Some(answer) => return Ok(answer),
-                None => sleep(TICK / 4).await,
-            }
+    timeout(QUERY_MAX, ask_until_answered(member, query)).await.map_err(|_| errors::timed_out())?
+}
+
+async fn ask_until_answered(member: &Member, query: Query) -> std::result::Result<Remaining, Status> {
+    if query.ids.is_empty() {
+        return Ok(Remaining::default());
+    }
+    loop {
+        let lessor = read_lessor_record(member).await.map_err(errors::of)?.and_then(|record| record.node);
+        let answer = match lessor {
+            Some(node) if node != member.id() => match member.ask(node, Some(query.clone())).await {
+                Ok(Some(answer)) => answer.leases,
+                Ok(None) | Err(_) => None,
+            },
+            // This node is the lessor, or there is none yet and this node may be about to take over.
+            _ => member.lessor.answer(query.clone()).await,
+        };
+        match answer {
+            Some(answer) => return Ok(answer),
+            None => sleep(TICK / 4).await,
         }
-        Ok(Remaining::default())
-    };
-    timeout(QUERY_MAX, asking).await.map_err(|_| errors::timed_out())?
+    }
 }
 
 /// The record that names the lessor. Both fields are `None` until the first node takes over.
@@ -95,21 +115,21 @@ struct LessorRecord {
 }
 
 /// The record of the lessor, as far as this node knows it; `None` before the first lease.
-async fn recorded(member: &Member) -> Result<Option<LessorRecord>> {
-    let Some(leases) = present(&*member.keys, Consistency::Eventual).await? else { return Ok(None) };
+async fn read_lessor_record(member: &Member) -> Result<Option<LessorRecord>> {
+    let Some(leases) = current_view(&*member.keys, Consistency::Eventual).await? else { return Ok(None) };
     let (value, info) = leases.entry(Lookup::Key(LESSOR)).await?.unzip();
     let node = value.and_then(|value| id(&value)?.try_into().ok());
     Ok(Some(LessorRecord { node, version: info.map(|info| info.sequence) }))
 }
 
-/// Runs as long as the node.
+/// Makes this node the lessor whenever that is needed. Runs as long as the node.
 pub(crate) async fn run(member: &Member) {
     let mut queries = member.lessor.receiver.lock().await;
     loop {
         if let Err(error) = serve_if_needed(member, &mut queries).await {
             tracing::debug!(%error, "this node does not keep the leases");
         }
-        // Their senders look for the lessor again.
+        // Drop the waiting queries, so that their senders look for the lessor again.
         while queries.try_recv().is_ok() {}
         sleep(TICK).await;
     }
@@ -117,16 +137,22 @@ pub(crate) async fn run(member: &Member) {
 
 /// Becomes the lessor if this node leads, or if the leader does not serve etcd and no other lessor answers.
 async fn serve_if_needed(member: &Member, queries: &mut mpsc::Receiver<WaitingQuery>) -> Result<()> {
-    let Some(LessorRecord { node: lessor, version }) = recorded(member).await? else { return Ok(()) };
+    let Some(LessorRecord { node: lessor, version }) = read_lessor_record(member).await? else {
+        return Ok(());
+    };
     let me = member.id();
     let Some(leader) = member.trusted.complete_status().leader_id else { return Ok(()) };
     if leader != me {
-        if !matches!(member.ask(leader, None).await, Ok(None)) {
+        // `ask` without a query only probes a node. `Ok(None)` says that the node does not serve etcd.
+        let leader_lacks_etcd = matches!(member.ask(leader, None).await, Ok(None));
+        if !leader_lacks_etcd {
             return Ok(());
         }
-        if let Some(lessor) = lessor.filter(|lessor| *lessor != me)
-            && matches!(member.ask(lessor, None).await, Ok(Some(_)))
-        {
+        let other_lessor_answers = match lessor {
+            Some(node) if node != me => matches!(member.ask(node, None).await, Ok(Some(_))),
+            _ => false,
+        };
+        if other_lessor_answers {
             return Ok(());
         }
     }
@@ -144,11 +170,13 @@ async fn serve(
     let mut has_leader = member.has_leader.subscribe();
     let mut term = member.trusted.complete_status().term;
     let mut waiting = Vec::new();
-    // The set ends its task when this node is no longer the lessor.
+    // The sweep deletes the records of keys that have left their leases. Dropping the set aborts that task
+    // when this node is no longer the lessor.
     let mut sweeper = JoinSet::new();
     sweeper.spawn(sweep(member.trusted.keyspace_of(NAMESPACE)));
     loop {
-        // Every renewal that has arrived by now precedes the next expiries.
+        // Only leases that are due at this moment can expire in this round. The round first answers the
+        // renewals that have arrived by now, so they save their leases.
         let now = Instant::now();
         let is_due = deadlines.is_any_due(now);
         let pause = if is_due { Duration::ZERO } else { TICK };
@@ -157,10 +185,15 @@ async fn serve(
             finished = deadlines.finish_expiries() => finished?,
         }
         waiting.extend(std::iter::from_fn(|| queries.try_recv().ok()).take(WAITING_MAX));
+
+        // Before it answers a query or expires a lease, the node must be sure that it is still the lessor.
+        // `follow` checks that in the view.
         let consistency =
             if is_due || !waiting.is_empty() { Consistency::Linearizable } else { Consistency::Eventual };
         let view = records.view(At::Now(consistency)).await?;
         deadlines.follow(&*view).await?;
+
+        // Clients could not renew during an outage, an election or a stall, so their leases get more time.
         let had_outage = has_leader.borrow_and_update().has_changed();
         let previous_term = term;
         term = member.trusted.complete_status().term;
@@ -169,14 +202,21 @@ async fn serve(
         } else if now.elapsed() > STALL_MAX {
             deadlines.extend_after_stall();
         }
-        for (Query { ids, renews }, sender) in waiting.drain(..) {
-            let seconds =
-                ids.into_iter().map(|id| deadlines.remaining(id, renews).map_or(-1, u64::cast_signed));
+
+        for (query, sender) in waiting.drain(..) {
+            let remaining = answer_query(&mut deadlines, query);
             // The client may have gone.
-            drop(sender.send(Remaining { seconds: seconds.collect() }));
+            drop(sender.send(remaining));
         }
         if is_due {
             deadlines.expire(now);
         }
     }
+}
+
+/// Renews the leases of a query if it asks for that, and returns their remaining times.
+fn answer_query(deadlines: &mut Deadlines, Query { ids, renews }: Query) -> Remaining {
+    let seconds =
+        ids.into_iter().map(|id| deadlines.remaining(id, renews).map_or(NO_SUCH_LEASE, u64::cast_signed));
+    Remaining { seconds: seconds.collect() }
 }

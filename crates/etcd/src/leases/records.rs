@@ -1,14 +1,22 @@
-//! The leases and their keys, in a separate namespace.
+//! The stored records of leases and of their keys. The other files of the Lease service read and write leases
+//! through these functions.
 //!
-//! | key | value |
-//! | --- | --- |
-//! | `l` and an id | the granted seconds; then a space and the prefix of the granting token, if it has one |
-//! | `a`, an id and a key | empty: the key was written with the lease |
-//! | `k` and a key | the id of the lease |
-//! | `n` | the node that is the lessor |
+//! The records live in a namespace of their own. The first byte of a key says which kind of record it is. An
+//! id takes 8 bytes, big-endian.
 //!
-//! Invariant: an attachment counts only if the commit that wrote it also wrote the key. So a later write
-//! without a lease detaches the key, through any interface. A stale attachment never counts again.
+//! | record | key | value |
+//! | --- | --- | --- |
+//! | lease | `l`, the id | the seconds in decimal; a space and the granting token's prefix, if it has one |
+//! | listing | `a`, the id, a key | empty |
+//! | attachment key | `k`, a key | the id of the key's lease |
+//! | lessor | `n` | the id of the node that keeps the deadlines |
+//!
+//! A put with a lease *attaches* its key to the lease. The same commit writes two records for this
+//! attachment: the listing finds the keys of a lease, and the attachment key finds the lease of a key.
+//!
+//! Invariant: an attachment is *current* only while the key and the attachment were last written by the same
+//! commit. So a later write without a lease detaches the key, through any interface. The attachment is then
+//! *stale*, and never becomes current again.
 
 use std::collections::HashSet;
 use std::ops::Bound;
@@ -20,28 +28,34 @@ use pentad_keyspace::{At, Batch, Consistency, Expect, KeyRange, Keyspace, Lookup
 
 /// The namespace in which a store keeps etcd's leases.
 pub const NAMESPACE: &str = "etcd-leases";
+/// The prefix of the records of leases.
 pub(super) const LEASES: &str = "l";
+/// The prefix of the listings.
 pub(super) const LISTINGS: &str = "a";
+/// The key of the record that names the lessor.
 pub(super) const LESSOR: &[u8] = b"n";
-/// The bytes of a letter and an id, with which the key of a lease or of a listing begins.
+/// The key of a lease or of a listing begins with one letter and the 8 bytes of an id, which end here.
 const ID_END: usize = 9;
-/// Each key counts this many bytes more against the limit of a listing.
+/// `attachments` counts this many bytes for each key, in addition to the length of the key.
 const KEY_OVERHEAD: usize = 32;
+/// The longest lease, as in etcd.
+pub(super) const SECONDS_MAX: u64 = 9_000_000_000;
 
 /// The value of a lease's record.
-pub(super) struct Granted {
+pub(super) struct Grant {
+    /// The time to live that the lease gets at its grant and at each renewal.
     pub(super) seconds: u64,
-    /// Only tokens that cover this prefix find the lease.
+    /// The prefix of the granting token. Only tokens that cover all keys with this prefix find the lease.
     pub(super) prefix: Bytes,
 }
 
-impl Granted {
+impl Grant {
     pub(super) fn encode(&self) -> Vec<u8> {
         let separator: &[u8] = if self.prefix.is_empty() { b"" } else { b" " };
         [self.seconds.to_string().as_bytes(), separator, &self.prefix].concat()
     }
 
-    /// A record that is no number stands for a lease that expires at once.
+    /// A value that does not begin with a number decodes to 0 seconds, so its lease expires at once.
     pub(super) fn decode(value: &Bytes) -> Self {
         let mut parts = value.splitn(2, |byte| *byte == b' ');
         let seconds = parts.next().and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
@@ -50,11 +64,8 @@ impl Granted {
     }
 }
 
-/// The longest lease, as in etcd.
-pub(super) const SECONDS_MAX: u64 = 9_000_000_000;
-
 /// The key of a lease's record.
-pub(super) fn record(id: i64) -> Bytes {
+pub(super) fn lease_key(id: i64) -> Bytes {
     [LEASES.as_bytes(), &id.to_be_bytes()].concat().into()
 }
 
@@ -64,7 +75,7 @@ pub(crate) fn attachment_key(key: &[u8]) -> Bytes {
 }
 
 /// The key of the record that lists a key under its lease.
-pub(super) fn listing(id: i64, key: &[u8]) -> Bytes {
+pub(super) fn listing_key(id: i64, key: &[u8]) -> Bytes {
     [LISTINGS.as_bytes(), &id.to_be_bytes()[..], key].concat().into()
 }
 
@@ -73,19 +84,23 @@ pub(crate) fn id(value: &[u8]) -> Option<i64> {
     value.try_into().ok().map(i64::from_be_bytes)
 }
 
-/// Attaches a key to a lease in the batch that writes the key.
+/// Attaches `key` to the lease `id`, in the batch that writes the key. The batch then applies only if the
+/// lease still exists. This leaves the namespace of the leases selected in the batch.
 pub(super) fn attach(batch: &mut Batch, key: &[u8], id: i64) {
-    batch.in_namespace(NAMESPACE).when(record(id), Expect::Present);
-    batch.put(attachment_key(key), id.to_be_bytes()).put(listing(id, key), "");
+    batch.in_namespace(NAMESPACE).when(lease_key(id), Expect::Present);
+    batch.put(attachment_key(key), id.to_be_bytes()).put(listing_key(id, key), "");
 }
 
-/// The current state of the namespace; `None` before the first lease.
-pub(super) async fn present(keys: &dyn Keyspace, consistency: Consistency) -> Result<Option<Arc<dyn View>>> {
+/// A view of the namespace of the leases; `None` before the first grant has created the namespace.
+pub(super) async fn current_view(
+    keys: &dyn Keyspace,
+    consistency: Consistency,
+) -> Result<Option<Arc<dyn View>>> {
     keys.view(At::Now(consistency)).await?.namespace(NAMESPACE).await
 }
 
-/// The commit that wrote a key.
-pub(super) async fn written(view: &dyn View, key: &[u8]) -> Result<Option<u64>> {
+/// The version of a key, which is the sequence of the commit that last wrote it; `None` if the key is absent.
+pub(super) async fn version_of(view: &dyn View, key: &[u8]) -> Result<Option<u64>> {
     Ok(view.info(Lookup::Key(key)).await?.map(|info| info.sequence))
 }
 
@@ -103,8 +118,13 @@ pub async fn leased_keys(keys: &dyn View, range: &KeyRange, limit: usize) -> Res
     while leased.len() < limit
         && let Some(row) = rows.try_next().await?
     {
+        // Drop the letter `k`.
         let key = row.key.slice(1..);
-        if range.holds(&key) && written(keys, &key).await? == written(&*leases, &row.key).await? {
+        if !range.holds(&key) {
+            continue;
+        }
+        let is_current = version_of(keys, &key).await? == version_of(&*leases, &row.key).await?;
+        if is_current {
             leased.insert(key);
         }
     }
@@ -113,20 +133,29 @@ pub async fn leased_keys(keys: &dyn View, range: &KeyRange, limit: usize) -> Res
 
 /// A key that was written with a lease.
 pub(super) struct Attachment {
+    /// The key in the main keyspace.
     pub(super) key: Bytes,
+    /// The key of the listing, in the namespace of the leases.
     pub(super) listing: Bytes,
-    /// The commit that attached it.
+    /// The commit that attached the key.
     pub(super) sequence: u64,
     /// False if the key was deleted since, or written with another lease or none.
-    pub(super) is_held: bool,
+    pub(super) is_current: bool,
 }
 
-/// The first attachments in a range of listings, and whether they are all.
+/// The result of `attachments`.
+pub(super) struct Attachments {
+    pub(super) found: Vec<Attachment>,
+    /// False if the limit has stopped the scan before the end of its range.
+    pub(super) is_complete: bool,
+}
+
+/// Reads the attachments in a range of listings, in order, until their keys would exceed `bytes_max`.
 pub(super) async fn attachments(
     leases: &dyn View,
     listings: KeyRange,
     bytes_max: usize,
-) -> Result<(Vec<Attachment>, bool)> {
+) -> Result<Attachments> {
     let mut found = Vec::new();
     let mut bytes = 0;
     let keys = leases.namespace("").await?.expect("every store has a main keyspace");
@@ -135,24 +164,25 @@ pub(super) async fn attachments(
         let key = row.key.slice(row.key.len().min(ID_END)..);
         bytes += key.len() + KEY_OVERHEAD;
         if bytes > bytes_max {
-            return Ok((found, false));
+            return Ok(Attachments { found, is_complete: false });
         }
-        let Some(sequence) = written(leases, &row.key).await? else { continue };
-        let is_held = written(&*keys, &key).await? == Some(sequence);
-        found.push(Attachment { key, listing: row.key, sequence, is_held });
+        let Some(sequence) = version_of(leases, &row.key).await? else { continue };
+        let is_current = version_of(&*keys, &key).await? == Some(sequence);
+        found.push(Attachment { key, listing: row.key, sequence, is_current });
         tokio::task::coop::consume_budget().await;
     }
-    Ok((found, true))
+    Ok(Attachments { found, is_complete: true })
 }
 
-/// The ids in the records with this first letter, each once.
-pub(super) async fn ids(leases: &dyn View, letter: &str) -> Result<Vec<i64>> {
+/// The distinct ids in the records with this prefix, which is `LEASES` or `LISTINGS`.
+pub(super) async fn lease_ids(leases: &dyn View, prefix: &str) -> Result<Vec<i64>> {
     let mut ids = Vec::new();
-    let mut range = KeyRange::prefix(letter);
+    let mut range = KeyRange::prefix(prefix);
     while let Some(row) = leases.scan(Scan { limit: 1, ..Scan::keys(range.clone()) }).try_next().await? {
         ids.extend(row.key.get(1..ID_END).and_then(id));
-        // Skip the other records with this id.
-        let Bound::Excluded(next) = KeyRange::prefix(&row.key[..row.key.len().min(ID_END)]).end else {
+        // A lease may have many listings. The next scan begins behind all records with this id.
+        let letter_and_id = &row.key[..row.key.len().min(ID_END)];
+        let Bound::Excluded(next) = KeyRange::prefix(letter_and_id).end else {
             break;
         };
         range.start = Bound::Included(next);
