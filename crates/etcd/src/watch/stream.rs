@@ -1,4 +1,11 @@
-//! A stream of watches. One task serves it, so its responses have one order.
+//! etcd's Watch call: one gRPC stream, on which a client creates and cancels any number of watches.
+//!
+//! One task serves the stream, so its responses have one order. Each watch is a `Watcher`, which reads the
+//! log of the store. The loop in `Watches::serve` waits for three things:
+//!
+//! 1. A request of the client: create a watch, cancel a watch, or report the progress of all watches.
+//! 2. The id of a watch that may have new events. The watcher's waker, its `Readiness`, queues that id.
+//! 3. A timer, to check that the client's token is still valid and that the node is still a member.
 //!
 //! Invariant: the answer to a progress request has the node's current revision. It follows all events up to
 //! that revision, and precedes all later ones.
@@ -30,18 +37,23 @@ use crate::wire::{
 
 /// The capacity of the queue of responses to the client.
 const WAITING_MAX: usize = 64;
-/// After a longer response, the stream waits until that queue is empty.
+/// After a longer response, the stream waits until the queue of responses is empty. So long responses do not
+/// pile up for a slow client.
 const SHORT_RESPONSE_BYTES_MAX: usize = 16 << 10;
 /// The id in a response that concerns the whole stream, or no watch.
 const NO_ID: i64 = -1;
-/// The events of a fragment, unless a single one is longer.
+/// A client may allow *fragments*: several responses for the events of one revision. A fragment has at most
+/// this many bytes of events, unless a single event is longer.
 const FRAGMENT_BYTES_MAX: usize = 1_536 << 10;
 /// A gRPC message ends at 2 GiB. This leaves room for the other fields of a response.
 const EVENTS_BYTES_MAX: usize = (2 << 30) - 1_024;
+/// The number of the field `events` in the protobuf message `WatchResponse`.
+const EVENTS_FIELD: u32 = 11;
 /// How often a stream checks its token and the membership of the node.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// An extension of a request: a longer value cancels a watch.
+/// An extension that the JSON gateway adds to its requests. A value with more bytes than this cancels its
+/// watch.
 #[derive(Clone, Copy)]
 pub(crate) struct ValueBytesMax(pub(crate) usize);
 
@@ -54,45 +66,60 @@ impl Watch for Session {
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let (metadata, extensions, requests) = request.into_parts();
-        let value_bytes_max = extensions.get::<ValueBytesMax>().map_or(usize::MAX, |limit| limit.0);
+        let value_bytes_max =
+            extensions.get::<ValueBytesMax>().map_or(usize::MAX, |&ValueBytesMax(bytes)| bytes);
         let caller = self.admit(&metadata).await?;
         let keys = Arc::clone(&self.member.keys);
-        let (responses, sent) = mpsc::channel(WAITING_MAX);
-        let (queue, ready) = mpsc::unbounded_channel();
-        let mut stream =
-            Watches { caller, keys, responses, queue, watchers: HashMap::new(), next_id: 0, value_bytes_max };
-        tokio::spawn(async move {
-            let responses = stream.responses.clone();
-            let served = tokio::select! {
-            served = stream.serve(requests, ready) => served,
-            () = responses.closed() => Ok(()),
-            };
-            if let Err(status) = served {
-                // The client may have gone.
-                drop(responses.send(Err(status)).await);
-            }
-        });
-        self.stream(&metadata, ReceiverStream::new(sent).boxed())
+        let (responses, response_receiver) = mpsc::channel(WAITING_MAX);
+        let (ready_sender, ready_ids) = mpsc::unbounded_channel();
+        let watches = Watches {
+            caller,
+            keys,
+            responses,
+            ready_sender,
+            watchers: HashMap::new(),
+            next_id: 0,
+            value_bytes_max,
+        };
+        tokio::spawn(watches.run(requests, ready_ids));
+        self.stream(&metadata, ReceiverStream::new(response_receiver).boxed())
     }
 }
 
 /// The watches of one stream.
 struct Watches {
+    /// The authenticated client.
     caller: Guest,
+    /// The main keyspace, without token checks.
     keys: Arc<dyn Keyspace>,
     responses: mpsc::Sender<Result<WatchResponse, Status>>,
-    /// Takes the ids of the watches that may have new events.
-    queue: mpsc::UnboundedSender<i64>,
+    /// Each watcher gets a clone, and sends its id here when it may have new events.
+    ready_sender: mpsc::UnboundedSender<i64>,
     watchers: HashMap<i64, Watcher>,
+    /// Where the search for an unused id begins, if a client lets the node choose the id.
     next_id: i64,
     value_bytes_max: usize,
 }
 
 impl Watches {
+    /// The task of the stream. It ends when the client has gone, or with an error as the last response.
+    async fn run(mut self, requests: Streaming<WatchRequest>, ready_ids: mpsc::UnboundedReceiver<i64>) {
+        let responses = self.responses.clone();
+        let served = tokio::select! {
+            served = self.serve(requests, ready_ids) => served,
+            () = responses.closed() => Ok(()),
+        };
+        if let Err(status) = served {
+            // The client may have gone.
+            drop(responses.send(Err(status)).await);
+        }
+    }
+
+    /// Handles requests and sends events. Returns only with an error that ends the whole stream.
     async fn serve(
         &mut self,
         requests: Streaming<WatchRequest>,
-        mut ready: mpsc::UnboundedReceiver<i64>,
+        mut ready_ids: mpsc::UnboundedReceiver<i64>,
     ) -> Result<(), Status> {
         // A client may close its side and keep listening.
         let mut requests = requests.fuse();
@@ -106,16 +133,18 @@ impl Watches {
                     Some(RequestUnion::ProgressRequest(_)) => self.report_progress().await?,
                     None => {}
                 },
-                Some(id) = ready.recv() => {
+                Some(id) = ready_ids.recv() => {
                     let Some(watcher) = self.watchers.get(&id) else { continue };
+                    // Clear the flag before the read, so that an event during the read queues the id again.
                     watcher.readiness.is_queued.store(false, Ordering::SeqCst);
-                    self.report(id, self.now()).await?;
+                    self.report(id, self.current_revision()).await?;
                 }
                 _ = checks.tick(), if !self.watchers.is_empty() => self.check().await?,
             }
         }
     }
 
+    /// Cancels all watches if the token is no longer valid, or if the node will get no further commits.
     async fn check(&mut self) -> Result<(), Status> {
         if let Err(status) = self.caller.check_watches().map_err(errors::of) {
             for id in Vec::from_iter(self.watchers.keys().copied()) {
@@ -125,38 +154,43 @@ impl Watches {
         Ok(())
     }
 
-    fn now(&self) -> i64 {
+    /// The newest revision that this node has seen.
+    fn current_revision(&self) -> i64 {
         Revisions::of_node(&self.caller).revision(self.keys.sequence_seen())
     }
 
+    /// Opens a watch and confirms it to the client, or refuses it.
     async fn create(&mut self, mut request: WatchCreateRequest) -> Result<(), Status> {
+        // An empty key stands for the lowest key, which is one zero byte.
         if request.key.is_empty() {
             request.key = Bytes::from_static(&[0]);
         }
-        if !matches!(request.range_end[..], [] | [0]) && request.range_end <= request.key {
+        // An empty `range_end` means a single key, and a zero byte means that the range has no end.
+        let has_end_key = !matches!(request.range_end[..], [] | [0]);
+        if has_end_key && request.range_end <= request.key {
             return self.refuse("mvcc: watcher range is empty".to_owned()).await;
         }
-        let id = match request.watch_id {
-            0 => (self.next_id..)
-                .find(|id| !self.watchers.contains_key(id))
-                .expect("a stream has fewer watches"),
-            id if self.watchers.contains_key(&id) => {
-                return self.refuse("mvcc: duplicate watch ID provided on the WatchStream".to_owned()).await;
-            }
-            id => id,
-        };
-        let next_id = if request.watch_id == 0 { id + 1 } else { self.next_id };
+        let is_id_automatic = request.watch_id == 0;
+        if !is_id_automatic && self.watchers.contains_key(&request.watch_id) {
+            return self.refuse("mvcc: duplicate watch ID provided on the WatchStream".to_owned()).await;
+        }
+        let id = if is_id_automatic { self.unused_id() } else { request.watch_id };
+
         let range = range_of(&request.key, &request.range_end)?;
-        let now = self.now();
-        let readiness = Readiness { id, is_queued: false.into(), queue: self.queue.clone() };
+        let now = self.current_revision();
+        let readiness = Readiness { id, is_queued: false.into(), queue: self.ready_sender.clone() };
+        // A watch of a compacted revision is first confirmed, and then cancelled. Any other error refuses it.
         let opened = match Watcher::open(&self.caller, request, range, now, readiness).await {
             Err(status) if !errors::is_compacted(&status) => return self.refuse(reason(status)?).await,
             opened => opened,
         };
-        self.next_id = next_id;
+        if is_id_automatic {
+            self.next_id = id + 1;
+        }
         self.send(id, now, WatchResponse { created: true, ..Default::default() }).await?;
         match opened {
             Ok(watcher) => {
+                // Queue the id, so that the loop reads the watcher for the first time.
                 Arc::clone(&watcher.readiness).wake();
                 self.watchers.insert(id, watcher);
                 Ok(())
@@ -165,22 +199,26 @@ impl Watches {
         }
     }
 
-    async fn refuse(&mut self, cancel_reason: String) -> Result<(), Status> {
-        self.send(
-            NO_ID,
-            self.now(),
-            WatchResponse { created: true, canceled: true, cancel_reason, ..Default::default() },
-        )
-        .await
+    fn unused_id(&self) -> i64 {
+        (self.next_id..).find(|id| !self.watchers.contains_key(id)).expect("a stream has fewer watches")
     }
 
+    /// Answers a create request with a refusal, which is a response that is both `created` and `canceled`.
+    async fn refuse(&mut self, cancel_reason: String) -> Result<(), Status> {
+        let response = WatchResponse { created: true, canceled: true, cancel_reason, ..Default::default() };
+        self.send(NO_ID, self.current_revision(), response).await
+    }
+
+    /// Cancels a watch at the request of the client. An unknown id gets no answer.
     async fn cancel(&mut self, id: i64) -> Result<(), Status> {
         if self.watchers.remove(&id).is_none() {
             return Ok(());
         }
-        self.send(id, self.now(), WatchResponse { canceled: true, ..Default::default() }).await
+        self.send(id, self.current_revision(), WatchResponse { canceled: true, ..Default::default() }).await
     }
 
+    /// Cancels a watch because of an error. If its history was compacted, the response names the oldest
+    /// revision at which a new watch can start. Otherwise the response has the error as its reason.
     async fn fail(&mut self, id: i64, status: Status) -> Result<(), Status> {
         self.watchers.remove(&id);
         let mut response = WatchResponse { canceled: true, ..Default::default() };
@@ -191,83 +229,91 @@ impl Watches {
         } else {
             response.cancel_reason = reason(status)?;
         }
-        self.send(id, self.now(), response).await
+        self.send(id, self.current_revision(), response).await
     }
 
+    /// Answers a progress request: sends the events of all watches up to the current revision, and then that
+    /// revision.
     async fn report_progress(&mut self) -> Result<(), Status> {
-        let now = self.now();
+        let now = self.current_revision();
         for id in Vec::from_iter(self.watchers.keys().copied()) {
             self.report(id, now).await?;
         }
-        // A client resumes after the reported revision, which must not be before the start of a watch.
+        // A client resumes its watches after the reported revision. So there is no answer while a watch
+        // starts at a later revision.
         match self.watchers.values().map(|watcher| watcher.request.start_revision).max() {
             Some(start) if start <= now => self.send(NO_ID, now, WatchResponse::default()).await,
             _ => Ok(()),
         }
     }
 
-    /// Sends the events of a watch up to the revision `last`.
-    async fn report(&mut self, id: i64, last: i64) -> Result<(), Status> {
+    /// Sends the events of a watch up to `last_revision`.
+    async fn report(&mut self, id: i64, last_revision: i64) -> Result<(), Status> {
         while let Some(watcher) = self.watchers.get_mut(&id) {
             let may_fragment = watcher.request.fragment;
-            let (at, events) = match watcher.next(&self.caller, &*self.keys, last).await {
+            let (revision, events) = match watcher.next(&self.caller, &*self.keys, last_revision).await {
                 Ok(Some(next)) => next,
                 Ok(None) => break,
                 Err(status) => return self.fail(id, status).await,
             };
             if !self.can_send(&events, may_fragment) {
-                return self.fail(id, errors::events_too_large(at)).await;
+                return self.fail(id, errors::events_too_large(revision)).await;
             }
             let bytes_max = if may_fragment { FRAGMENT_BYTES_MAX } else { usize::MAX };
-            self.send_in_fragments(id, at, events, bytes_max).await?;
+            self.send_in_fragments(id, revision, events, bytes_max).await?;
         }
         Ok(())
     }
 
-    /// Whether the events of one revision fit into messages, and none of their values is too long for this stream.
+    /// Whether the events of one revision fit into messages, and none of their values is too long for this
+    /// stream.
     fn can_send(&self, events: &[Event], may_fragment: bool) -> bool {
-        let lengths = events.iter().map(|event| prost::encoding::message::encoded_len(11, event));
+        let lengths = events.iter().map(|event| prost::encoding::message::encoded_len(EVENTS_FIELD, event));
         let longest_message = if may_fragment { lengths.max().unwrap_or(0) } else { lengths.sum() };
         let mut rows = events.iter().flat_map(|event| event.kv.iter().chain(&event.prev_kv));
         longest_message <= EVENTS_BYTES_MAX && rows.all(|row| row.value.len() <= self.value_bytes_max)
     }
 
-    /// Sends the events of the revision `at`, in responses of up to `bytes_max` bytes or a single longer event.
+    /// Sends the events of one revision, in responses of up to `bytes_max` bytes or of a single longer event.
+    /// All responses but the last are marked as fragments.
     async fn send_in_fragments(
         &mut self,
         id: i64,
-        at: i64,
-        all: Vec<Event>,
+        revision: i64,
+        all_events: Vec<Event>,
         bytes_max: usize,
     ) -> Result<(), Status> {
         let mut events = Vec::new();
         let mut bytes = 0;
-        for event in all {
+        for event in all_events {
             bytes += event.encoded_len();
             if bytes > bytes_max && !events.is_empty() {
                 let events = std::mem::take(&mut events);
-                self.send(id, at, WatchResponse { events, fragment: true, ..Default::default() }).await?;
+                self.send(id, revision, WatchResponse { events, fragment: true, ..Default::default() })
+                    .await?;
                 bytes = event.encoded_len();
             }
             events.push(event);
         }
-        self.send(id, at, WatchResponse { events, ..Default::default() }).await
+        self.send(id, revision, WatchResponse { events, ..Default::default() }).await
     }
 
-    async fn send(&mut self, watch_id: i64, at: i64, response: WatchResponse) -> Result<(), Status> {
-        let response = WatchResponse { header: header(&self.caller, at), watch_id, ..response };
+    /// Queues a response of the watch `watch_id`, with `revision` in its header.
+    async fn send(&mut self, watch_id: i64, revision: i64, response: WatchResponse) -> Result<(), Status> {
+        let response = WatchResponse { header: header(&self.caller, revision), watch_id, ..response };
         let is_long = response.encoded_len() > SHORT_RESPONSE_BYTES_MAX;
         let gone = || Status::cancelled("the client has gone");
         self.responses.send(Ok(response)).await.map_err(|_| gone())?;
         if is_long {
+            // All slots of the queue can be reserved only when the queue is empty.
             drop(self.responses.reserve_many(WAITING_MAX).await.map_err(|_| gone())?);
         }
         Ok(())
     }
 }
 
-/// The reason for cancelling a watch, as Go prints the status. An unavailable node ends the whole stream instead,
-/// because clients then resume their watches on another node.
+/// The reason for cancelling a watch: the status, as Go prints it. If the node is unavailable, this returns
+/// the status as an error, which ends the whole stream. Clients then resume their watches on another node.
 fn reason(status: Status) -> Result<String, Status> {
     match status.code() {
         Code::Unavailable => Err(status),
