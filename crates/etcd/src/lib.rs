@@ -15,14 +15,16 @@
 //! # }
 //! ```
 //!
-//! A revision is the sequence of a commit plus one, and the history is the batch log. `docs/guide/etcd.md` lists what differs.
+//! A revision is the sequence of a commit plus one, and the history is the batch log. The *batch log* is the
+//! end of the store's log, whose commits can be read by sequence. `docs/guide/etcd.md` lists what differs
+//! from etcd. The sections below have the finer points.
 //!
 //! # The JSON gateway
 //!
 //! As in etcd, keys and values are standard base64 with padding, names of enums are in capitals, and unknown
-//! fields are ignored. A malformed request gets status 400. The node also refuses three mistakes that etcd lets
-//! pass: an unknown number as `result` or `target` of a comparison, two alternatives such as `version` and
-//! `mod_revision` in one object, and a malformed later message of a stream.
+//! fields are ignored. A malformed request gets status 400. The node also refuses three mistakes that etcd
+//! lets pass: an unknown number as `result` or `target` of a comparison, two alternatives such as `version`
+//! and `mod_revision` in one object, and a malformed later message of a stream.
 //!
 //! # Health
 //!
@@ -34,14 +36,15 @@
 //!
 //! # Ranges
 //!
-//! A range answers with up to 2 GiB. In key order, the node sends it in parts and holds only those in memory.
-//! It holds all rows if they have another order, or belong to a `Txn` or to `prev_kv`.
+//! The answer to a range may have up to 2 GiB. If its rows are in key order, the node sends them in parts,
+//! and holds only the current parts in memory. The node holds all rows if they have another order, or if they
+//! belong to a `Txn` or to `prev_kv`.
 //!
 //! # Transactions
 //!
 //! A `Txn` is atomic: it commits only if the keys and ranges of its comparisons are unchanged. Otherwise the
-//! node evaluates the request again. After a second conflict it queues at the leader, so a hot key does not
-//! make it fail.
+//! node evaluates the request again. After a second conflict the transaction queues at the leader, so a hot
+//! key does not make it fail.
 //!
 //! `prev_kv`, ranges in a branch and counts of deleted keys cause no conflict. The node reads them from the
 //! revision just before the commit. If the history has dropped that revision in the meantime, the call fails
@@ -53,30 +56,33 @@
 //! etcd, there is no answer before the start revision of a watch. Events at the compacted revision have no
 //! previous values.
 //!
-//! A write costs only the watches of its keys. A connection holds 16,384 streams of watches and renewals: 16
-//! times `--streams-max`, and at least 1,024. The node refuses further streams with `RESOURCE_EXHAUSTED`, and
-//! still answers calls.
+//! A write causes work only for the watches of its keys.
+//!
+//! By default a connection holds up to 16,384 streams of watches and renewals. The limit is 16 times
+//! `--streams-max`, and at least 1,024. The node refuses further streams with `RESOURCE_EXHAUSTED`, and still
+//! answers other calls.
 //!
 //! The node sends long values from its files, without a copy. It cancels a watch whose message would exceed 2
-//! GiB, and a watch of the JSON gateway at a value above 63 MiB. The reason names the revision.
+//! GiB. It also cancels a watch of the JSON gateway at a value above 63 MiB. The reason for the cancellation
+//! names the revision.
 //!
 //! If a client requires a leader, its streams end with "no leader" some seconds after its node has lost the
 //! majority.
 //!
 //! # Leases
 //!
-//! One node, the lessor, keeps the deadlines in memory, so a renewal writes nothing. The lessor is the leader,
-//! if the leader serves etcd. After an election or an outage, every lease gets its whole time to live and two
-//! more seconds.
+//! One node, the lessor, keeps the deadlines in memory, so a renewal writes nothing. The lessor is the
+//! leader, if the leader serves etcd. After an election or an outage, every lease gets its whole time to live
+//! and two more seconds.
 //!
-//! One commit deletes a lease and its keys. Beyond 4 MiB of keys that takes several commits, and the lease goes
-//! last. Other leases are renewed and expire meanwhile.
+//! One commit deletes a lease and its keys. Beyond 4 MiB of keys that takes several commits, and the lease
+//! goes last. Other leases are renewed and expire meanwhile.
 //!
 //! A key leaves its lease when any interface deletes it or writes it again. The lessor deletes the records of
 //! such keys in a sweep. A sweep takes two seconds, and two more for every 1,000 leased keys.
 //!
-//! A token needs `read` and `write` to hold leases. It finds only those that a token within its prefix has
-//! granted.
+//! A token needs `read` and `write` to hold leases. A token with a prefix finds a lease only if the prefix of
+//! the granting token begins with that prefix.
 //!
 //! # Tests
 //!
@@ -89,8 +95,8 @@
 //! | CoreDNS 1.8 | a record appears and disappears |
 //!
 //! `cargo test -p pentad-etcd` compares a node with a real etcd, if `etcd` is installed: 4,000 random calls,
-//! watches around compactions, and the JSON gateway. For both, it also checks a history of concurrent clients
-//! with leases, compactions and outages.
+//! watches around compactions, and the JSON gateway. On the node and on etcd, it also checks a history of
+//! concurrent clients with leases, compactions and outages.
 //!
 //! # Smaller differences
 //!
@@ -99,8 +105,8 @@
 //! - `Status` reports sizes of 0 to a token with a prefix or a namespace.
 //! - While a member runs a version before 0.1.1, a comparison over a range depends only on the keys that it
 //!   found. It misses a key that another client adds to the range during the transaction.
-//! - A member's client URL has the host of `--etcd`, or of `--advertise` if that is `0.0.0.0`. A member that is
-//!   down and has not answered since this node's start is listed with its peer URL.
+//! - A member's client URL has the host of `--etcd`, or of `--advertise` if that is `0.0.0.0`. A member that
+//!   is down and has not answered since this node's start is listed with its peer URL.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,11 @@
-//! The state that all etcd connections of a node share, and its messages to the other nodes.
+//! `Member`: the state that all etcd connections of a node share, and the node's messages to the other
+//! members of its cluster.
+//!
+//! There is one kind of message. `Member::ask` sends a `Question`, and the other node's `Relay::answer`
+//! returns an `Answer`. Every answer has the URL for etcd's clients, and says whether the node is full. A
+//! question may also carry a query for the *lessor*, the one node that keeps the deadlines of leases.
+//!
+//! `Member::monitor_leader` runs in the background, and notes whether the cluster has a working leader.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,24 +22,28 @@ use tokio::time::{sleep, timeout};
 
 use crate::leases::{Lessor, Query, Remaining};
 
+/// The name under which the server relays these messages between nodes.
 const PROTOCOL: &str = "etcd";
 /// How long another node may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// The pause between two checks of the leader.
 const LEADER_CHECK_EVERY: Duration = Duration::from_millis(500);
 /// After this many failed checks in a row, the node has no leader. An election takes less time.
 const FAILED_CHECKS_MAX: u32 = 7;
 
 #[derive(Message)]
 struct Question {
+    /// `None` if the sender wants only the other fields of the answer.
     #[prost(message, optional, tag = "1")]
     leases: Option<Query>,
 }
 
 #[derive(Message)]
 pub(crate) struct Answer {
+    /// Where the node serves etcd's clients.
     #[prost(string, tag = "1")]
     client_url: String,
-    /// `None` unless the node is the lessor.
+    /// The answer to the query; `None` if there was no query, or if the node is not the lessor.
     #[prost(message, optional, tag = "2")]
     pub(crate) leases: Option<Remaining>,
     /// Whether the node refuses puts for lack of space.
@@ -42,18 +53,25 @@ pub(crate) struct Answer {
 
 #[derive(Debug)]
 pub(crate) struct Member {
+    /// The protocol's access to its server.
     gateway: Gateway,
+    /// A client with all rights, for the work of the node itself.
     pub(crate) trusted: Guest,
-    /// Access to the keys without token checks: a row shows its lease, and a delete counts rows, also for a
-    /// client that may read neither. Each call checks its request before it uses them.
+    /// The main keyspace, without token checks. A row must show its lease, and a delete must count rows, even
+    /// for a client that may read neither. So each call checks the client's rights itself before it uses this
+    /// field.
     pub(crate) keys: Arc<dyn Keyspace>,
+    /// This node's queue of queries about leases.
     pub(crate) lessor: Lessor,
+    /// False after `FAILED_CHECKS_MAX` checks of the leader have failed in a row.
     pub(crate) has_leader: watch::Sender<bool>,
-    /// The last answers of the other members; `None` for one that does not serve etcd.
+    /// The client URL in the last answer of each other member; `None` for a member that does not serve etcd.
     client_urls: Mutex<HashMap<u32, Option<String>>>,
 }
 
 impl Member {
+    /// The `Member` of the node. The first call creates it, and registers it as the receiver of relayed
+    /// messages.
     pub(crate) fn of(gateway: &Gateway) -> Arc<Self> {
         gateway.receiver(PROTOCOL, || Self {
             gateway: gateway.clone(),
@@ -74,25 +92,28 @@ impl Member {
         format!("{}://{address}", if self.gateway.is_encrypted() { "https" } else { "http" })
     }
 
-    /// The URL for the clients of a member; `None` if it does not serve etcd.
+    /// The URL for the clients of a member; `None` if it does not serve etcd. `address` stands in for a
+    /// member that has never answered.
     pub(crate) async fn client_url(&self, member: u32, address: &str) -> Option<String> {
         if member == self.id() {
             return Some(self.url(self.gateway.address()));
         }
+        // `ask` stores the URL in `client_urls`. If it fails, the URL of an earlier answer remains.
         if let Err(failure) = self.ask(member, None).await {
             tracing::debug!(member, %failure, "cannot ask a member for its client URL");
         }
-        let known = self.client_urls.lock().unwrap_or_else(PoisonError::into_inner).get(&member).cloned();
+        let last_url = self.client_urls.lock().unwrap_or_else(PoisonError::into_inner).get(&member).cloned();
         // Without any URL, a health check of the cluster would skip the member that is down.
-        known.unwrap_or_else(|| Some(self.url(address)))
+        last_url.unwrap_or_else(|| Some(self.url(address)))
     }
 
-    /// The answer of another member; `None` if it does not serve etcd, or has version 0.1.0.
+    /// Sends a question to another member, and remembers the client URL in its answer. Returns `None` if that
+    /// member does not serve etcd, or has version 0.1.0.
     pub(crate) async fn ask(&self, member: u32, leases: Option<Query>) -> Result<Option<Answer>, Failure> {
         let asking = self.gateway.relay(member, PROTOCOL, Question { leases }.encode_to_vec().into());
-        let late = |_| Failure::new(FailureKind::TimedOut, format!("node {member} does not answer"));
-        let answer = timeout(ANSWER_MAX, asking).await.map_err(late)??;
-        let answer = answer.map(Answer::decode).transpose().map_err(malformed)?;
+        let timed_out = |_| Failure::new(FailureKind::TimedOut, format!("node {member} does not answer"));
+        let encoded = timeout(ANSWER_MAX, asking).await.map_err(timed_out)??;
+        let answer = encoded.map(Answer::decode).transpose().map_err(malformed)?;
         let url = answer.as_ref().map(|answer| answer.client_url.clone());
         self.client_urls.lock().unwrap_or_else(PoisonError::into_inner).insert(member, url);
         Ok(answer)
@@ -103,7 +124,7 @@ impl Member {
         if member == self.id() {
             return self.trusted.is_full();
         }
-        self.ask(member, None).await.is_ok_and(|answer| answer.is_some_and(|answer| answer.is_full))
+        matches!(self.ask(member, None).await, Ok(Some(Answer { is_full: true, .. })))
     }
 
     /// Whether this node or its leader refuses puts for lack of space.
@@ -121,7 +142,13 @@ impl Member {
         loop {
             failures = if self.gateway.check_leader().await.is_ok() { 0 } else { failures.saturating_add(1) };
             let has_leader = failures < FAILED_CHECKS_MAX;
-            self.has_leader.send_if_modified(|known| std::mem::replace(known, has_leader) != has_leader);
+            // Subscribers wake only if the value changes. The lessor takes each change for an outage.
+            self.has_leader.send_if_modified(|published| {
+                let has_changed = *published != has_leader;
+                *published = has_leader;
+                has_changed
+            });
+            // Without a leader, the node checks more often, so that it soon notices a new leader.
             sleep(if has_leader { LEADER_CHECK_EVERY } else { LEADER_CHECK_EVERY / 5 }).await;
         }
     }
