@@ -1,4 +1,11 @@
-//! `Batch`: the conditions and operations of one commit, and their outcome.
+//! `Batch`: the conditions and operations of one commit, and their `Outcome`.
+//!
+//! A caller fills a batch through its methods, each of which appends one `Step`. It passes the batch to
+//! `Keyspace::commit`, and the backend evaluates the steps. This file only describes them. It first declares
+//! the parts of a step, then `Batch`, and last `Outcome`.
+//!
+//! A *sequence* is the number of a commit. Most entries have a key. An entry can also be stored under the
+//! 64-bit hash of a key alone, without the key, because the trait `AsyncDataStoreWriter` offers that.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -11,8 +18,10 @@ use crate::effects::{Visitor, written_keys};
 use crate::error::{Error, ErrorKind, Result};
 use crate::range::KeyRange;
 
-/// The size of the buffers that copied keys and values share.
+/// The bounds on the size of a buffer that copied keys and values share.
 const BUFFER_BYTES: std::ops::RangeInclusive<usize> = 256..=32 << 10;
+/// A new buffer has this many bytes for each step so far, so the buffers grow with the batch.
+const BUFFER_BYTES_PER_STEP: usize = 64;
 
 /// The state of a key that a condition requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,12 +57,13 @@ impl From<Duration> for Expiry {
 impl From<SystemTime> for Expiry {
     /// Saturates before 1970, and after the year 2554.
     fn from(deadline: SystemTime) -> Self {
-        let since = deadline.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Self::At(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX).max(1))
+        let since_epoch = deadline.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Self::At(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX).max(1))
     }
 }
 
 impl From<Option<u64>> for Expiry {
+    /// Converts a deadline in nanoseconds since 1970-01-01 UTC. `None` never expires.
     fn from(deadline: Option<u64>) -> Self {
         deadline.map_or(Self::Never, Self::At)
     }
@@ -65,17 +75,18 @@ pub enum Durability {
     /// As the options of the store say.
     #[default]
     Default,
-    /// A power cut, whatever the options say.
+    /// The commit survives a power cut, whatever the options say.
     Durable,
     /// The commit may wait for the next [`Keyspace::sync`](crate::Keyspace::sync), if that is faster.
     Deferred,
 }
 
-/// A value that an [`Upload`](crate::Upload) has stored, and that no key refers to yet. It is removed when the last
-/// clone is dropped without a commit.
+/// A value that an [`Upload`](crate::Upload) has stored, and that no key refers to yet. It is removed when
+/// the last clone is dropped without a commit.
 #[derive(Clone, Debug)]
 pub struct Staged {
     length: u64,
+    /// Identifies the value to the backend that has stored it. Only that backend knows the type.
     receipt: Arc<dyn Any + Send + Sync>,
 }
 
@@ -193,30 +204,35 @@ pub struct Batch {
     /// Whether a key and its hash name one entry, as in `AsyncDataStoreWriter`:
     ///
     /// - [`Batch::put_hashed`] gives its value to the live key with that hash, if there is exactly one.
-    /// - A put, a delete and a rename also remove the entries that were stored under the hashes of their keys.
+    /// - A put, a delete and a rename also remove the entries that were stored under the hashes of their
+    ///   keys.
     /// - A rename and a condition on a key find the entry of [`Lookup::KeyOrHash`](crate::Lookup::KeyOrHash).
     ///
-    /// A token for a prefix reaches no entry without a key, so this changes nothing for it. A server of 0.1.1
-    /// ignores it, and so does a cluster with such a node.
+    /// This option has no effect for a token that is limited to a prefix, because such a token reaches no
+    /// entry without a key. A server of version 0.1.1 ignores the option, and so does a cluster with such a
+    /// node.
     pub merges_hashes: bool,
     /// Refuses the batch if it adds keys and leaves more live keys than this.
     pub keys_max: Option<u64>,
     /// The failures that the commit survives once it has returned.
     pub durability: Durability,
-    /// The id of the [`Turn`](crate::Turn) that this commit ends.
+    /// The id of the [`Turn`](crate::Turn) that this commit ends. A turn makes other writes to its keys wait.
     pub turn: Option<u64>,
-    /// The id under which a client may repeat this batch. A repeat gets the first outcome and changes nothing: for
-    /// ten minutes in a directory, and for an hour in a [`SharedBucket`](crate::SharedBucket). Other places
-    /// ignore the id.
+    /// The id under which a client may repeat this batch. A repeat gets the first outcome and changes
+    /// nothing. A directory remembers the id for ten minutes, and a [`SharedBucket`](crate::SharedBucket) for
+    /// an hour. Other backends ignore the id.
     ///
-    /// A directory reads an id of 24 bytes as a client's 16 bytes and a rising big-endian number. It may evict
-    /// such a request after about 500,000 newer ones; a repeat then fails with an unknown outcome. After a
-    /// compaction, a repeat may get a later [`Outcome::tail`].
+    /// A directory reads an id of 24 bytes as two parts: 16 bytes that name the client, and a rising
+    /// big-endian number. It may forget such a request after about 500,000 newer ones; a repeat then fails
+    /// with an unknown outcome. After a compaction, a repeat may get a later [`Outcome::tail`].
     pub request: Option<Bytes>,
-    /// For servers: lets a long exclusive transaction fail the commit, instead of holding it back.
+    /// For servers: if a long exclusive transaction has locked the keys, the commit fails instead of waiting.
     #[doc(hidden)]
     pub is_impatient: bool,
+    /// The unused rest of the buffer into which [`Batch::copy`] copies.
     buffer: BytesMut,
+    /// Notes on the typed tables that the batch changes, and on whether it drops a namespace; `None` until
+    /// the first note.
     pub(crate) tables: Option<Box<crate::tables::BatchWrites>>,
 }
 
@@ -230,10 +246,12 @@ impl Batch {
     pub fn copy(&mut self, bytes: impl AsRef<[u8]>) -> Bytes {
         let bytes = bytes.as_ref();
         if self.buffer.capacity() < bytes.len() {
-            let wanted = (64 * self.steps.len()).clamp(*BUFFER_BYTES.start(), *BUFFER_BYTES.end());
-            self.buffer = BytesMut::with_capacity(wanted.max(bytes.len()));
+            let buffer_bytes =
+                (BUFFER_BYTES_PER_STEP * self.steps.len()).clamp(*BUFFER_BYTES.start(), *BUFFER_BYTES.end());
+            self.buffer = BytesMut::with_capacity(buffer_bytes.max(bytes.len()));
         }
         self.buffer.extend_from_slice(bytes);
+        // `split` takes the bytes that were just written, and leaves the unused capacity in the buffer.
         self.buffer.split().freeze()
     }
 
@@ -262,8 +280,9 @@ impl Batch {
         self.when(key, expect)
     }
 
-    /// Applies the batch only if `range` has exactly `keys` live keys, and no commit after `since` has written one
-    /// of them. With the count and the sequence of a view, the range then still has the rows of that view.
+    /// Applies the batch only if `range` has exactly `keys` live keys, and no commit after `since` has
+    /// written one of them. Pass the count of the range in a view, and the sequence of that view: the
+    /// condition then says that the range still has the rows of the view.
     pub fn when_range(&mut self, range: KeyRange, keys: u64, since: u64) -> &mut Self {
         self.push(Step::WhenRange { range, keys, since })
     }
@@ -328,8 +347,8 @@ impl Batch {
         self.delete_range(KeyRange::prefix(prefix))
     }
 
-    /// Adds `delta` to the decimal number at `key`, and clears its deadline. A missing key counts as 0, and the sum
-    /// saturates.
+    /// Adds `delta` to the decimal number at `key`, and clears its deadline. A missing key counts as 0, and
+    /// the sum saturates.
     pub fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> &mut Self {
         let key = self.copy(key);
         self.push(Step::Increment { key, delta })
@@ -361,12 +380,14 @@ impl Batch {
         self
     }
 
-    /// For implementations: the keys that the batch may change, if the keyspace `namespace` commits it.
+    /// For implementations: the keys that the batch may change. `namespace` is the name of the keyspace that
+    /// commits the batch.
     pub fn written_keys<'b>(&'b self, namespace: &'b str) -> KeySet {
         written_keys(&|visitor: Visitor<'_>| self.visit_steps(namespace, visitor))
     }
 
-    /// The number of operations. The call passes all steps to count them.
+    /// The number of operations, without conditions and selections of a namespace. The call iterates over all
+    /// steps.
     pub fn len(&self) -> usize {
         self.steps.iter().filter(|step| step.is_operation()).count()
     }
@@ -398,12 +419,14 @@ pub struct Outcome {
     pub renewed: u64,
     /// The result of the last increment.
     pub counter: Option<i64>,
-    /// The previous value for each put and delete by key, in their order, if [`Batch::previous`] asked for it.
+    /// The previous value for each put and delete by key, in their order, if [`Batch::previous`] asked for
+    /// it.
     pub previous: Vec<Option<Bytes>>,
 }
 
 impl Outcome {
-    /// For implementations: turns a failed condition into an error if the batch [`is_ensured`](Batch::is_ensured).
+    /// For implementations: turns a failed condition into an error if the batch
+    /// [`is_ensured`](Batch::is_ensured).
     ///
     /// # Errors
     ///

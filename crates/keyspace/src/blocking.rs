@@ -1,4 +1,10 @@
 //! Blocking calls for threads that have no runtime, or that may block it.
+//!
+//! `wait` is a minimal executor. It polls a future, and parks the thread until the future's waker unparks it.
+//! `wait_for` adds a time limit, and `Blocking` turns a stream into an iterator.
+//!
+//! Creating a waker allocates, so each thread keeps one in `SPARE_WAKER`. A wait takes that waker, and puts
+//! it back at its end.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -9,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt as _};
 
+/// A waker that unparks a thread.
 struct Unpark(Thread);
 
 impl Wake for Unpark {
@@ -18,18 +25,22 @@ impl Wake for Unpark {
 }
 
 thread_local! {
-    static WAKER: Cell<Option<Waker>> = const { Cell::new(None) };
+    static SPARE_WAKER: Cell<Option<Waker>> = const { Cell::new(None) };
 }
 
-/// The waker of this thread, for the time of one wait. A closure on the thread's storage would copy each result
-/// several times.
+/// The waker of this thread, taken out of `SPARE_WAKER` for the time of one wait. The drop puts it back, and
+/// only the drop leaves `None` here.
+///
+/// This is a guard because polling inside a closure of `LocalKey::with` would copy each result several times.
 struct ThreadWaker(Option<Waker>);
 
 impl ThreadWaker {
-    /// A nested wait, or one in a thread that is ending, gets a new waker.
+    /// Takes the spare waker, or creates one. There is no spare in the first wait of a thread, in a nested
+    /// wait, and in a thread that is ending.
     #[inline]
     fn take() -> Self {
-        Self(Some(WAKER.try_with(Cell::take).ok().flatten().unwrap_or_else(new_waker)))
+        let spare = SPARE_WAKER.try_with(Cell::take).ok().flatten();
+        Self(Some(spare.unwrap_or_else(new_waker)))
     }
 
     #[inline]
@@ -41,7 +52,8 @@ impl ThreadWaker {
 impl Drop for ThreadWaker {
     #[inline]
     fn drop(&mut self) {
-        WAKER.try_with(|spare| spare.set(self.0.take())).ok();
+        // This fails only in a thread that is ending, which needs no spare.
+        SPARE_WAKER.try_with(|spare| spare.set(self.0.take())).ok();
     }
 }
 
@@ -63,7 +75,8 @@ pub fn wait<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// Like [`wait`], but gives up after `time`. Pass a pinned reference to try again later.
+/// Like [`wait`], but returns `None` after `time`. To wait for the same future again later, pass a pinned
+/// reference to it.
 pub fn wait_for<F: Future>(future: F, time: Duration) -> Option<F::Output> {
     let mut future = pin!(future);
     let waker = ThreadWaker::take();
@@ -72,11 +85,13 @@ pub fn wait_for<F: Future>(future: F, time: Duration) -> Option<F::Output> {
         if let Poll::Ready(output) = future.as_mut().poll(&mut waker.context()) {
             return Some(output);
         }
-        let left = time.saturating_sub(began.get_or_insert_with(Instant::now).elapsed());
-        if left.is_zero() {
+        // The clock starts only here, so a future that is ready at once costs no read of the clock.
+        let waited = began.get_or_insert_with(Instant::now).elapsed();
+        let time_left = time.saturating_sub(waited);
+        if time_left.is_zero() {
             return None;
         }
-        thread::park_timeout(left);
+        thread::park_timeout(time_left);
     }
 }
 

@@ -1,6 +1,8 @@
-//! `BorrowedBatch`: the writes of one call of the five traits, still in the caller's memory.
+//! `BorrowedBatch`: the writes of one call, while their keys and values are still in the caller's memory.
 //!
-//! A directory copies them straight into its commit. Every other place gets them as a [`Batch`].
+//! The traits of `pentad-traits`, such as `StoreEngine` and `KvBackend`, receive their writes as slices.
+//! Their implementations pass these slices to `Keyspace::commit_borrowed`. A directory copies them straight
+//! into its commit, which saves one copy. Every other backend gets an owned [`Batch`] from `to_batch`.
 
 use bytes::Bytes;
 use pentad_traits::BatchOp;
@@ -11,22 +13,34 @@ use crate::batch::{Batch, Expiry};
 #[derive(Clone, Copy, Debug)]
 pub struct BorrowedBatch<'a> {
     pub writes: Writes<'a>,
+    /// Whether the outcome must have the end of the log.
     pub tail: bool,
+    /// Whether the commit takes a sequence even if it changes nothing.
     pub always: bool,
+    /// Whether a key, and an entry that is stored under its hash alone, count as one entry.
     pub merges_hashes: bool,
+    /// Refuses the batch if it adds keys and leaves more live keys than this.
     pub keys_max: Option<u64>,
 }
 
 /// The forms in which the traits receive their writes.
 #[derive(Clone, Copy, Debug)]
 pub enum Writes<'a> {
+    /// One put.
     Put { key: &'a [u8], value: &'a [u8], expiry: Expiry },
+    /// Puts of keys and values.
     PutSlices(&'a [(&'a [u8], &'a [u8])]),
+    /// Puts of keys and values that the caller has as `Bytes`.
     PutBytes(&'a [(Bytes, Bytes)]),
+    /// Puts of values under key hashes, without the keys.
     PutHashed(&'a [(u64, &'a [u8])]),
+    /// Deletes of keys.
     Delete(&'a [&'a [u8]]),
+    /// Deletes of keys, and of the entries that are stored under their hashes alone.
     DeleteWithHashed(&'a [&'a [u8]]),
+    /// Deletes of every entry with one of these hashes.
     DeleteHashed(&'a [u64]),
+    /// Puts and deletes, in order.
     Mixed(&'a [BatchOp]),
 }
 
@@ -50,8 +64,8 @@ impl<'a> BorrowedBatch<'a> {
         Self { writes, tail: false, always: false, merges_hashes: false, keys_max: None }
     }
 
-    /// The batch as an owned [`Batch`]. It copies even `Bytes`, because a backend may keep them, and with them the
-    /// caller's whole buffer.
+    /// The batch as an owned [`Batch`]. This copies even `Bytes`. A backend may keep the keys and values, and
+    /// a clone of `Bytes` would keep the caller's whole buffer alive.
     pub(crate) fn to_batch(self) -> Batch {
         let mut batch = Batch::new();
         batch.tail = self.tail;

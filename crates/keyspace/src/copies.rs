@@ -1,7 +1,13 @@
-//! Moves entries between two keyspaces, in any two backends.
+//! Copies or moves an entry between two keyspaces, in any two backends.
 //!
-//! Invariant: at every moment of a transfer at least one of the two has the entry. An overwrite between the copy and
-//! the delete is not lost, because the delete depends on the version that was copied.
+//! - `copy` reads the entry from the source, and puts it into the target.
+//! - `transfer` makes a durable copy, and then deletes the entry from the source. The delete has the
+//!   condition that the source still has the copied version. If the entry has changed, the transfer copies it
+//!   again.
+//! - `carry` fetches the value for both. It streams a long value into an upload of the target.
+//!
+//! Invariant: at every moment of a transfer, at least one of the two keyspaces has the entry. An overwrite
+//! between the copy and the delete is not lost, because the delete depends on the version that was copied.
 
 use crate::batch::{Batch, Content, Durability, Expect, Outcome};
 use crate::blocking::Blocking;
@@ -10,8 +16,17 @@ use crate::handoff::on_thread;
 use crate::keyspace::{At, Keyspace};
 use crate::view::{Info, Lookup, SHORT_BYTES_MAX, View};
 
-/// A transfer that reads its own copy this often in a row has its source as its target.
-const COPIES_MAX: usize = 100;
+/// If a transfer reads its own copy from the source this often in a row, the source and the target must be
+/// the same store.
+const OWN_COPIES_MAX: usize = 100;
+
+/// One copy of an entry.
+struct Copied {
+    /// The outcome of the commit in the target.
+    outcome: Outcome,
+    /// The version of the entry in the source.
+    info: Info,
+}
 
 /// Copies the entry of `key` with its deadline, and returns the end of the target's log. As in
 /// `AsyncDataStoreWriter`, a key and its hash name one entry.
@@ -21,11 +36,11 @@ const COPIES_MAX: usize = 100;
 /// The errors of both backends. [`ErrorKind::KeyNotFound`] if the key is absent, and
 /// [`ErrorKind::InvalidInput`] if the target is the source.
 pub async fn copy(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> Result<u64> {
-    let copy = async {
-        let copied = put(source, key, target, Durability::Default).await?.ok_or_else(|| missing(source))?;
-        Ok(copied.outcome.tail)
+    let copying = async {
+        let copied = copy_once(source, key, target, Durability::Default).await?;
+        Ok(copied.ok_or_else(|| missing(source))?.outcome.tail)
     };
-    copy.await.map_err(attempted("copy", key, target))
+    copying.await.map_err(attempted("copy", key, target))
 }
 
 /// Like [`copy`], and deletes the entry from `source` when it is durable in `target`.
@@ -34,39 +49,51 @@ pub async fn copy(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> R
 ///
 /// As [`copy`].
 pub async fn transfer(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> Result<u64> {
-    let transfer = async {
-        let mut last: Option<Copied> = None;
-        // A directory and its server have different ids. But there each copy is the next version of the source.
-        let mut own_copies = 0;
-        while own_copies < COPIES_MAX {
-            let Some(Copied { outcome, info }) = put(source, key, target, Durability::Durable).await? else {
-                // If the entry is gone after a copy, another caller has deleted it. The transfer has succeeded then.
-                return last.map(|last| last.outcome.tail).ok_or_else(|| missing(source));
-            };
-            let mut delete = Batch::new();
-            delete.merges_hashes = true;
-            delete.when(key, Expect::Unmodified(info.sequence)).delete(key);
-            if source.commit(delete).await?.applied {
-                return Ok(outcome.tail);
-            }
-            if let Some(last) = &last {
-                if last.info.sequence == info.sequence {
-                    let text = "the entry is stored under its hash alone, and the source needs version 0.1.2 to give \
-                                it up; both stores have it";
-                    return Err(Error::new(ErrorKind::Unsupported, text));
-                }
-                let is_own_copy =
-                    last.outcome.sequence == Some(info.sequence) && last.info.checksum == info.checksum;
-                own_copies = if is_own_copy { own_copies + 1 } else { 0 };
-            }
-            last = Some(Copied { outcome, info });
-        }
-        Err(Error::new(ErrorKind::InvalidInput, "the source and the target are the same store"))
-    };
-    transfer.await.map_err(attempted("transfer", key, target))
+    copy_and_delete(source, key, target).await.map_err(attempted("transfer", key, target))
 }
 
-/// A value of `view`, ready for a batch of `target`. A long value is uploaded in bounded memory, by another thread.
+/// The work of `transfer`. Each pass of the loop makes one copy, and tries to delete the copied version.
+async fn copy_and_delete(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> Result<u64> {
+    let mut previous_copy: Option<Copied> = None;
+    // `copy_once` cannot always tell that the source is the target: a directory and its server have different
+    // ids. Each copy then overwrites the source and fails the delete, so this count ends the loop.
+    let mut own_copies = 0;
+    while own_copies < OWN_COPIES_MAX {
+        let Some(Copied { outcome, info }) = copy_once(source, key, target, Durability::Durable).await?
+        else {
+            return match previous_copy {
+                // Another caller has deleted the entry after it was copied, so the transfer has succeeded.
+                Some(previous) => Ok(previous.outcome.tail),
+                None => Err(missing(source)),
+            };
+        };
+        let mut delete = Batch::new();
+        delete.merges_hashes = true;
+        delete.when(key, Expect::Unmodified(info.sequence)).delete(key);
+        let is_deleted = source.commit(delete).await?.applied;
+        if is_deleted {
+            return Ok(outcome.tail);
+        }
+
+        if let Some(previous) = &previous_copy {
+            // The condition has failed twice on an unchanged entry. So the source ignores `merges_hashes`,
+            // and its condition does not find the entry.
+            if previous.info.sequence == info.sequence {
+                let text = "the entry is stored under its hash alone, and the source needs version 0.1.2 to give \
+                            it up; both stores have it";
+                return Err(Error::new(ErrorKind::Unsupported, text));
+            }
+            let is_own_copy =
+                previous.outcome.sequence == Some(info.sequence) && previous.info.checksum == info.checksum;
+            own_copies = if is_own_copy { own_copies + 1 } else { 0 };
+        }
+        previous_copy = Some(Copied { outcome, info });
+    }
+    Err(Error::new(ErrorKind::InvalidInput, "the source and the target are the same store"))
+}
+
+/// Reads a value of `view` and its metadata, so that a batch of `target` can put the value. `None` if the
+/// entry is absent. A long value is uploaded in bounded memory, by another thread.
 ///
 /// # Errors
 ///
@@ -82,7 +109,7 @@ pub async fn carry(
     }
     let Some(pieces) = view.pieces(lookup).await? else { return Ok(None) };
     let mut upload = target.upload()?;
-    let staged = on_thread("pentad-copy", move |caller| {
+    let started = on_thread("pentad-copy", move |caller| {
         for piece in Blocking(pieces) {
             if caller.is_gone() {
                 return Err(Error::new(ErrorKind::Other, "the caller cancelled the copy"));
@@ -91,19 +118,14 @@ pub async fn carry(
         }
         upload.finish()
     });
-    Ok(Some((staged?.await??.into(), info)))
-}
-
-/// One copy of an entry.
-struct Copied {
-    /// The outcome of the commit in the target.
-    outcome: Outcome,
-    /// The version of the entry in the source.
-    info: Info,
+    let uploading = started?;
+    // The outer error is a panic of the thread, and the inner error is a failed read or upload.
+    let staged = uploading.await??;
+    Ok(Some((staged.into(), info)))
 }
 
 /// Writes the current entry into `target`. Returns `None` if `source` has no such entry.
-async fn put(
+async fn copy_once(
     source: &dyn Keyspace,
     key: &[u8],
     target: &dyn Keyspace,

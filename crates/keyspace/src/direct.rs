@@ -1,9 +1,17 @@
-//! The direct path of a transaction to a store in this process.
+//! The *direct path*: the traits through which a `Transaction` reaches a store in the same process.
 //!
-//! Such a store answers reads without a future. It takes the drafts of a transaction as they are, and validates them
-//! against the pinned view. Other places get conditions and steps instead.
+//! A transaction buffers its reads and writes in one *draft* for each namespace. With most backends, its
+//! commit turns the drafts into a batch of conditions and operations. A store in this process offers two
+//! shortcuts:
 //!
-//! Invariant: a wrapper of a keyspace or a view does not forward this path, which would bypass it.
+//! - `View::direct` returns a `DirectView`, which answers reads without a future.
+//! - `Keyspace::direct` returns a `DirectKeyspace`, which takes the drafts as they are. The store itself
+//!   *validates* them: it checks that their reads have not changed since the view of the transaction.
+//!
+//! A `Span` is a range of keys, and an `End` is its front or its back.
+//!
+//! Invariant: a wrapper of a keyspace or a view does not forward this path, because the path would bypass the
+//! wrapper.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -16,38 +24,45 @@ use crate::view::{Row, View};
 
 /// The reads of a view that never wait.
 pub trait DirectView: Sync {
+    /// The value of `key`; `None` if the key is absent.
     fn value(&self, key: &[u8]) -> Result<Option<Bytes>>;
 
-    /// `None` if the key is absent, or never expires.
+    /// When `key` expires; `None` if the key is absent, or never expires.
     fn deadline(&self, key: &[u8]) -> Result<Option<u64>>;
 
     /// The rows with their values, and without deadlines.
     fn range(&self, span: &Span) -> Box<dyn DirectRows>;
 
-    /// The store's policy for a buffer of writes.
+    /// How the store wants a draft's buffer of writes to use memory.
     fn memory(&self) -> Memory;
 }
 
-/// A [`Source`](pentad_draft::Source) that never waits.
+/// The rows of a span, readable from both ends. This is a [`Source`](pentad_draft::Source) that never waits.
 pub trait DirectRows: Send {
+    /// The next row from `end`.
     fn next_from(&mut self, end: End) -> Option<Result<Row>>;
 
+    /// Moves `end` past the keys of `gap`. That end has already reached the gap.
     fn seek_past(&mut self, gap: &Span, end: End);
 
-    /// Begins again with the rows of `span`. That span is a part of the first span, so it needs no further rights.
+    /// Begins again with the rows of `span`. That span lies within the span with which the rows were opened,
+    /// so a server need not check the rights of its client again.
     fn restart(&mut self, span: &Span);
 }
 
-/// A keyspace that commits drafts. A change or an expiry of their reads is a conflict.
+/// A keyspace that commits drafts. If a key that a draft has read has changed or expired, the commit is a
+/// conflict.
 pub trait DirectKeyspace: Sync {
     /// Whether `view` belongs to this open store, and to the namespace that has the name `name` now.
     fn can_validate(&self, name: &str, view: &dyn View) -> bool;
 
-    /// Whether the drafts may be [exclusive](Drafts::is_exclusive). If a lock can run out unnoticed, they may not.
+    /// Whether the keyspace takes [exclusive](Drafts::is_exclusive) drafts. It must not if a lock can run out
+    /// unnoticed.
     fn takes_exclusive_drafts(&self) -> bool {
         true
     }
 
+    /// Starts the commit, and returns the future of its outcome.
     fn submit_drafts(&self, drafts: Drafts<'_>) -> Result<BoxFuture<'static, Result<Outcome>>>;
 
     /// Commits on the calling thread, which blocks.
@@ -57,22 +72,25 @@ pub trait DirectKeyspace: Sync {
 /// The commit of a transaction.
 #[derive(Debug)]
 pub struct Drafts<'t> {
-    /// The namespace of the committing keyspace comes first.
+    /// One draft for each namespace. The namespace of the committing keyspace comes first.
     pub namespaces: Vec<NamespaceDraft<'t>>,
     /// Puts that follow the drafts, on other keys.
     pub steps: Vec<Step>,
     pub durability: Durability,
+    /// The id of the turn that this commit ends. A turn makes other writes to its keys wait.
     pub turn: Option<u64>,
     /// Whether the turn is a lock on all these namespaces. An expiry is then no conflict.
     pub is_exclusive: bool,
-    /// Whether a long exclusive transaction fails the commit, instead of holding it back.
+    /// Whether the commit fails instead of waiting, if a long exclusive transaction has locked its keys.
     pub is_impatient: bool,
 }
 
+/// The reads and writes of a transaction in one namespace.
 #[derive(Debug)]
 pub struct NamespaceDraft<'t> {
-    /// A view that the keyspace can validate.
+    /// The view that the transaction has read. [`DirectKeyspace::can_validate`] has accepted it.
     pub view: &'t dyn View,
+    /// The keys and ranges on which the commit depends.
     pub reads: &'t Reads,
     /// The writes, which contain no uploads.
     pub writes: Writes<Content, Expiry>,

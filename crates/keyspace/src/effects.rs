@@ -1,10 +1,21 @@
-//! The effects of a call: which keys it uses, and how.
+//! The *effects* of a call: which keys it uses, and how.
 //!
-//! A message, a batch and the drafts of a transaction each list their effects. A server checks a token against that
-//! list, and sizes a write by it. The queue of turns takes the written keys from it.
+//! An `Effect` is an `Action`, such as a read or a write, on a `Target`, such as a key or a range. A message,
+//! a batch and the drafts of a transaction each list their effects by passing them to a `Visitor`. For
+//! example, a batch with a condition on the version of `a` and a put of `b` lists:
 //!
-//! Invariant: the list has every key that the call changes, or on which its answer depends. The matches have no
-//! wildcards, so a new step does not compile until it names its effects.
+//! ```text
+//! Write    Store       the commit itself
+//! Inspect  Key("a")    the condition
+//! Write    Key("b")    the put
+//! ```
+//!
+//! A server checks a client's token against that list, and computes the size of a write from it.
+//! `written_keys` takes from it the keys for the queue of *turns*, in which a write waits for transactions on
+//! the same keys.
+//!
+//! Invariant: the list has every key that the call changes, or on which its answer depends. The matches have
+//! no wildcards, so a new step does not compile until it names its effects.
 
 use std::ops::Bound;
 
@@ -22,9 +33,10 @@ pub struct Effect<'a> {
     /// The empty name means the main keyspace.
     pub namespace: &'a str,
     pub target: Target<'a>,
-    /// The value that the call carries for this effect; empty if it has none, or if it comes from elsewhere.
+    /// The bytes that the call carries for this effect: the value of a put or of a condition. Empty if there
+    /// is no value, or if the value comes from elsewhere, as in a rename or an upload.
     pub value: &'a [u8],
-    /// Whether the effect may store a value. A delete, a deadline and a turn do not.
+    /// Whether the effect may store a value. A delete, a new deadline and the claim of a turn do not.
     pub stores: bool,
 }
 
@@ -37,9 +49,11 @@ pub enum Action {
     Inspect,
     /// Learns values.
     Read,
+    /// Writes keys, and learns no values.
     Write,
     /// Writes keys, and learns their values.
     Update,
+    /// Manages the store or the cluster, for example by pruning the log.
     Administer,
 }
 
@@ -63,9 +77,10 @@ pub enum Target<'a> {
     All,
     /// The number of keys in the namespace.
     KeyCount,
-    /// A part of a write that a later call commits. Its effects need their rights now, but change no key yet.
+    /// One part of a write that is sent in several calls, and that a later call commits. The token must
+    /// permit the part's own effects now, although they change no key yet.
     Part(&'a dyn Effects),
-    /// The keys of the parts that earlier calls have staged.
+    /// The keys of the parts that earlier calls have sent. This call does not list them.
     StagedParts,
 }
 
@@ -74,6 +89,7 @@ pub type Visitor<'v> = &'v mut dyn FnMut(Effect<'_>);
 
 /// A call that can list its effects.
 pub trait Effects {
+    /// Passes each effect of the call to `visitor`.
     fn visit(&self, visitor: Visitor<'_>);
 
     /// Turns each write of a [key and its hash](Target::KeyAndHash) into a write of the key alone.
@@ -99,7 +115,7 @@ impl<'a> Effect<'a> {
         Self { action, namespace, target, value: &[], stores: false }
     }
 
-    /// An effect that needs a scope, but no particular key.
+    /// An effect for which a token needs the right to `action`, but no right to any particular key.
     #[inline]
     pub fn on_store(action: Action) -> Self {
         Self::new(action, "", Target::Store)
@@ -111,7 +127,8 @@ impl<'a> Effect<'a> {
         Self::new(Action::Name, namespace, Target::Namespace)
     }
 
-    /// A write selects the namespace of its next steps. The main keyspace always exists, so that reveals nothing.
+    /// The effect of a write that selects the namespace of its next steps. The main keyspace always exists,
+    /// so selecting it reveals nothing.
     pub fn of_selection(namespace: &'a str) -> Self {
         if namespace.is_empty() { Self::on_store(Action::Name) } else { Self::on_namespace(namespace) }
     }
@@ -122,13 +139,15 @@ impl<'a> Effect<'a> {
         Self { value, ..self }
     }
 
+    /// Marks the effect as one that may store a value.
     #[inline]
     #[must_use]
     pub fn storing(self) -> Self {
         Self { stores: true, ..self }
     }
 
-    /// The form that this effect has in a batch that [merges hashes](Batch::merges_hashes).
+    /// The form that this effect has in a batch that [merges hashes](Batch::merges_hashes). There a key also
+    /// reaches the entry under its hash, and a put by hash may reach any key.
     #[must_use]
     pub fn merging_hashes(self) -> Self {
         let target = match self.target {
@@ -144,7 +163,7 @@ impl<'a> Effect<'a> {
         matches!(self.action, Action::Write | Action::Update)
     }
 
-    /// The keys that the effect names and may change.
+    /// The range of keys that the effect may change; `None` if the effect is no write, or names no key.
     pub(crate) fn written_span(&self) -> Option<Span> {
         if !self.is_write() {
             return None;
@@ -166,9 +185,11 @@ impl<'a> Effect<'a> {
 }
 
 impl<'a> Target<'a> {
+    /// The target for the keys between two bounds.
     fn between((start, end): (Bound<&'a [u8]>, Bound<&'a [u8]>)) -> Self {
         match (start, end) {
-            // A prefix of the highest bytes has no key behind it.
+            // If `start` is empty or has only `0xff` bytes, every key from `start` on begins with `start`.
+            // The range is then a prefix.
             (Bound::Included(start), Bound::Unbounded) if start.iter().all(|byte| *byte == u8::MAX) => {
                 Self::Prefix(start)
             }
@@ -200,13 +221,15 @@ impl Effects for Effect<'_> {
     }
 }
 
+/// A closure that passes effects to a visitor can stand in for a call.
 impl<F: Fn(Visitor<'_>)> Effects for F {
     fn visit(&self, visitor: Visitor<'_>) {
         self(visitor);
     }
 }
 
-/// The effects that a commit has apart from its steps.
+/// Lists the effects that a commit has apart from its steps. Previous values let the caller learn values, and
+/// a limit on the keys lets it learn about their number.
 #[inline]
 pub fn visit_commit(wants_previous: bool, keys_max: Option<u64>, visitor: Visitor<'_>) {
     visitor(Effect::on_store(if wants_previous { Action::Update } else { Action::Write }));
@@ -217,7 +240,8 @@ pub fn visit_commit(wants_previous: bool, keys_max: Option<u64>, visitor: Visito
 
 /// The effects of a batch that the main keyspace commits.
 impl Effects for Batch {
-    // Every served batch is sized by its effects. Inlined, that needs no indirect call for each step.
+    // A server computes the size of every batch from its effects. Inlining saves an indirect call of the
+    // visitor for each step.
     #[inline(always)]
     fn visit(&self, visitor: Visitor<'_>) {
         visit_commit(self.previous, self.keys_max, visitor);
@@ -235,6 +259,7 @@ impl Effects for Batch {
 }
 
 impl Batch {
+    /// Lists the effects of the steps, if the keyspace with the name `namespace` commits the batch.
     #[inline(always)]
     pub(crate) fn visit_steps(&self, namespace: &str, visitor: Visitor<'_>) {
         if self.merges_hashes {
@@ -246,7 +271,8 @@ impl Batch {
 }
 
 impl Drafts<'_> {
-    /// Lists the effects of the drafts, whose namespaces have these `names`. Their reads count as conditions.
+    /// Lists the effects of a transaction's drafts, which are its buffered reads and writes in each
+    /// namespace. `names` has the name of each draft's namespace. The reads count as conditions.
     pub fn visit(&self, names: &[&str], visitor: Visitor<'_>) {
         assert_eq!(names.len(), self.namespaces.len(), "each draft needs the name of its namespace");
         visitor(Effect::on_store(Action::Write));
@@ -255,13 +281,16 @@ impl Drafts<'_> {
             if !draft.reads.is_empty() {
                 visitor(Effect::on_store(Action::Inspect));
             }
-            let reads = draft.reads.spans(false).map(|span| (Action::Inspect, span));
+            // Of each range, only the part on which the commit depends counts.
+            let has_whole_ranges = false;
+            let reads = draft.reads.spans(has_whole_ranges).map(|span| (Action::Inspect, span));
             let writes = draft.writes.spans().map(|span| (Action::Write, span));
             for (action, span) in reads.chain(writes).filter(|(_, span)| !span.is_empty()) {
                 let effect = Effect::new(action, namespace, Target::between(Cut::borrowed_bounds(&span)));
                 visitor(Effect { stores: effect.is_write(), ..effect });
             }
         }
+        // The further steps follow the drafts, so they begin in the namespace of the last draft.
         visit_steps(names.last().unwrap_or(&""), &self.steps, visitor);
     }
 }

@@ -1,4 +1,8 @@
-//! The error type of every backend, and its conversions to the errors of the five traits.
+//! `Error`: the error type of every backend.
+//!
+//! An error has a coarse `ErrorKind` for programs, a message for people, and optionally the backend's own
+//! error as its cause. The second half of the file converts it to the error types of the traits in
+//! `pentad-traits`: `io::Error`, `String`, `KvError` and `ClientApiError`.
 //!
 //! Invariant: a write with an unknown outcome is never reported as not applied.
 
@@ -59,13 +63,17 @@ pub enum ErrorKind {
 #[derive(Clone)]
 pub struct Error(Box<Inner>);
 
+/// The fields of an `Error`. They are boxed, so that a `Result` stays small.
 #[derive(Clone)]
 struct Inner {
     kind: ErrorKind,
     text: Arc<str>,
     is_outcome_unknown: bool,
+    /// The kind of the failed system call's error. The conversions use it to refine `ErrorKind::Io`.
     io_kind: Option<io::ErrorKind>,
+    /// The backend's own error.
     cause: Option<Arc<dyn std::error::Error + Send + Sync>>,
+    /// If this is set, the conversion to `ClientApiError` returns it as it is.
     for_client_api: Option<ClientApiError>,
 }
 
@@ -148,8 +156,8 @@ impl fmt::Debug for Error {
 }
 
 impl std::error::Error for Error {
-    /// The [`io::Error`] of a failed system call, or the source of the backend's error. The backend's error itself is left
-    /// out, because it has the same message; [`Error::cause`] returns it.
+    /// The [`io::Error`] of a failed system call, or the source of the backend's error. The backend's error
+    /// itself is left out, because it has the same message; [`Error::cause`] returns it.
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         let cause = self.0.cause.as_deref()?;
         if cause.is::<io::Error>() { Some(cause) } else { cause.source() }
@@ -158,8 +166,9 @@ impl std::error::Error for Error {
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {
+        // An `io::Error` that was made from this type converts back to the original.
         let error = match error.downcast::<Self>() {
-            Ok(own) => return own,
+            Ok(original) => return original,
             Err(error) => error,
         };
         let kind = match error.kind() {
@@ -212,38 +221,43 @@ impl From<Error> for KvError {
 
 impl From<Error> for ClientApiError {
     fn from(mut error: Error) -> Self {
-        if let Some(error) = error.0.for_client_api.take() {
-            return error;
+        if let Some(prepared) = error.0.for_client_api.take() {
+            return prepared;
         }
         let message = || error.to_string();
+        // One closure for each of three variants of `ClientApiError`. `Business` is a refusal of the request.
         let network =
             |code| Self::Network { code, message: message(), retry_after_ms: None, leader_hint: None };
-        let failed = |code| Self::Storage { code, message: message() };
-        let refused = |code, action: Option<&str>| Self::Business {
+        let storage = |code| Self::Storage { code, message: message() };
+        let business = |code, required_action: Option<&str>| Self::Business {
             code,
             message: message(),
-            required_action: action.map(str::to_owned),
+            required_action: required_action.map(str::to_owned),
         };
         match error.kind() {
+            // This arm comes first: a timeout tells the caller that the write may have been applied.
             _ if error.is_outcome_unknown() => network(ErrorCode::ConnectionTimeout),
-            // d-engine reports a store that is shutting down as a network error.
+            // `ClientApi` comes from d-engine, which reports a store that is shutting down as a network
+            // error.
             ErrorKind::Unavailable | ErrorKind::Closed => network(ErrorCode::ConnectionTimeout),
             ErrorKind::InvalidInput
             | ErrorKind::WrongType
             | ErrorKind::LimitExceeded
             | ErrorKind::ConditionFailed
             | ErrorKind::PermissionDenied
-            | ErrorKind::Unsupported => refused(ErrorCode::InvalidRequest, None),
-            ErrorKind::Conflict => refused(ErrorCode::RetryRequired, None),
-            ErrorKind::NotRetained => refused(ErrorCode::StaleOperation, None),
-            ErrorKind::ReadOnly => refused(ErrorCode::InvalidRequest, Some("open the store for writing")),
-            ErrorKind::KeyNotFound => failed(ErrorCode::KeyNotExist),
-            ErrorKind::DiskFull => failed(ErrorCode::DiskFull),
-            ErrorKind::Damaged | ErrorKind::NotAStore => failed(ErrorCode::DataCorruption),
+            | ErrorKind::Unsupported => business(ErrorCode::InvalidRequest, None),
+            ErrorKind::Conflict => business(ErrorCode::RetryRequired, None),
+            ErrorKind::NotRetained => business(ErrorCode::StaleOperation, None),
+            ErrorKind::ReadOnly => business(ErrorCode::InvalidRequest, Some("open the store for writing")),
+            ErrorKind::KeyNotFound => storage(ErrorCode::KeyNotExist),
+            ErrorKind::DiskFull => storage(ErrorCode::DiskFull),
+            ErrorKind::Damaged | ErrorKind::NotAStore => storage(ErrorCode::DataCorruption),
             ErrorKind::Io if error.0.io_kind == Some(io::ErrorKind::PermissionDenied) => {
-                failed(ErrorCode::StoragePermissionDenied)
+                storage(ErrorCode::StoragePermissionDenied)
             }
-            ErrorKind::Io | ErrorKind::StoreNotFound | ErrorKind::Locked => failed(ErrorCode::StorageIoError),
+            ErrorKind::Io | ErrorKind::StoreNotFound | ErrorKind::Locked => {
+                storage(ErrorCode::StorageIoError)
+            }
             ErrorKind::Other => {
                 Self::General { code: ErrorCode::General, message: message(), required_action: None }
             }
@@ -253,14 +267,19 @@ impl From<Error> for ClientApiError {
 
 /// A key for a message: in quotes, escaped, and cut after 64 bytes.
 pub fn escape_key(key: &[u8]) -> String {
-    const SHOWN: usize = 64;
+    const SHOWN_BYTES_MAX: usize = 64;
     let mut shown = String::new();
-    for &byte in &key[..key.len().min(SHOWN)] {
+    for &byte in &key[..key.len().min(SHOWN_BYTES_MAX)] {
         match byte {
             b'\\' | b'"' => shown.extend(['\\', char::from(byte)]),
+            // Printable ASCII.
             0x20..=0x7e => shown.push(char::from(byte)),
             _ => write!(shown, "\\x{byte:02x}").expect("a string takes any text"),
         }
     }
-    if key.len() > SHOWN { format!("\"{shown}\" … ({} bytes)", key.len()) } else { format!("\"{shown}\"") }
+    if key.len() > SHOWN_BYTES_MAX {
+        format!("\"{shown}\" … ({} bytes)", key.len())
+    } else {
+        format!("\"{shown}\"")
+    }
 }

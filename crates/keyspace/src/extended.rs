@@ -1,8 +1,14 @@
-//! The types that grow. [`Step`], [`Scan`] and [`Status`] cannot, because programs name all their members.
+//! The extensible forms of a step, a scan and a status.
 //!
-//! Invariant: no implementation ignores an addition that it does not know. These types reach it only through
-//! provided methods, whose defaults express each addition in older calls or refuse it as unsupported. The patterns
-//! here have no wildcards, so an addition does not compile until its default exists.
+//! [`Step`], [`Scan`] and [`Status`] are exhaustive: programs name all their variants and fields, so an
+//! addition would break those programs. New features therefore go into the non-exhaustive types of this file,
+//! each of which wraps its basic type.
+//!
+//! A backend meets these types only in provided methods of its traits, such as `Keyspace::commit_extended`.
+//! The default of such a method expresses each addition in older calls, or refuses it as unsupported.
+//!
+//! Invariant: no backend ignores an addition that it does not know. The patterns here have no wildcards, so
+//! an addition does not compile until its default exists.
 
 use std::future::ready;
 
@@ -32,6 +38,7 @@ impl TryFrom<ExtendedStep> for Step {
     fn try_from(step: ExtendedStep) -> Result<Self> {
         Ok(match step {
             ExtendedStep::Basic(step) => step,
+            // A range without keys has no key that is newer than `since`, so any sequence would do.
             ExtendedStep::WhenEmpty(range) => Self::WhenRange { range, keys: 0, since: 0 },
         })
     }
@@ -54,12 +61,19 @@ impl From<Scan> for ExtendedScan {
 }
 
 impl ExtendedScan {
-    /// For implementations: the rows, through [`View::scan`].
+    /// For implementations: serves the request through [`View::scan`], by reading the skipped rows and
+    /// dropping them.
     pub fn emulate(self, view: &(impl View + ?Sized)) -> Items<Row> {
         let Self { basic, skip } = self;
         let rows = view.scan(Scan { limit: basic.limit.saturating_add(skip), ..basic });
-        let mut skipped = 0..skip;
-        rows.try_filter(move |_| ready(skipped.next().is_none())).boxed()
+        let mut rows_to_skip = skip;
+        // Errors pass the filter, and do not count as skipped rows.
+        let after_skip = rows.try_filter(move |_| {
+            let is_kept = rows_to_skip == 0;
+            rows_to_skip = rows_to_skip.saturating_sub(1);
+            ready(is_kept)
+        });
+        after_skip.boxed()
     }
 }
 

@@ -1,4 +1,11 @@
-//! `Files`: the maintenance of a store whose files this process has. A server offers it to operators.
+//! `Files`: the statistics, the maintenance and the backups of a store whose files are in this process.
+//!
+//! A server gets the trait from `Keyspace::files`, and offers these calls to its operators.
+//! `pentad-local-backend` implements it for a directory. The structs after the trait repeat the engine's
+//! reports, because this crate does not depend on the engine.
+//!
+//! A *segment* is one file of entries. A *size bound* is an optional limit on the bytes of a store's live
+//! entries. At the bound, the store either refuses puts or evicts entries.
 
 use std::fmt::Display;
 use std::ops::ControlFlow;
@@ -11,179 +18,217 @@ use crate::keyspace::{Consistency, Keyspace};
 use crate::range::KeyRange;
 use crate::watch::{Watch, WatchRequest};
 
-/// Takes the bytes that are done and their total, and says whether to continue.
+/// Follows the progress of a long task. It gets the bytes that are done and the total bytes, and says whether
+/// the task should continue.
 pub type Observer<'o> = &'o mut dyn FnMut(u64, u64) -> ControlFlow<()>;
 
-/// A store whose files this process has. Its reads are ready at once, and always see the newest commit. The methods of
-/// this trait block.
+/// A store whose files this process has. The reads of such a store are ready at once, and always see the
+/// newest commit. The methods of this trait block.
 pub trait Files: Send + Sync {
-    /// Identifies the history of the store. It outlasts a restart, but not a restore.
+    /// An id of the history of the store. It stays the same after a restart, and changes with a restore.
     fn incarnation(&self) -> [u8; 16];
 
     /// The time of the last restore from a backup.
     fn restored_at(&self) -> Option<u64>;
 
-    /// The time of the store on the wall clock.
+    /// The store's current time, converted to the wall clock. Like all times here, it is in nanoseconds since
+    /// 1970-01-01 UTC.
     fn time(&self) -> u64;
 
-    /// The live keys of the main keyspace.
+    /// The number of live keys in the main keyspace.
     fn keys(&self) -> u64;
 
-    /// A watch of the keys in `range`, whose polls yield after a short time. With `in_parts`, a large commit may come
-    /// in several events. [`Watch::resume_at`] then passes the commit with the last of them.
+    /// A watch for a server, of the keys in `range`. Its polls yield after a short time, so that other calls
+    /// can run.
+    ///
+    /// With `in_parts`, a large commit may come in several events. [`Watch::resume_at`] then moves past the
+    /// commit only with the last of those events.
     fn served_watch(&self, request: WatchRequest, range: KeyRange, in_parts: bool) -> Result<Box<dyn Watch>>;
 
     /// Whether a view of this commit would wait for a replay of the log.
     fn needs_replay(&self, sequence: u64) -> bool;
 
-    /// Fails with `KeyNotFound` if this namespace has replaced one of the same name since the commit.
+    /// Fails with `KeyNotFound` if a namespace of this name was dropped after the commit `sequence`, and this
+    /// namespace has taken the name.
     fn check_not_recreated(&self, sequence: u64) -> Result<()>;
 
-    /// Fails if the store is read-only, closed or poisoned.
+    /// Fails if the store is read-only or closed, or if it refuses writes after a failed write or sync.
     fn check_writable(&self) -> Result<()>;
 
-    /// The setting that ends the undo of a range delete early, in words. It never waits.
+    /// For a message: the setting, if any, that shortens the time in which a range delete can be undone. The
+    /// call never waits.
     fn undo_limit(&self) -> Option<String>;
 
     /// Measures the disk.
     fn disk_space(&self) -> DiskSpace;
 
-    /// The size at its last measurement; `None` without a size bound. It never waits.
+    /// The size of the store at its last measurement; `None` without a size bound. The call never waits.
     fn size(&self) -> Option<SizeReport>;
 
     /// Brings [`Files::size`] up to date. Waits for a running commit.
     fn measure_size(&self) -> Result<()>;
 
-    /// Keeps other servers out until the result is dropped. Fails if the store has a server, or if another writer
-    /// overrides its options.
+    /// Keeps other servers out until the result is dropped. Fails if the store has a server, or if another
+    /// writer overrides its options.
     fn lock_for_server(&self) -> Result<Box<dyn Send>>;
 
     /// Fails while another writer overrides an option of this handle.
     fn check_options(&self) -> Result<()>;
 
-    /// Visits every segment.
+    /// The statistics of the store. The call visits every segment.
     fn report(&self) -> Report;
 
-    /// Passes the name, the description and the value of each metric.
+    /// Calls `add` with the name, the description and the value of each metric.
     fn metrics(&self, add: &mut dyn FnMut(&'static str, &str, &dyn Display));
 
+    /// Compacts the store.
     fn compact(&self, observer: Observer<'_>) -> Result<Compacted>;
 
+    /// Reads the segments, and reports their damage.
     fn verify(&self, observer: Observer<'_>) -> Result<Verified>;
 
-    /// A backup of this moment. Compactions wait until it is dropped.
+    /// Lends the files for a backup of this moment. Compactions wait until the result is dropped.
     fn lend_backup(&self) -> Result<Arc<dyn BackupFiles>>;
 
-    /// Keeps the log from the segment `copied` on for a continuous backup. Returns whether the log has that segment.
+    /// Asks compaction to keep the log from the segment with the id `copied` on, for the continuous backup
+    /// with the name `backup`. Returns whether the log still has that segment.
     fn hold_log(&self, backup: &str, copied: u64) -> bool;
 }
 
 /// The record of a backup, and the segments that it names.
 pub trait BackupFiles: Send + Sync {
+    /// The encoded description of the backup.
     fn record(&self) -> &[u8];
 
-    /// `None` if the backup has no such segment.
+    /// The length in bytes of the segment with this name; `None` if the backup has no such segment.
     fn length(&self, segment: &str) -> Option<u64>;
 
-    /// Fills `buffer` from a segment that has a [length](Self::length).
+    /// Fills `buffer` from the offset `at` of a segment. The segment must have a [length](Self::length).
     fn read(&self, segment: &str, at: u64, buffer: &mut [u8]) -> Result<()>;
 }
 
 /// The progress of a continuous backup, for [`Files::hold_log`].
 #[derive(Clone, Debug)]
 pub struct LogHold {
+    /// The name of the backup.
     pub backup: String,
+    /// The id of the first segment that the store should keep.
     pub copied_segment: u64,
 }
 
 /// A backup whose files still belong to their store.
 pub struct LentFiles {
     pub files: Arc<dyn BackupFiles>,
-    /// The id of the cluster, or the incarnation of a plain store.
+    /// The id of the cluster, or the [incarnation](Files::incarnation) of a store outside a cluster.
     pub owner: Bytes,
     /// The ids that the cluster had before its recoveries.
     pub former_owners: Vec<Bytes>,
 }
 
+/// The result of [`Files::disk_space`].
 #[derive(Clone, Copy, Debug)]
 pub struct DiskSpace {
-    /// Includes the reserve of the store.
+    /// The free bytes on the disk, including the store's reserve; `None` if the system does not report them.
     pub free_bytes: Option<u64>,
-    /// The store refuses puts while less is free.
+    /// The part of the free bytes that the store keeps for deletes and compaction. Puts must leave it free.
     pub kept_bytes: u64,
+    /// Whether the store refuses puts for lack of space.
     pub is_full: bool,
 }
 
-/// Every refusal at a size bound has these words, also that of an older node. Its kind is that of a full disk.
+/// The words in the message of every refusal at a size bound, also from an older node. Such an error has the
+/// kind `DiskFull`, so only these words tell it from a full disk.
 pub const SIZE_REFUSAL: &str = "has reached its size bound";
 
-/// A store with a size bound.
+/// The state of a store with a size bound.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SizeReport {
+    /// The bytes of the live entries.
     pub bytes: u64,
+    /// The size bound.
     pub bytes_max: u64,
+    /// Whether the store evicts entries at the bound, instead of refusing puts.
     pub evicts: bool,
-    /// The evictions that this process has decided.
+    /// The number of entries that this process has evicted.
     pub evicted_entries: u64,
     /// Whether the store still lacks the room for the last write that it refused.
     pub is_refusing: bool,
-    /// The cause and the remedy, if ordinary puts fail. It has no figure.
+    /// The cause and the remedy, if ordinary puts fail. The text contains no numbers.
     pub why_full: Option<&'static str>,
 }
 
+/// The result of [`Files::report`].
 #[derive(Debug, Default)]
 pub struct Report {
     pub keys: u64,
     pub disk_bytes: u64,
+    /// The bytes of entries that readers can still reach, including older versions.
     pub live_bytes: u64,
+    /// The bytes that compaction can free.
     pub dead_bytes: u64,
+    /// The memory of the indexes.
     pub index_bytes: u64,
     pub segments: u64,
+    /// The finished compactions since the store was opened.
     pub compactions: u64,
+    /// Why namespaces cannot be looked up or created; `None` if the list of namespaces is readable.
     pub namespaces_fault: Option<String>,
     /// Sentences for operators.
     pub warnings: Vec<String>,
 }
 
+/// The result of a compaction.
 #[derive(Debug)]
 pub struct Compacted {
     pub segments_before: u64,
     pub segments_after: u64,
     pub bytes_before: u64,
     pub bytes_after: u64,
+    /// The entries that were moved.
     pub entries: u64,
+    /// The segments that were skipped because a value in them fails its checksum.
     pub damaged_segments: u64,
+    /// The log segments that were skipped because they follow a damaged segment. Without damage, these are
+    /// the segments that stay for a continuous backup.
     pub held_back_segments: u64,
 }
 
-/// The reason for segments that a compaction has held back although it found no damage.
+/// The explanation for users if a compaction has held back segments although it found no damage.
 pub const HELD_FOR_BACKUP: &str = "a continuous backup keeps the log that it has not copied yet; try again after its \
     next round. Deleted entries stay in the files until then. A server keeps that log for an hour after a backup has stopped";
 
+/// The result of [`Files::verify`]: how much it has read, and the damage that it has found.
 #[derive(Debug)]
 pub struct Verified {
     pub segments: u64,
+    /// A frame is the checksummed record of one commit.
     pub frames: u64,
     pub entries: u64,
     pub bytes: u64,
     pub damage: Vec<Damage>,
 }
 
+/// One damaged spot in a file.
 #[derive(Debug)]
 pub struct Damage {
     pub file: String,
     pub offset: u64,
+    /// The affected commit, if it is known.
     pub sequence: Option<u64>,
+    /// The key whose value is affected, if the key itself is readable.
     pub key: Option<Bytes>,
+    /// A description of the damage.
     pub what: String,
 }
 
-/// The number of entries in all namespaces.
+/// The number of entries in the main keyspace and in all namespaces, except the internal catalog of tables.
 pub async fn all_entries(keyspace: &dyn Keyspace) -> Result<u64> {
     let mut entries = 0;
     let names = keyspace.namespaces(Consistency::Eventual).await?.of_users().names;
+    let create = false;
+    // The empty name means the main keyspace.
     for name in names.iter().map(String::as_str).chain([""]) {
-        if let Some(namespace) = keyspace.namespace(name, false).await? {
+        if let Some(namespace) = keyspace.namespace(name, create).await? {
             entries += namespace.status(Consistency::Eventual).await?.entries;
         }
     }

@@ -1,7 +1,14 @@
 //! Runs work that waits for the disk on a separate thread, and returns its result as a future.
 //!
+//! `on_thread` starts the thread, and creates two handles of one shared state:
+//!
+//! - The `Handoff` is the future. Its poll takes the result, or leaves a waker.
+//! - The `Caller` belongs to the thread. Its drop marks the end of the work and wakes the future, also after
+//!   a panic.
+//!
 //! Invariant: polling never blocks, and every future completes, even if the work panics. Dropping the future
-//! does not stop the thread, but the thread can find out, and its result is dropped.
+//! does not stop the thread. The work can notice the drop through `Caller::is_gone`, and its result is
+//! discarded.
 
 use std::io;
 use std::pin::Pin;
@@ -13,6 +20,7 @@ use std::thread;
 #[derive(Debug)]
 pub struct Handoff<T> {
     shared: Arc<Shared<T>>,
+    /// The name of the thread, for the error after a panic.
     name: &'static str,
 }
 
@@ -64,6 +72,7 @@ pub fn on_thread<T: Send + 'static>(
 impl<T> Caller<T> {
     /// Whether the caller has dropped the future.
     pub fn is_gone(&self) -> bool {
+        // Only the `Handoff` and this `Caller` refer to the shared state.
         Arc::strong_count(&self.shared) == 1
     }
 }
@@ -108,12 +117,14 @@ mod tests {
 
     #[test]
     fn the_result_arrives_whether_it_is_there_before_the_poll_or_after() {
+        // The work cannot finish until it is released, so the poll may come first.
         let (release, released) = mpsc::channel::<()>();
         let late = on_thread("late", move |_| released.recv().map(|()| 1)).unwrap();
         let waiter = std::thread::spawn(move || wait(late));
         release.send(()).unwrap();
         assert_eq!(waiter.join().unwrap().unwrap(), Ok(1));
 
+        // The wait begins only when the work is at its end, so the result may come first.
         let (ending, ended) = mpsc::channel::<()>();
         let early = on_thread("early", move |_| {
             drop(ending);
@@ -135,6 +146,8 @@ mod tests {
     fn the_work_learns_that_its_caller_is_gone() {
         let (report, reports) = mpsc::channel();
         let (ask, asked) = mpsc::channel::<()>();
+        // The work reports `is_gone` twice: before the future is dropped, and when it is asked after the
+        // drop.
         let handoff = on_thread("abandoned", move |caller| {
             report.send(caller.is_gone()).unwrap();
             asked.recv().unwrap();

@@ -1,17 +1,26 @@
-//! `Keyspace`: the trait that every backend implements.
+//! `Keyspace`: the trait that every backend implements. A keyspace is the main set of keys of a store, or one
+//! of its named *namespaces*.
 //!
-//! The code of each place is in its module `keyspace`. A node gets its keyspace from `guest/` of the server.
+//! The file first declares the types that the methods take and return, and then the trait. Its core is three
+//! calls: `view` gives a consistent state to read, `commit` applies a batch atomically, and `watch` streams
+//! the changes. Many other methods have defaults that build on these.
 //!
-//! The engine lies below the trait, so its `transact` and `page` are its own. A call through the trait
-//! allocates a future. So `LocalBackend` bypasses it, and so do the gets and ranges of `pentad-any` on a
-//! directory.
+//! A *sequence* is the number of a commit. The *batch log* is the recent part of the log, whose commits can
+//! be read by sequence. A commit is *retained* while the batch log has it.
 //!
-//! `pentad-any` implements each call once, for its asynchronous types. The blocking types wait for that call;
+//! Each backend (a directory, the network client and a bucket) implements the trait in its module `keyspace`.
+//! A node gets its keyspace from `guest/` of the server. Some callers do not go through the trait:
+//!
+//! - The engine lies below the trait, so it has its own `transact` and `page`.
+//! - A call through the trait allocates a future. So `LocalBackend` calls the engine directly, and so do the
+//!   gets and ranges of `pentad-any` on a directory.
+//!
+//! `pentad-any` implements each call once, for its asynchronous types. Its blocking types wait for that call;
 //! `any/src/blocking.rs` generates most of their methods.
 //!
 //! Invariants of every implementation:
-//! - Its futures and streams need no runtime of the caller. Any thread may poll them or [`wait`] for them, also
-//!   a thread of an asynchronous runtime.
+//! - Its futures and streams need no runtime of the caller. Any thread may poll them or [`wait`] for them,
+//!   also a thread of an asynchronous runtime.
 //! - Polling never waits for a sync.
 //! - A failed commit has changed nothing, unless the error says that its outcome is unknown.
 
@@ -42,7 +51,8 @@ pub enum Consistency {
     /// The read sees every commit that was acknowledged before it began.
     #[default]
     Linearizable,
-    /// The read sees every commit that was acknowledged before it began, as long as the leader holds its lease.
+    /// The read sees every commit that was acknowledged before it began, as long as the leader holds its
+    /// lease.
     Lease,
     /// The read may lag behind.
     Eventual,
@@ -73,7 +83,7 @@ pub struct Capabilities {
     pub key_bytes_max: usize,
     /// The longest value that `KvBackend` takes, in bytes.
     pub kv_value_bytes_max: u64,
-    /// The most keys that a write through `KvBackend` may leave.
+    /// The most live keys that the keyspace may have after a write through `KvBackend`.
     pub kv_keys_max: Option<u64>,
 }
 
@@ -98,7 +108,7 @@ pub struct Status {
     pub oldest_commit: Option<u64>,
     /// The oldest commit that [`At::Commit`] can read; `None` if the backend does not report it.
     pub oldest_view: Option<u64>,
-    /// The live entries of this keyspace, prehashed ones included.
+    /// The live entries of this keyspace, including those that are stored under a hash without a key.
     pub entries: u64,
 }
 
@@ -107,12 +117,12 @@ pub struct Status {
 pub struct Namespaces {
     /// The names, in order.
     pub names: Vec<String>,
-    /// The reason why some may be missing, in a damaged store.
+    /// The reason why some names may be missing, in a damaged store.
     pub fault: Option<String>,
 }
 
 impl Namespaces {
-    /// For the front ends: omits the catalog of tables.
+    /// For the front ends: omits the internal namespace that records the types of tables.
     #[doc(hidden)]
     #[must_use]
     pub fn of_users(mut self) -> Self {
@@ -182,14 +192,14 @@ pub trait Upload: Send {
     /// As [`Upload::write`].
     fn finish(self: Box<Self>) -> Result<Staged>;
 
-    /// Whether the upload can take `more_bytes` and finish without blocking. An asynchronous caller then needs no
-    /// other thread.
+    /// Whether the upload can take `more_bytes` and finish without blocking. An asynchronous caller then
+    /// needs no other thread.
     fn stays_in_memory(&self, _more_bytes: usize) -> bool {
         false
     }
 
-    /// Keeps the drop of this upload, or of its value, from waiting for the network. Call it before the first write.
-    /// If the process ends right after such a drop, the pieces stay until they expire.
+    /// Keeps the drop of this upload, or of its value, from waiting for the network. Call it before the first
+    /// write. If the process ends right after such a drop, the pieces stay until they expire.
     fn discard_in_background(&mut self) {}
 }
 
@@ -208,8 +218,9 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// The limits of the backend.
     fn capabilities(&self) -> Capabilities;
 
-    /// Holds a view. It stays readable until it is dropped, whatever is written or pruned meanwhile. In a cluster it
-    /// outlives the node that holds it only while the other nodes retain its commit.
+    /// Takes a view. The view stays readable until it is dropped, whatever is written or pruned meanwhile. In
+    /// a cluster, one node holds the view. If that node fails, the view stays readable only while the other
+    /// nodes retain its commit.
     async fn view(&self, at: At) -> Result<Arc<dyn View>>;
 
     /// The current value. This is cheaper than a view.
@@ -222,13 +233,13 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         self.view(At::Now(consistency)).await?.get_many(lookups).await
     }
 
-    /// The current metadata of an entry. A client saves a round trip this way.
+    /// The current metadata of an entry. Over the network, this saves the round trip for a view.
     async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
         self.view(At::Now(consistency)).await?.info(lookup).await
     }
 
-    /// The current rows, all of one view, and the sequence of that view. A client saves a round trip this
-    /// way.
+    /// The sequence of a current view, and the rows of `scan` in that view. Over the network, this saves the
+    /// round trip for the view.
     async fn scan(&self, scan: Scan, consistency: Consistency) -> Result<(u64, Items<Row>)> {
         let view = self.view(At::Now(consistency)).await?;
         Ok((view.sequence(), view.scan(scan)))
@@ -249,20 +260,22 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         wait(self.commit(batch))
     }
 
-    /// For the five traits: [`Keyspace::commit`]. The commit may begin before the first poll.
+    /// For the traits of `pentad-traits`: [`Keyspace::commit`] of writes that are still in the caller's
+    /// memory. The commit may begin before the first poll.
     #[doc(hidden)]
     fn commit_borrowed(&self, batch: BorrowedBatch<'_>) -> BoxFuture<'_, Result<Outcome>> {
         self.commit(batch.to_batch())
     }
 
-    /// For the five traits: [`Keyspace::commit_blocking`] of writes that are still in the caller's memory.
+    /// For the traits of `pentad-traits`: [`Keyspace::commit_blocking`] of writes that are still in the
+    /// caller's memory.
     #[doc(hidden)]
     fn commit_borrowed_blocking(&self, batch: BorrowedBatch<'_>) -> Result<Outcome> {
         self.commit_blocking(batch.to_batch())
     }
 
-    /// Commits `batch` with `steps` after its own. An implementation converts the steps that it does not know with
-    /// `try_into`, before it writes anything.
+    /// Commits `batch`, with `steps` after the batch's own steps. An implementation converts the steps that
+    /// it does not know with `try_into`, before it writes anything.
     async fn commit_extended(&self, mut batch: Batch, steps: Vec<ExtendedStep>) -> Result<Outcome> {
         for step in steps {
             batch.push(step.try_into()?);
@@ -270,27 +283,33 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         self.commit(batch).await
     }
 
-    /// [`Keyspace::claim`] for `ranges` of this keyspace, and for one second. `None` if there is no turn to be had.
+    /// A simple form of [`Keyspace::claim`]: waits for a turn of one second on `ranges` of this keyspace.
+    /// `None` if the backend grants no turn.
     async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
         let mut keys = KeySet::default();
         for range in ranges {
             keys.add(self.name(), Cut::span(range));
         }
-        match self.claim(&Claim::new(keys, Duration::ZERO, false)).await {
+        // `Claim::new` raises the length to its minimum of one second.
+        let is_lock = false;
+        match self.claim(&Claim::new(keys, Duration::ZERO, is_lock)).await {
             Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
-            granted => Ok(granted?.map(|(turn, _)| turn)),
+            granted => Ok(granted?.map(|(turn, _is_lock)| turn)),
         }
     }
 
-    /// Queues a transaction that has lost a conflict, and returns when it is its turn. Other writes to the claimed
-    /// keys then wait for its commit, at most for the length of the claim. A lost turn costs only another run.
+    /// Queues a transaction that has lost a conflict, and returns when it is its turn. Other writes to the
+    /// claimed keys then wait for its commit, at most for the length of the claim. If the transaction loses
+    /// its turn, it may conflict and run once more, but it stays correct.
     ///
-    /// The flag says whether the turn is a lock, so that its commit may have a [fence](pentad_turns::FENCE).
+    /// The returned flag says whether the turn is a *lock*. A commit under a lock may have a
+    /// [fence](pentad_turns::FENCE): one condition that holds while the lock is intact, in place of its
+    /// conditions on keys that may expire.
     async fn claim(&self, _claim: &Claim) -> Result<Option<(Turn, bool)>> {
         Err(Error::new(ErrorKind::Unsupported, format!("{} takes no claims", self.place())))
     }
 
-    /// Begins a value of any length.
+    /// Begins the upload of a value of any length.
     ///
     /// # Errors
     ///
@@ -303,11 +322,12 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// Streams changes. Commits that are acknowledged after the call returns are among them.
     async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>>;
 
-    /// The retained commits from `from` to the newest one, also those that changed no key here. Their changes need
-    /// not have deadlines.
+    /// The retained commits from the sequence `from` to the newest one, including those that changed no key
+    /// of this keyspace. A backend may leave the deadlines out of their changes.
     async fn commits(&self, from: u64) -> Result<Items<Commit>>;
 
-    /// The pairs that a commit wrote, in its order; `None` if the batch log does not have it.
+    /// The keys and values that a commit wrote, in its order; `None` if the batch log does not have the
+    /// commit.
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>>;
 
     /// Drops the commits before `before` from the batch log, and returns their number.
@@ -330,8 +350,9 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// The bytes that one copy of the whole store takes.
     async fn stored_bytes(&self) -> Result<u64>;
 
-    /// The namespace `name` of the same store, or the main keyspace if the name is empty. Creates a missing
-    /// namespace if `create` is set, which takes no sequence, and returns `None` for it otherwise.
+    /// The namespace `name` of the same store, or the main keyspace if the name is empty. If the namespace is
+    /// missing, the call creates it with `create`, and returns `None` without. Creating a namespace takes no
+    /// sequence.
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>>;
 
     /// The namespace `name`, if a read with this consistency finds it.
@@ -340,7 +361,8 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         name: &str,
         _consistency: Consistency,
     ) -> Result<Option<Arc<dyn Keyspace>>> {
-        self.namespace(name, false).await
+        let create = false;
+        self.namespace(name, create).await
     }
 
     /// The namespaces of the store.
@@ -361,7 +383,8 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         Err(Error::new(ErrorKind::Unsupported, text))
     }
 
-    /// Lends the files of a backup of this moment, and blocks meanwhile. A continuous backup passes its `hold`.
+    /// Lends the files for a backup of this moment. The call blocks. A continuous backup passes a `hold`,
+    /// which asks the store to keep the part of the log that the backup has not copied yet.
     #[doc(hidden)]
     fn lend_files(&self, hold: Option<crate::files::LogHold>) -> Result<crate::files::LentFiles> {
         let Some(files) = self.files() else {
@@ -375,8 +398,9 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         Ok(crate::files::LentFiles { files: files.lend_backup()?, owner, former_owners: Vec::new() })
     }
 
-    /// Whether a commit honours [`Batch::request`]. A server needs that, because its clients repeat writes. An
-    /// implementation that says yes must also answer eventual reads with a state that is no older than its last read.
+    /// Whether a commit honours [`Batch::request`], so that a repeated batch is applied only once. A server
+    /// needs that, because its clients repeat writes. An implementation that returns `true` must also never
+    /// answer an eventual read with an older state than its last read.
     fn applies_requests_once(&self) -> bool {
         false
     }
@@ -395,13 +419,16 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         self.files().ok_or_else(refusal)?.compact(observer)
     }
 
-    /// The direct path of transactions, if the store is in this process. A wrapper must not forward this.
+    /// The calls through which a transaction commits without building a batch, if the store is in this
+    /// process. A keyspace that wraps another must not forward this call, because those commits would bypass
+    /// the wrapper.
     #[doc(hidden)]
     fn direct(&self) -> Option<&dyn crate::direct::DirectKeyspace> {
         None
     }
 
-    /// The implementation, for callers that have a faster path to it. A wrapper must not forward this.
+    /// The concrete keyspace, for callers that downcast it to take a faster path. A keyspace that wraps
+    /// another must not forward this call, because that path would bypass the wrapper.
     #[doc(hidden)]
     fn implementation(&self) -> Option<&dyn Any> {
         None

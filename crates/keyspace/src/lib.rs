@@ -6,15 +6,18 @@
 //! A directory, a node, a client of a cluster and a bucket each implement [`Keyspace`] once. The command, the
 //! Python package and the protocol servers are written against it, and so is everything else in this crate:
 //!
-//! | item | what it does in every place |
+//! | item | what it does on every backend |
 //! | --- | --- |
 //! | [`Transaction`] | optimistic read-write transactions |
 //! | [`page`] | listings that continue from a token |
-//! | [`copy`], [`transfer`] | an entry from one place to another |
-//! | [`Interfaces`], [`forward!`] | the five traits of `pentad-traits` |
+//! | [`copy`], [`transfer`] | copy or move an entry from one keyspace to another |
+//! | [`Interfaces`], [`forward!`] | implement the five traits of `pentad-traits` over a keyspace |
 //! | [`wait`], [`Blocking`] | blocking calls, without a runtime |
 //!
-//! The crate names no engine, no runtime and no protocol.
+//! The crate depends on no engine, no runtime and no protocol.
+//!
+//! A program reads from a [`View`], which is one consistent state of the keyspace. It writes with a
+//! [`Batch`], whose conditions and operations are committed together:
 //!
 //! ```
 //! use pentad_keyspace::{At, Batch, Expect, Keyspace, Lookup, Result};
@@ -29,11 +32,14 @@
 //! }
 //! ```
 //!
-//! Times are nanoseconds since 1970-01-01 UTC. The exhaustive enums and structs never change, and the traits gain
-//! only provided methods. Additions go into [`ExtendedStep`], [`ExtendedScan`] and [`ExtendedStatus`].
+//! Times are nanoseconds since 1970-01-01 UTC.
+//!
+//! Later versions stay compatible: the exhaustive enums and structs never change, and the traits gain only
+//! provided methods. Additions go into [`ExtendedStep`], [`ExtendedScan`] and [`ExtendedStatus`].
 
 #![forbid(unsafe_code)]
 
+// The items with `#[doc(hidden)]` are public only for Pentad's other crates.
 mod address;
 mod batch;
 mod blocking;

@@ -1,10 +1,14 @@
 //! Pages: a listing that continues from a token, in another call, process or node.
 //!
-//! Invariant: a token is accepted only for the listing that it was made for, and its key must lie in the range of
-//! that listing. So it is no secret and grants nothing.
+//! `page` returns some rows and a token. The token holds the last key of the page, and the next call
+//! continues behind that key. A *listing* is the direction and the range of the scan. The token does not
+//! contain the listing, but its checksum covers the listing's encoding.
 //!
-//! Tokens pass between nodes of different versions, so their layout is fixed. Each field has a tag byte. Empty
-//! fields are left out, and numbers other than the checksum are varints.
+//! Invariant: a token is accepted only for the listing that it was made for, and its key must lie in the
+//! range of that listing. So a token is no secret and grants nothing.
+//!
+//! Tokens pass between nodes of different versions, so their layout is fixed. As in protobuf, each field has
+//! a tag byte, empty fields are left out, and numbers other than the checksum are varints.
 //!
 //! | tag | field |
 //! | --- | --- |
@@ -22,15 +26,21 @@ use crate::key_hash;
 use crate::range::KeyRange;
 use crate::view::{Row, Scan, View};
 
+// The tags in a token.
 const KEY: u8 = 0x0a;
 const SEQUENCE: u8 = 0x10;
 const TIME: u8 = 0x18;
 const CHECKSUM: u8 = 0x21;
-/// The tags in the encoding of a listing.
+
+// The tags in the encoding of a listing.
 const RANGE_START: u8 = 0x0a;
 const RANGE_END: u8 = 0x12;
 const END_IS_INCLUDED: u8 = 0x18;
 const START_IS_EXCLUDED: u8 = 0x20;
+
+/// A varint has 7 bits of its number in each byte, lowest bits first. This bit says that another byte
+/// follows.
+const VARINT_CONTINUES: u8 = 0x80;
 
 /// One page of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -103,24 +113,25 @@ impl PageToken {
     ///
     /// [`ErrorKind::InvalidInput`] if the bytes are not a token of that listing.
     pub fn decode(bytes: &[u8], listing: &[u8], range: &KeyRange) -> Result<Self> {
-        let token =
-            Self::parse(bytes).filter(|token| token.encode(listing) == bytes && range.holds(&token.key));
+        // Encoding the token again and comparing the bytes verifies the checksum.
+        let is_valid = |token: &Self| token.encode(listing) == bytes && range.holds(&token.key);
         let text = "the page token does not match these bounds and this direction; restart the listing";
-        token.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
+        Self::parse(bytes).filter(is_valid).ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
     }
 
+    /// Reads the fields before the checksum, and verifies nothing. A missing key is empty, and a missing time
+    /// is 0.
     fn parse(mut bytes: &[u8]) -> Option<Self> {
-        let length = usize::try_from(take_number(&mut bytes, KEY).unwrap_or(0)).ok()?;
-        let key = Bytes::copy_from_slice(bytes.split_off(..length)?);
-        let sequence = take_number(&mut bytes, SEQUENCE);
-        Some(Self {
-            key,
-            view: sequence.map(|sequence| (sequence, take_number(&mut bytes, TIME).unwrap_or(0))),
-        })
+        let key_length = usize::try_from(take_number(&mut bytes, KEY).unwrap_or(0)).ok()?;
+        let key = Bytes::copy_from_slice(bytes.split_off(..key_length)?);
+        let Some(sequence) = take_number(&mut bytes, SEQUENCE) else { return Some(Self { key, view: None }) };
+        let time = take_number(&mut bytes, TIME).unwrap_or(0);
+        Some(Self { key, view: Some((sequence, time)) })
     }
 }
 
-/// The direction and the range of a scan, as nodes have always encoded them.
+/// Encodes the direction and the range of a scan. A server encodes the listing of a request to the same
+/// bytes, so this encoding must not change.
 fn listing_of(scan: &Scan) -> Vec<u8> {
     let mut listing = vec![u8::from(scan.reverse)];
     let (start, end) = scan.range.as_slices();
@@ -151,21 +162,22 @@ fn put_number(out: &mut Vec<u8>, tag: u8, number: u64) {
 }
 
 fn put_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number.to_le_bytes()[0] | 0x80);
+    while number >= u64::from(VARINT_CONTINUES) {
+        out.push(number.to_le_bytes()[0] | VARINT_CONTINUES);
         number >>= 7;
     }
     out.push(number.to_le_bytes()[0]);
 }
 
-/// Takes the next field if it has this tag.
+/// If the next field has this tag, removes the tag and its varint from `bytes`, and returns the number.
+/// `None` if the field has another tag, or if the varint is cut off or too long.
 fn take_number(bytes: &mut &[u8], tag: u8) -> Option<u64> {
     *bytes = bytes.strip_prefix(&[tag])?;
     let mut number = 0;
     for shift in (0..64).step_by(7) {
         let byte = bytes.try_get_u8().ok()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
+        number |= u64::from(byte & !VARINT_CONTINUES) << shift;
+        if byte & VARINT_CONTINUES == 0 {
             return Some(number);
         }
     }
@@ -184,6 +196,8 @@ mod tests {
             let decode = |bytes: &[u8]| PageToken::decode(bytes, b"listing", &KeyRange::ALL).ok();
             assert_eq!(decode(&bytes), Some(token));
             assert!(PageToken::decode(&bytes, b"another", &KeyRange::ALL).is_err());
+            // Change each byte in turn, and also cut the token off before that byte. The change flips a bit
+            // of the value and the continuation bit of a varint.
             for at in 0..bytes.len() {
                 let mut changed = bytes.to_vec();
                 changed[at] ^= 0x81;
@@ -192,7 +206,8 @@ mod tests {
         }
     }
 
-    /// Anybody can compute the checksum. A client that was limited to a prefix once read all keys that way.
+    /// Anybody can compute the checksum. So a client that is limited to a prefix could forge a token with any
+    /// key, and only the check of the range keeps it from reading other keys.
     #[test]
     fn f16_a_token_cannot_lead_out_of_the_range() {
         let is_accepted = |key: &'static str| {

@@ -1,4 +1,8 @@
-//! `KeyRange`: a range of keys in the order of unsigned bytes.
+//! `KeyRange`: a range of keys in the order of unsigned bytes. Scans, conditions and range deletes take it.
+//!
+//! Transactions use another form of a range, the `Span` of `pentad-turns`. A span lies between two *cuts*,
+//! and a cut is the position just before or just after a key. `KeyRange::of` and `into_span` convert between
+//! the two forms.
 
 use std::ops::{Bound, RangeBounds};
 
@@ -35,7 +39,7 @@ impl KeyRange {
         Self { start, end }
     }
 
-    /// [`Cut::span`] without copies of the keys.
+    /// Converts the range to a span. Unlike [`Cut::span`], this does not copy the keys.
     pub(crate) fn into_span(self) -> Span {
         let start = match self.start {
             Bound::Included(key) => Cut::before(key),
@@ -58,10 +62,12 @@ impl KeyRange {
     /// The keys that start with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
         let prefix = prefix.as_ref();
-        // The end is the prefix up to its last byte below 0xff, with that byte increased by one.
-        let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(Bound::Unbounded, |last| {
-            Bound::Excluded([&prefix[..last], &[prefix[last] + 1]].concat().into())
-        });
+        // The end is the prefix up to its last byte below 0xff, with that byte increased by one. For example,
+        // `ab` ends before `ac`, and `a\xff` ends before `b`. A prefix without such a byte has no end.
+        let end = match prefix.iter().rposition(|byte| *byte < u8::MAX) {
+            Some(last) => Bound::Excluded([&prefix[..last], &[prefix[last] + 1]].concat().into()),
+            None => Bound::Unbounded,
+        };
         Self { start: Bound::Included(Bytes::copy_from_slice(prefix)), end }
     }
 
@@ -70,15 +76,18 @@ impl KeyRange {
         RangeBounds::<[u8]>::contains(&self.as_slices(), key)
     }
 
-    /// For the command: the longest prefix that all its keys have.
+    /// For the front ends: the longest prefix that all keys of the range have.
     #[doc(hidden)]
     pub fn common_prefix(&self) -> &[u8] {
         let (Bound::Included(start) | Bound::Excluded(start)) = &self.start else { return &[] };
+        // A prefix of the start covers the range if the end has that prefix too, or if the range ends exactly
+        // where the keys with that prefix end.
         let covers = |prefix: &&[u8]| match &self.end {
             Bound::Included(end) | Bound::Excluded(end) if end.starts_with(prefix) => true,
             end => *end == Self::prefix(prefix).end,
         };
-        (1..=start.len()).rev().map(|length| &start[..length]).find(covers).unwrap_or_default()
+        let mut longest_first = (1..=start.len()).rev().map(|length| &start[..length]);
+        longest_first.find(covers).unwrap_or_default()
     }
 
     /// The bounds, borrowed.
@@ -86,7 +95,8 @@ impl KeyRange {
         (self.start.as_ref().map(|key| &key[..]), self.end.as_ref().map(|key| &key[..]))
     }
 
-    /// Drops `key` and all keys that a listing in this direction has before it.
+    /// Shrinks the range to the keys that a listing has not reached after it has returned `key`: those above
+    /// `key`, or with `reverse` those below it.
     pub fn pass(&mut self, key: Bytes, reverse: bool) {
         let passed_bound = if reverse { &mut self.end } else { &mut self.start };
         *passed_bound = Bound::Excluded(key);

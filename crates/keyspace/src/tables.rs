@@ -1,4 +1,19 @@
 //! The facts about typed tables that batches and servers need. `pentad-any` has the tables themselves.
+//!
+//! A table lives in a namespace. Its keys begin with its *start*: the name of the table and a NUL byte. The
+//! *catalog* is a namespace with one *record* for each table:
+//!
+//! ```text
+//! key:   namespace, 0xff, name of the table, 0x00
+//! value: the name of the table's key type
+//! ```
+//!
+//! The file has three parts:
+//!
+//! 1. Functions that build and check the records of the catalog.
+//! 2. `DroppedRecords`, which deletes the records of a namespace in the commit that drops the namespace.
+//! 3. The notes in which a `Batch` remembers the tables that it changes, for `pentad-any` to check at the
+//!    commit.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -18,7 +33,8 @@ const KEY_TYPE_BYTES_MAX: usize = 120;
 
 /// The key in the catalog for the table of `namespace` whose keys begin with `start`.
 pub fn catalog_key(namespace: &str, start: &[u8]) -> Vec<u8> {
-    // A caller may append the NUL of a table's name.
+    // One further byte is for the separator, and one for the NUL after a table's name, which a caller may
+    // append.
     let mut key = Vec::with_capacity(namespace.len() + start.len() + 2);
     key.extend(namespace.bytes().chain([SEPARATOR]));
     key.extend_from_slice(start);
@@ -31,21 +47,29 @@ pub fn split_catalog_key(key: &[u8]) -> Option<(&str, &[u8])> {
     Some((str::from_utf8(&key[..at]).ok()?, &key[at + 1..]))
 }
 
-/// Whether an entry has the form of a record of the catalog. A later version may have more types, so any name passes.
+/// Whether an entry has the form of a record of the catalog. A later version may have more key types, so any
+/// short name in printable ASCII passes as the type.
 pub fn is_catalog_record(key: &[u8], value: &[u8]) -> bool {
     let Some((_, [table @ .., 0])) = split_catalog_key(key) else { return false };
-    let is_table = !table.is_empty() && !table.contains(&0) && str::from_utf8(table).is_ok();
-    is_table && (1..=KEY_TYPE_BYTES_MAX).contains(&value.len()) && value.iter().all(u8::is_ascii_graphic)
+    let is_table_name = !table.is_empty() && !table.contains(&0) && str::from_utf8(table).is_ok();
+    let is_type_name =
+        (1..=KEY_TYPE_BYTES_MAX).contains(&value.len()) && value.iter().all(u8::is_ascii_graphic);
+    is_table_name && is_type_name
 }
 
-/// The records of the tables in the namespaces that a batch drops. They would keep the names of those namespaces.
+/// The records of the tables in the namespaces that a batch drops. If the records stayed, the catalog would
+/// still show the names of those namespaces.
+///
+/// A caller runs `delete_in` before the commit, and `hide_in` on its outcome. The user then sees the outcome
+/// of the batch without the added deletes.
 #[derive(Debug, Default)]
 pub struct DroppedRecords {
     pub keys: BTreeSet<Bytes>,
 }
 
 impl DroppedRecords {
-    /// Finds the records, and appends their deletes to `batch`. They stay if the outcome could not tell their number.
+    /// Finds the records, and appends their deletes to `batch`. It appends nothing if the outcome could not
+    /// tell how many records the commit has deleted, or if the batch drops the catalog itself.
     pub async fn delete_in(batch: &mut Batch, keyspace: &dyn Keyspace) -> Result<Self> {
         if !can_count_records(batch) {
             return Ok(Self::default());
@@ -58,7 +82,8 @@ impl DroppedRecords {
             }
             match records_of(keyspace, name).await {
                 Ok(records) => keys.extend(records),
-                // The drop must also work for a token that cannot read, on an older server, and in a damaged store.
+                // The drop must also work for a token that cannot read, on an older server, and in a damaged
+                // store.
                 Err(error)
                     if matches!(
                         error.kind(),
@@ -68,7 +93,8 @@ impl DroppedRecords {
             }
         }
         if !keys.is_empty() {
-            // Another commit may delete a record first. The previous values show which ones this commit has deleted.
+            // Another commit may delete a record first. The previous values show which ones this commit has
+            // deleted.
             batch.in_namespace(CATALOG).with_previous();
         }
         for key in &keys {
@@ -79,6 +105,8 @@ impl DroppedRecords {
 
     /// Takes the deletes of the records out of the `outcome` of the batch.
     pub fn hide_in(&self, mut outcome: Outcome) -> Outcome {
+        // The deletes of the records are the last steps, so they have the last previous values. A record that
+        // was already gone has `None`.
         let first_record = outcome.previous.len().saturating_sub(self.keys.len());
         let records = outcome.previous.split_off(first_record);
         let deleted_records = records.iter().flatten().count();
@@ -89,22 +117,29 @@ impl DroppedRecords {
 
 /// Whether the outcome can tell how many records the batch has deleted.
 ///
-/// That needs previous values. Those of other writes may be too long for an outcome, so only the caller may ask for
-/// them. The repeat of a request would get the first outcome, but find no records.
+/// The count needs previous values, which a batch returns for all its writes or for none. The previous values
+/// of other writes may be too long for an outcome. So either the caller has asked for them, or the batch must
+/// have nothing but drops.
+///
+/// A batch with a request id never qualifies. Its repeat would get the first outcome, but find no records to
+/// take out of that outcome.
 fn can_count_records(batch: &Batch) -> bool {
     let drops = batch.steps.iter().filter(|step| matches!(step, Step::DropNamespace(_))).count();
-    batch.request.is_none() && (batch.previous || drops == batch.len())
+    let may_return_previous = batch.previous || drops == batch.len();
+    batch.request.is_none() && may_return_previous
 }
 
+/// The keys of the records of all tables in `namespace`.
 async fn records_of(keyspace: &dyn Keyspace, namespace: &str) -> Result<Vec<Bytes>> {
     // The main keyspace cannot be dropped.
     if namespace.is_empty() {
         return Ok(Vec::new());
     }
-    let Some(catalog) = keyspace.namespace(CATALOG, false).await? else { return Ok(Vec::new()) };
-    // With values, so that a damaged one fails here, and not in the commit.
+    let create = false;
+    let Some(catalog) = keyspace.namespace(CATALOG, create).await? else { return Ok(Vec::new()) };
+    // The scan reads the values too, so that a damaged value fails here, and not in the commit.
     let scan = Scan::new(KeyRange::prefix(catalog_key(namespace, b"")));
-    let (_, rows) = catalog.scan(scan, Consistency::Linearizable).await?;
+    let (_sequence, rows) = catalog.scan(scan, Consistency::Linearizable).await?;
     rows.map_ok(|row| row.key).try_collect().await
 }
 
@@ -118,6 +153,7 @@ pub struct TableId {
 impl TableId {
     /// The common prefix of all keys of the table.
     pub fn start(&self) -> Vec<u8> {
+        // The spare capacity lets a caller append a short key without another allocation.
         let mut start = Vec::with_capacity(self.name.len() + 32);
         start.extend_from_slice(self.name.as_bytes());
         start.push(0);
@@ -131,6 +167,7 @@ pub struct TableWrite {
     /// `None` for the keyspace that commits the batch.
     pub namespace: Option<String>,
     pub table: TableId,
+    /// Whether the write may store a row. A delete does not.
     pub is_put: bool,
 }
 
@@ -138,9 +175,11 @@ pub struct TableWrite {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BatchWrites {
     writes: BTreeSet<TableWrite>,
-    /// The namespace after the first `steps_seen` steps.
+    /// The namespace that is selected after the first `steps_seen` steps; `None` if they select none.
     namespace: Option<String>,
+    /// How many steps `note_table_write` has already searched for selections of a namespace.
     steps_seen: usize,
+    /// Whether `Batch::drop_namespace` was called.
     pub(crate) drops_namespace: bool,
 }
 
@@ -149,8 +188,9 @@ impl Batch {
     /// Records that the next step changes a table.
     pub fn note_table_write(&mut self, table: &TableId, is_put: bool) {
         let noted = self.tables.get_or_insert_default();
+        // Find the namespace of the next step. Only the steps since the last call need a look.
         if noted.steps_seen > self.steps.len() {
-            // The caller has removed steps.
+            // The caller has removed steps, so the search starts again.
             noted.namespace = None;
             noted.steps_seen = 0;
         }
@@ -169,6 +209,7 @@ impl Batch {
         self.tables.as_ref().is_some_and(|noted| noted.drops_namespace)
     }
 
+    /// Removes all notes from the batch, and returns the noted writes; `None` if the batch has no notes.
     pub fn take_table_writes(&mut self) -> Option<BTreeSet<TableWrite>> {
         self.tables.take().map(|noted| noted.writes)
     }

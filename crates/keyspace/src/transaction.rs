@@ -1,7 +1,23 @@
-//! Optimistic transactions: they read one view, buffer their writes, and commit only if their reads still hold.
+//! `Transaction`: an optimistic transaction on any keyspace. This file has its state and its reads. The child
+//! modules have the writes, the commit and the retries.
 //!
-//! Invariants: a committed transaction has the same effect as if it had run alone at the moment of its commit.
-//! After a failed read, or a commit that failed or was dropped, no commit succeeds.
+//! 1. `begin` takes a view of the store.
+//! 2. A read first looks at the transaction's own writes, and then at the view. The commit then *depends* on
+//!    the key or range that was read from the view.
+//! 3. A write only goes into a buffer.
+//! 4. `commit` applies the writes if nothing that it depends on has changed. Otherwise it fails with a
+//!    conflict, and `again` begins the next attempt. That attempt waits for a *turn*: other writes to its
+//!    keys wait for it.
+//!
+//! The transaction has one *part* for each namespace that it uses. A part has the view of its namespace, and
+//! a *draft*: the buffered writes and the list of reads. An *exclusive* transaction locks whole namespaces
+//! before it takes its view.
+//!
+//! Most reads begin with `begin_call`, which fails if the transaction has ended or has lost its lock. They
+//! pass their result through `checked`, which remembers an error for the commit.
+//!
+//! Invariants: a committed transaction has the same effect as if it had run alone at the moment of its
+//! commit. After a failed read, or a commit that failed or was dropped, no commit succeeds.
 
 mod commit;
 mod part;
@@ -53,35 +69,38 @@ pub struct Transaction {
     parts: Vec<Part>,
     /// The index of the part to which calls apply.
     selected: usize,
-    /// Keys of the commit that the parts do not have. The next turn covers them.
+    /// Keys that the commit writes but the parts do not list: those of further steps, and those of writes
+    /// that a commit has taken out of the drafts. The turn of the next attempt covers them too.
     targets: KeySet,
-    /// The error of the first failed read.
+    /// The error of the first failed read. Each `Rows` of the transaction shares this cell.
     failure: Arc<OnceLock<Error>>,
     stage: Stage,
     /// How much of a range of [`Transaction::rows`] the commit depends on.
     dependency: Dependency,
     durability: Durability,
+    /// Counts the attempts, and has the claim: the request for this attempt's turn.
     retries: Retries,
-    /// Set in an exclusive transaction, until its commit.
+    /// The lease by which an exclusive transaction keeps its lock. Set until the commit.
     holder: Option<Holder>,
     turn: Option<GrantedTurn>,
-    /// Whether a write changes only the deadline of a key.
+    /// Whether `set_expiry` has buffered a *renewal*, a write that changes only the deadline of a key.
     has_renewals: bool,
-    /// Puts into the catalog of tables. No turn covers them.
+    /// Puts that record the types of tables in their catalog. The commit adds them, and no turn covers them.
     catalog_steps: Vec<Step>,
-    /// The beginning of a written key that no store takes, for the error of the commit.
+    /// The beginning of a written key that is too long for any store. The error of the commit names it.
     long_key: Option<String>,
 }
 
 #[derive(Debug)]
 enum Stage {
     Running,
-    /// A later call finds this stage only if the future of the commit was dropped.
+    /// A commit has begun. A later call finds this stage only if the future of the commit was dropped.
     Committing,
+    /// The commit has failed with this error.
     Failed(Error),
 }
 
-/// An entry as a transaction would leave it, without its value.
+/// An entry as the transaction would leave it, without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
     /// The metadata in the view; `None` if the transaction has put the key.
@@ -135,7 +154,8 @@ impl Transaction {
         }
     }
 
-    /// Makes the commit depend only on the part of each later range that is read. The next attempts keep this.
+    /// Makes the commit depend only on the part of each later range that is read. The next attempts keep
+    /// this.
     #[must_use]
     pub fn with_partial_ranges(self) -> Self {
         Self { dependency: Dependency::PartRead, ..self }
@@ -160,28 +180,29 @@ impl Transaction {
     ///
     /// As [`View::namespace`]. [`ErrorKind::KeyNotFound`] if the view has no such namespace.
     pub async fn in_namespace(&mut self, name: &str) -> Result<&mut Self> {
+        // `touch` renews the lock of an exclusive transaction.
         self.touch();
-        let found = self.parts.iter().position(|part| part.name == name);
-        if found.is_none() {
-            if self.exclusive_claim().is_some_and(|claim| claim.namespaces().all(|(own, _)| own != name)) {
-                let name = escape_key(name.as_bytes());
-                let text =
-                    format!("the transaction has not locked the namespace {name}; use `begin_write_across`");
-                return self.checked(Err(Error::new(ErrorKind::InvalidInput, text)));
-            }
-            let absent = || {
-                let text = format!(
-                    "there is no namespace {} in {}",
-                    escape_key(name.as_bytes()),
-                    self.keyspace.place()
-                );
-                Error::new(ErrorKind::KeyNotFound, text)
-            };
-            let view = self.view().namespace(name).await.and_then(|view| view.ok_or_else(absent));
-            let view = self.checked(view)?;
-            self.parts.push(Part::new(name, view));
+        if let Some(index) = self.parts.iter().position(|part| part.name == name) {
+            self.selected = index;
+            return Ok(self);
         }
-        self.selected = found.unwrap_or(self.parts.len() - 1);
+        let is_outside_lock =
+            self.exclusive_claim().is_some_and(|claim| claim.namespaces().all(|(locked, _)| locked != name));
+        if is_outside_lock {
+            let name = escape_key(name.as_bytes());
+            let text =
+                format!("the transaction has not locked the namespace {name}; use `begin_write_across`");
+            return self.checked(Err(Error::new(ErrorKind::InvalidInput, text)));
+        }
+        let absent = || {
+            let name = escape_key(name.as_bytes());
+            let text = format!("there is no namespace {name} in {}", self.keyspace.place());
+            Error::new(ErrorKind::KeyNotFound, text)
+        };
+        let found = self.view().namespace(name).await.and_then(|view| view.ok_or_else(absent));
+        let view = self.checked(found)?;
+        self.parts.push(Part::new(name, view));
+        self.selected = self.parts.len() - 1;
         Ok(self)
     }
 
@@ -209,6 +230,7 @@ impl Transaction {
         self.parts.iter().filter(|part| !part.lock().writes.is_empty()).map(|part| &part.name[..])
     }
 
+    /// The part of the selected namespace.
     fn part(&self) -> &Part {
         &self.parts[self.selected]
     }
@@ -238,7 +260,7 @@ impl Transaction {
         &self.part().view
     }
 
-    /// Repeats the error of a commit, which has used up the writes.
+    /// Fails if an earlier commit has failed or was cancelled. That commit may have used up the writes.
     fn check_running(&self) -> Result<()> {
         match &self.stage {
             Stage::Running => Ok(()),
@@ -258,8 +280,8 @@ impl Transaction {
         read
     }
 
-    /// The value of `key`: the transaction's own write, or else the value in its view. The commit depends on the
-    /// latter.
+    /// The value of `key`: the transaction's own write, or else the value in its view. In the second case,
+    /// the commit depends on the key.
     ///
     /// # Errors
     ///
@@ -279,12 +301,15 @@ impl Transaction {
             if let Some(value) = own_value(&mut draft, key) {
                 return self.checked(value);
             }
+            // A store in this process validates the reads itself, so it needs no metadata of the key.
             if let Some(view) = part.view.direct() {
                 draft.reads.add_key(key);
                 drop(draft);
                 return self.checked(view.value(key));
             }
         }
+        // Elsewhere the commit needs the version of the key for a condition. So the first read of a key also
+        // fetches its metadata, which `infos` keeps.
         if part.infos().contains_key(key) {
             return self.checked(self.view().get(Lookup::Key(key)).await);
         }
@@ -313,13 +338,19 @@ impl Transaction {
     ) -> Result<Vec<Option<Bytes>>> {
         let _call = self.begin_call().await?;
         let keys = Vec::from_iter(keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())));
-        // The transaction's own writes decide some of the keys, and one read of the view gets the others.
-        let written = Vec::from_iter(keys.iter().map(|key| own_value(&mut self.part().lock(), key)));
-        let others = keys.into_iter().zip(&written).filter_map(|(key, own)| own.is_none().then_some(key));
-        let others = Vec::from_iter(others);
-        let stored = self.part().read_values(others).await;
-        let mut stored = self.checked(stored)?.into_iter();
-        let values = written.into_iter().map(|own| own.unwrap_or_else(|| Ok(stored.next().flatten())));
+        // One item for each key: its value if a write of the transaction decides it, and otherwise `None`.
+        let own_values = Vec::from_iter(keys.iter().map(|key| own_value(&mut self.part().lock(), key)));
+        // One read of the view gets the values of the other keys.
+        let unwritten =
+            keys.into_iter().zip(&own_values).filter_map(|(key, own)| own.is_none().then_some(key));
+        let unwritten_keys = Vec::from_iter(unwritten);
+        let read = self.part().read_values(unwritten_keys).await;
+        let mut stored_values = self.checked(read)?.into_iter();
+        // The stored values fill the gaps in `own_values`, in order.
+        let values = own_values.into_iter().map(|own| match own {
+            Some(value) => value,
+            None => Ok(stored_values.next().flatten()),
+        });
         self.checked(values.collect())
     }
 
@@ -351,7 +382,8 @@ impl Transaction {
     pub async fn info_shared(&self, key: impl AsRef<[u8]>) -> Result<Option<Pending>> {
         let _call = self.begin_call().await?;
         let key = key.as_ref();
-        let expiry = match self.part().lock().writes.get(key) {
+        // A put or a delete decides the answer. A renewal only replaces the expiry of the stored entry.
+        let new_expiry = match self.part().lock().writes.get(key) {
             Some(Write::Delete) => return Ok(None),
             Some(Write::Put(value, expiry)) => {
                 let length = match value {
@@ -370,16 +402,18 @@ impl Transaction {
         let pending = |info: Info| Pending {
             stored: Some(info),
             length: info.length,
-            expiry: expiry.unwrap_or(info.deadline.into()),
+            expiry: new_expiry.unwrap_or(info.deadline.into()),
         };
         Ok(self.part().infos()[key].map(pending))
     }
 
-    /// For the front ends: [`Pending::expiry`] alone, which is cheaper in a directory. An absent key never expires.
+    /// For the front ends: [`Pending::expiry`] alone, which is cheaper in a directory. An absent key never
+    /// expires.
     #[doc(hidden)]
     pub async fn expiry(&mut self, key: &[u8]) -> Result<Expiry> {
         let _call = self.begin_call().await?;
         let part = self.part_mut();
+        // A store in this process can look up the deadline without the rest of the metadata.
         if part.draft().writes.get(key).is_none()
             && let Some(view) = part.view.direct()
         {
@@ -390,7 +424,8 @@ impl Transaction {
         Ok(self.info(key).await?.map_or(Expiry::Never, |entry| entry.expiry))
     }
 
-    /// Like [`Transaction::info`] for each key, with overlapping reads. Later calls of `info` read nothing for them.
+    /// Like [`Transaction::info`] for each key, with overlapping reads. Later calls of `info` read nothing
+    /// for them.
     ///
     /// # Errors
     ///
@@ -401,8 +436,8 @@ impl Transaction {
         let unread = keys
             .iter()
             .filter(|key| !part.infos().contains_key(*key) && part.lock().writes.get(key).is_none());
-        let unread = Vec::from_iter(unread.map(|key| Bytes::copy_from_slice(key)));
-        let read = part.read_infos(unread).await;
+        let unread_keys = Vec::from_iter(unread.map(|key| Bytes::copy_from_slice(key)));
+        let read = part.read_infos(unread_keys).await;
         self.checked(read)
     }
 
@@ -437,14 +472,17 @@ impl Transaction {
         self.rows_with(scan, Dependency::None).into_items()
     }
 
+    /// The rows of `scan`. `dependency` says on how much of the range the commit depends.
     fn rows_with(&self, scan: Scan, dependency: Dependency) -> Rows {
+        // The range moves into the span without a copy. `KeyRange::ALL` only fills its place in the options.
         self.rows_of(scan.range.into_span(), &Scan { range: KeyRange::ALL, ..scan }, dependency)
     }
 
-    /// The rows of `span`, with the options of `scan`.
+    /// The rows of the keys in `span`, with the options of `scan`. The range of `scan` is ignored.
     fn rows_of(&self, span: Span, scan: &Scan, dependency: Dependency) -> Rows {
         let Scan { reverse: is_reverse, limit, .. } = *scan;
         if let Err(error) = self.check_running() {
+            // This call cannot fail, so the rows return the error as their only item.
             let failure = Arc::new(error.into());
             return Rows {
                 merge: None,
@@ -499,7 +537,8 @@ impl Transaction {
         self.rows_of(prefix_span(prefix), &scan, Dependency::PartRead).next().await.transpose()
     }
 
-    /// For the front ends: [`Transaction::pop`] for a prefix. A series of pops shares one range.
+    /// For the front ends: [`Transaction::pop`] for a prefix. A series of pops of one prefix reuses one open
+    /// range.
     #[doc(hidden)]
     pub async fn pop_of_prefix(&mut self, prefix: &[u8], reverse: bool) -> Result<Option<Row>> {
         let _call = self.begin_call().await?;
