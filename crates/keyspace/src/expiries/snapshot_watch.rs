@@ -1,10 +1,19 @@
-//! `SnapshotWatch`: a watch that also reports the expiries before its start, and while it had no connection.
+//! `SnapshotWatch`: a watch that continues a snapshot, and reports every expiry since that snapshot.
 //!
-//! It keeps the deadlines of its keys. It reads the sequence and the time of the store when it starts, and after each
-//! progress report. A client reports progress after each new connection too. Once the watch has reported that commit,
-//! the deadlines up to that time have passed.
+//! A program keeps a copy of some keys by reading a snapshot and then applying the events of a watch. But an
+//! expiry is not in the log: a store reports it only to the watches that are open at that moment. So the
+//! store's watch misses the expiries before its start, and while it has no connection. This wrapper adds
+//! them:
 //!
-//! Invariant: `deadlines` has the expiring keys of a copy that began with the snapshot and has applied all events.
+//! 1. It keeps the deadlines of the watched keys, first from the snapshot and then from the events.
+//! 2. It reads the store's newest sequence and time (`ReadingTime`). It does so at the start, and after
+//!    progress reports, because a client sends a progress report after each new connection.
+//! 3. It waits until the store's watch has reported the commit with that sequence (`CatchingUp`). Each
+//!    remaining deadline up to that time has then passed, and becomes an `Event::Expired`.
+//! 4. It passes the events of the store on (`Following`), until the next progress report leads to step 2.
+//!
+//! Invariant: `deadlines` has the expiring keys of a copy that began with the snapshot and has applied all
+//! events.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,9 +30,11 @@ use crate::watch::{Event, Watch, WatchRequest};
 
 pub(super) struct SnapshotWatch {
     keyspace: Arc<dyn Keyspace>,
+    /// The store's watch.
     events: Box<dyn Watch>,
     deadlines: Deadlines,
-    /// After a loss, `deadlines` has only the keys of later commits.
+    /// Whether the store has pruned commits before this watch could report them. `deadlines` then has only
+    /// the keys of later commits.
     has_lost_commits: bool,
     /// Whether a progress report has arrived since the last read of the time.
     needs_time: bool,
@@ -31,26 +42,28 @@ pub(super) struct SnapshotWatch {
 }
 
 enum State {
+    /// No missed expiry is known.
     Following,
+    /// The future of `read_time`, which returns the next state.
     ReadingTime(BoxFuture<'static, Result<State>>),
     /// The store had this time while this commit was its newest one.
-    CatchingUp {
-        sequence: u64,
-        time: u64,
-    },
+    CatchingUp { sequence: u64, time: u64 },
+    /// The stream has returned its last item, an error.
     Failed,
 }
 
+/// Reads the store's newest sequence and its time, and returns the state in which the watch goes on.
 async fn read_time(keyspace: Arc<dyn Keyspace>) -> Result<State> {
     match keyspace.view(At::NOW).await {
         Ok(view) => Ok(State::CatchingUp { sequence: view.sequence(), time: view.time() }),
-        // The store's watch reports the drop of the namespace, after the last changes.
+        // The namespace was dropped. The store's watch reports that itself, after the last changes.
         Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(State::Following),
         Err(error) => Err(error),
     }
 }
 
 impl SnapshotWatch {
+    /// Opens the store's watch for `request`, and reads the deadlines of the watched keys from `snapshot`.
     pub(super) async fn open(
         keyspace: &Arc<dyn Keyspace>,
         request: WatchRequest,
@@ -77,11 +90,13 @@ impl SnapshotWatch {
         })
     }
 
-    /// The next expiry that the store's watch has missed, once that watch has reported the commit of `CatchingUp`.
+    /// The next expiry that the store's watch has missed. There is one only in the state `CatchingUp`, after
+    /// the store's watch has reported the commit of that state. When none is left, the state becomes
+    /// `Following`.
     fn pop_missed_expiry(&mut self) -> Option<Event> {
         let State::CatchingUp { sequence, time } = self.state else { return None };
-        let next = self.events.resume_at();
-        if next <= sequence {
+        let next_sequence = self.events.resume_at();
+        if next_sequence <= sequence {
             // An unreported commit may have renewed a key.
             return None;
         }
@@ -89,10 +104,12 @@ impl SnapshotWatch {
             self.state = State::Following;
             return None;
         };
-        Some(Event::Expired { key, deadline, sequence: next - 1 })
+        Some(Event::Expired { key, deadline, sequence: next_sequence - 1 })
     }
 
-    /// Applies an event of the store. Returns `false` for the expiry of a key that the copy does not have.
+    /// Updates the deadlines by an event of the store, and returns whether the caller should get the event.
+    /// The caller gets every event, except the expiry of a key that its copy does not have, for example
+    /// because this wrapper has already reported that expiry.
     fn apply(&mut self, event: &Event) -> bool {
         match event {
             Event::Commit(commit) => {
@@ -118,7 +135,10 @@ impl Stream for SnapshotWatch {
     type Item = Result<Event>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.needs_time && matches!(self.state, State::Following) && self.deadlines.first().is_some() {
+        // Without any deadline, no expiry can have been missed.
+        let should_read_time =
+            self.needs_time && matches!(self.state, State::Following) && self.deadlines.first().is_some();
+        if should_read_time {
             self.needs_time = false;
             self.state = State::ReadingTime(read_time(Arc::clone(&self.keyspace)).boxed());
         }
@@ -141,7 +161,8 @@ impl Stream for SnapshotWatch {
             }
             match self.events.poll_next_unpin(context) {
                 Poll::Ready(Some(Ok(event))) => {
-                    if self.apply(&event) {
+                    let should_report = self.apply(&event);
+                    if should_report {
                         return Poll::Ready(Some(Ok(event)));
                     }
                 }
@@ -152,8 +173,14 @@ impl Stream for SnapshotWatch {
                     }
                     return Poll::Ready(Some(Err(error)));
                 }
-                // The store's watch may have passed the commits of other keys.
-                idle => return self.pop_missed_expiry().map_or(idle, |expiry| Poll::Ready(Some(Ok(expiry)))),
+                // The store's watch is idle or has ended. But this poll may have moved it past commits of
+                // other keys, so that it has caught up now.
+                no_event => {
+                    return match self.pop_missed_expiry() {
+                        Some(expiry) => Poll::Ready(Some(Ok(expiry))),
+                        None => no_event,
+                    };
+                }
             }
         }
     }
