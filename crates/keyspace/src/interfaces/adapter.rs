@@ -1,6 +1,11 @@
-//! `Adapter`: implements `ClientApi` and `KvBackend` over the few calls that they need.
+//! `Adapter`: gives `ClientApi` and `KvBackend` to any type that has a few basic calls, the `Primitives`.
 //!
-//! A [`Keyspace`](crate::Keyspace) owns its backend. A borrowed caller of the client cannot be one, but has these calls.
+//! Two kinds of types have these calls. One is `Interfaces`, which wraps a whole
+//! [`Keyspace`](crate::Keyspace). The other is a caller of the network client that is only borrowed. Such a
+//! caller cannot implement `Keyspace`, which requires `'static`.
+//!
+//! This file declares the two items, and implements `Primitives` for `Interfaces`. The files `client_api.rs`
+//! and `kv_backend.rs` implement the two traits for `Adapter`.
 
 use std::fmt;
 
@@ -15,23 +20,26 @@ use crate::{
 #[doc(hidden)]
 pub trait Primitives: Send + Sync {
     fn capabilities(&self) -> Capabilities;
-    fn get(&self, key: &[u8], level: Consistency) -> impl Future<Output = Result<Option<Bytes>>> + Send;
+    fn get(&self, key: &[u8], consistency: Consistency)
+    -> impl Future<Output = Result<Option<Bytes>>> + Send;
     fn get_many(
         &self,
         keys: &[Bytes],
-        level: Consistency,
+        consistency: Consistency,
     ) -> impl Future<Output = Result<Vec<Option<Bytes>>>> + Send;
     fn exists(&self, key: &[u8]) -> impl Future<Output = Result<bool>> + Send;
+    /// The sequence of one view, and the rows of that view whose keys begin with `prefix`.
     fn scan(&self, prefix: &[u8], values: Values) -> impl Future<Output = Result<(u64, Items<Row>)>> + Send;
-    /// The batch has only conditions on keys, puts of bytes, deletes and increments.
+    /// Commits a batch that has only conditions on keys, puts of bytes, deletes and increments.
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<Outcome>> + Send;
+    /// Commits writes that are still in the caller's memory. The default copies them into a batch.
     fn commit_borrowed(&self, batch: BorrowedBatch<'_>) -> impl Future<Output = Result<Outcome>> + Send {
         self.commit(batch.to_batch())
     }
     fn members(&self) -> impl Future<Output = Result<Members>> + Send;
 }
 
-/// [`Primitives`] behind the two traits.
+/// Implements `ClientApi` and `KvBackend` through the [`Primitives`] of `P`.
 #[doc(hidden)]
 pub struct Adapter<P>(pub P);
 
@@ -41,18 +49,19 @@ impl<P> fmt::Debug for Adapter<P> {
     }
 }
 
+// `self.0` is the keyspace that `Interfaces` wraps.
 impl Primitives for &Interfaces {
     fn capabilities(&self) -> Capabilities {
         self.0.capabilities()
     }
 
-    async fn get(&self, key: &[u8], level: Consistency) -> Result<Option<Bytes>> {
-        self.0.get(Lookup::Key(key), level).await
+    async fn get(&self, key: &[u8], consistency: Consistency) -> Result<Option<Bytes>> {
+        self.0.get(Lookup::Key(key), consistency).await
     }
 
-    async fn get_many(&self, keys: &[Bytes], level: Consistency) -> Result<Vec<Option<Bytes>>> {
+    async fn get_many(&self, keys: &[Bytes], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
         let lookups: Vec<_> = keys.iter().map(|key| Lookup::Key(key)).collect();
-        self.0.get_many(&lookups, level).await
+        self.0.get_many(&lookups, consistency).await
     }
 
     async fn exists(&self, key: &[u8]) -> Result<bool> {
@@ -76,4 +85,6 @@ impl Primitives for &Interfaces {
     }
 }
 
+// Implements the two traits for `Interfaces`: each method wraps `&self` in an `Adapter`, and calls that.
+// `&Interfaces` has the primitives itself, so the conversion is the identity.
 crate::forward!(@primitives ClientApi, KvBackend for Interfaces, std::convert::identity);

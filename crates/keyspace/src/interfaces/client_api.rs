@@ -1,4 +1,8 @@
-//! `ClientApi` over a keyspace.
+//! Implements `ClientApi`, the client interface of d-engine, for `Adapter`.
+//!
+//! `Adapter` wraps a type with the `Primitives`, a subset of the calls of a keyspace. So `self.0` is the
+//! keyspace here. Each method becomes one call of it: one read, or one commit. A read is linearizable unless
+//! the method names another consistency. `?` converts the keyspace's error to a `ClientApiError`.
 
 use std::time::Duration;
 
@@ -14,6 +18,7 @@ use crate::keyspace::Consistency;
 use crate::view::{Row, Values};
 
 impl<P: Primitives> Adapter<P> {
+    /// Commits writes without conditions.
     async fn write(&self, writes: Writes<'_>) -> ClientApiResult<()> {
         self.0.commit_borrowed(BorrowedBatch::new(writes)).await?;
         Ok(())
@@ -37,6 +42,7 @@ impl<P: Primitives> ClientApi for Adapter<P> {
         value: impl AsRef<[u8]> + Send,
         ttl_secs: u64,
     ) -> ClientApiResult<()> {
+        // In this trait, a time to live of 0 means that the key never expires.
         let expiry = if ttl_secs == 0 { Expiry::Never } else { Duration::from_secs(ttl_secs).into() };
         let put = Writes::Put { key: key.as_ref(), value: value.as_ref(), expiry };
         self.write(put).await
@@ -47,6 +53,7 @@ impl<P: Primitives> ClientApi for Adapter<P> {
     }
 
     async fn get_multi(&self, keys: &[Bytes]) -> ClientApiResult<Vec<Option<Bytes>>> {
+        // Without a policy, the read is linearizable.
         self.get_multi_with_policy(keys, None).await
     }
 
@@ -65,6 +72,7 @@ impl<P: Primitives> ClientApi for Adapter<P> {
         expected_value: Option<impl AsRef<[u8]> + Send>,
         new_value: impl AsRef<[u8]> + Send,
     ) -> ClientApiResult<bool> {
+        // Without an expected value, the key must be absent.
         let expect =
             expected_value.map_or(Expect::Absent, |value| Expect::Value(value.as_ref().to_vec().into()));
         let mut batch = Batch::new();
@@ -107,6 +115,7 @@ impl<P: Primitives> ClientApi for Adapter<P> {
 
     async fn scan_prefix(&self, prefix: impl AsRef<[u8]> + Send) -> ClientApiResult<ScanResult> {
         let prefix = prefix.as_ref();
+        // The trait calls the sequence of the view its revision.
         let (revision, rows) = self.0.scan(prefix, Values::All).await?;
         let entries = rows.map_ok(Row::into_pair).try_collect().await?;
         Ok(ScanResult { entries, revision })

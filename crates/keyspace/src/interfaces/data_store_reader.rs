@@ -1,4 +1,11 @@
-//! `AsyncDataStoreReader` over a keyspace. Its reads are linearizable.
+//! Implements `AsyncDataStoreReader` for `Interfaces`, whose field `self.0` is a keyspace. All reads are
+//! linearizable.
+//!
+//! In this trait, a key and its 64-bit hash name the same entry, and a writer may store an entry under the
+//! hash alone. So a read by key uses `Lookup::KeyOrHash`, which finds the newer of the two entries. A read by
+//! hash uses `Lookup::Hash`.
+//!
+//! Each error becomes an `io::Error` whose message says what could not be read, and in which store.
 
 use std::fmt::Display;
 use std::io;
@@ -14,28 +21,30 @@ use crate::keyspace::Consistency::Linearizable;
 use crate::view::{Info, Lookup};
 
 impl Interfaces {
-    fn unread(&self, subject: impl Display, error: Error) -> io::Error {
+    /// Puts "cannot read SUBJECT in STORE" before the message of `error`.
+    fn read_error(&self, subject: impl Display, error: Error) -> io::Error {
         error.context(format_args!("cannot read {subject} in {}", self.0.place())).into()
     }
 
-    fn unread_entry(&self, lookup: Lookup<'_>, error: Error) -> io::Error {
+    /// `read_error` with the key or the hash of `lookup` as the subject.
+    fn entry_read_error(&self, lookup: Lookup<'_>, error: Error) -> io::Error {
         match lookup {
-            Lookup::Key(key) | Lookup::KeyOrHash(key) => self.unread(escape_key(key), error),
-            Lookup::Hash(hash) => self.unread(hash_text(hash), error),
+            Lookup::Key(key) | Lookup::KeyOrHash(key) => self.read_error(escape_key(key), error),
+            Lookup::Hash(hash) => self.read_error(hash_text(hash), error),
         }
     }
 
     async fn info(&self, lookup: Lookup<'_>) -> io::Result<Option<Info>> {
-        self.0.info(lookup, Linearizable).await.map_err(|error| self.unread_entry(lookup, error))
+        self.0.info(lookup, Linearizable).await.map_err(|error| self.entry_read_error(lookup, error))
     }
 
     async fn value(&self, lookup: Lookup<'_>) -> io::Result<Option<Bytes>> {
-        self.0.get(lookup, Linearizable).await.map_err(|error| self.unread_entry(lookup, error))
+        self.0.get(lookup, Linearizable).await.map_err(|error| self.entry_read_error(lookup, error))
     }
 
     async fn values(&self, lookups: Vec<Lookup<'_>>) -> io::Result<Vec<Option<Bytes>>> {
         let values = self.0.get_many(&lookups, Linearizable).await;
-        values.map_err(|error| self.unread(format_args!("{} keys", lookups.len()), error))
+        values.map_err(|error| self.read_error(format_args!("{} keys", lookups.len()), error))
     }
 }
 
@@ -60,7 +69,7 @@ impl AsyncDataStoreReader for Interfaces {
     }
 
     async fn read_last_entry(&self) -> io::Result<Option<Bytes>> {
-        self.0.last_value().await.map_err(|error| self.unread("the last entry", error))
+        self.0.last_value().await.map_err(|error| self.read_error("the last entry", error))
     }
 
     async fn batch_read(&self, keys: &[&[u8]]) -> io::Result<Vec<Option<Bytes>>> {
@@ -77,14 +86,20 @@ impl AsyncDataStoreReader for Interfaces {
         };
         if prehashed_keys.len() != keys.len() {
             let place = self.0.place();
-            let hashes = prehashed_keys.len();
-            let keys = keys.len();
-            let text = format!("cannot read from {place}: {hashes} key hashes were given with {keys} keys");
+            let hash_count = prehashed_keys.len();
+            let key_count = keys.len();
+            let text =
+                format!("cannot read from {place}: {hash_count} key hashes were given with {key_count} keys");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
-        let values = self.batch_read(keys).await?.into_iter().zip(keys.iter().zip(prehashed_keys));
-        // A value does not belong to a hash that is not the hash of its key.
-        Ok(values.map(|(value, (key, hash))| value.filter(|_| key_hash(key) == *hash)).collect())
+        // With keys, the read goes by key. A key that does not have its given hash counts as absent.
+        let mut values = self.batch_read(keys).await?;
+        for (value, (key, hash)) in values.iter_mut().zip(keys.iter().zip(prehashed_keys)) {
+            if value.is_some() && key_hash(key) != *hash {
+                *value = None;
+            }
+        }
+        Ok(values)
     }
 
     async fn read_metadata(&self, key: &[u8]) -> io::Result<Option<EntryMetadata>> {
@@ -96,8 +111,8 @@ impl AsyncDataStoreReader for Interfaces {
     }
 
     async fn len(&self) -> io::Result<usize> {
-        let status =
-            self.0.status(Linearizable).await.map_err(|error| self.unread("the number of keys", error))?;
+        let read = self.0.status(Linearizable).await;
+        let status = read.map_err(|error| self.read_error("the number of keys", error))?;
         usize::try_from(status.entries).map_err(io::Error::other)
     }
 
@@ -106,6 +121,6 @@ impl AsyncDataStoreReader for Interfaces {
     }
 
     async fn file_size(&self) -> io::Result<u64> {
-        self.0.stored_bytes().await.map_err(|error| self.unread("the size", error))
+        self.0.stored_bytes().await.map_err(|error| self.read_error("the size", error))
     }
 }

@@ -1,7 +1,16 @@
-//! `AsyncDataStoreWriter` over a keyspace.
+//! Implements `AsyncDataStoreWriter` for `Interfaces`, whose field `self.0` is a keyspace.
 //!
-//! Invariant: each call is one commit. A stream is invisible until that commit, and a stream that fails or is
-//! dropped leaves nothing behind.
+//! The trait has three rules that shape this file:
+//!
+//! - Each write returns the *tail*, the end of the log after its commit.
+//! - A key and its 64-bit hash name the same entry, so each batch sets `merges_hashes`.
+//! - An empty payload is refused.
+//!
+//! Throughout the file, `attempted` is the beginning of an error message, such as "cannot write a batch to
+//! STORE". It is formatted only if an error occurs.
+//!
+//! Invariant: each write is one commit. A stream is invisible until that commit, and a stream that fails or
+//! is dropped leaves nothing behind.
 
 use std::fmt::{self, Display};
 use std::io::{self, ErrorKind, Read};
@@ -17,11 +26,16 @@ use crate::error::escape_key;
 use crate::handoff::on_thread;
 use crate::keyspace::Upload;
 
-/// The bytes that a stream reads first. Its buffer then grows, because clearing a long buffer costs half a short write.
+/// The size of the buffer for the first read of a stream. The buffer starts small, because zeroing a long
+/// buffer would cost half as much as a whole short write.
 const FIRST_PIECE_BYTES: usize = 4 << 10;
+/// After a read that fills the buffer, the buffer grows by this factor.
+const BUFFER_GROWTH: usize = 4;
 /// The most bytes that a stream reads at a time.
 const PIECE_BYTES: usize = 64 << 10;
+/// The most entries in a batch.
 pub(super) const BATCH_OPERATIONS_MAX: usize = 1 << 20;
+/// The most bytes of keys and payloads in a batch with more than one entry.
 const BATCH_BYTES_MAX: usize = 1 << 30;
 
 fn refused(attempted: impl Display, cause: impl Display) -> io::Error {
@@ -35,51 +49,56 @@ fn refuse_empty(payload: &[u8], attempted: impl Display) -> io::Result<()> {
     }
 }
 
-/// Reads the payload of `write_stream` to its end on this thread, and passes it to `append` in pieces. Refuses an empty
-/// one. An error of the reader is returned as it is.
+/// Reads the payload of `write_stream` to its end on this thread, and passes it to `append` in pieces.
+/// Refuses an empty payload. An error of the reader is returned as it is, and an error of `append` gets
+/// `attempted` before its message.
 pub fn read_stream(
     mut reader: impl Read,
     attempted: impl Display,
     mut append: impl FnMut(&[u8]) -> crate::Result<()>,
 ) -> io::Result<()> {
     let mut buffer = vec![0; FIRST_PIECE_BYTES];
-    let mut has_begun = false;
+    let mut has_read_bytes = false;
     loop {
         let length = match reader.read(&mut buffer) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            Ok(0) if has_begun => return Ok(()),
+            Ok(0) if has_read_bytes => return Ok(()),
             length => length?,
         };
+        // The length is 0 here only if the reader has ended before its first byte.
         refuse_empty(&buffer[..length], &attempted)?;
         append(&buffer[..length]).map_err(|error| error.context(&attempted))?;
         if length == buffer.len() {
-            buffer.resize(PIECE_BYTES.min(4 * length), 0);
+            buffer.resize(PIECE_BYTES.min(BUFFER_GROWTH * length), 0);
         }
-        has_begun = true;
+        has_read_bytes = true;
     }
 }
 
 impl Interfaces {
     /// Commits the batch that `fill` fills, and returns the end of the log after it.
-    async fn tail_after(&self, attempted: impl Display, fill: impl FnOnce(&mut Batch)) -> io::Result<u64> {
+    async fn commit_batch(&self, attempted: impl Display, fill: impl FnOnce(&mut Batch)) -> io::Result<u64> {
         let mut batch = Batch::new();
         batch.tail = true;
         batch.merges_hashes = true;
         fill(&mut batch);
-        Ok(self.0.commit(batch).await.map_err(|error| error.context(attempted))?.tail)
+        let outcome = self.0.commit(batch).await.map_err(|error| error.context(attempted))?;
+        Ok(outcome.tail)
     }
 
     /// Commits `writes`, and returns the end of the log after them.
-    async fn tail_after_writes(&self, attempted: impl Display, writes: Writes<'_>) -> io::Result<u64> {
+    async fn commit_writes(&self, attempted: impl Display, writes: Writes<'_>) -> io::Result<u64> {
         let batch = BorrowedBatch { tail: true, merges_hashes: true, ..BorrowedBatch::new(writes) };
-        Ok(self.0.commit_borrowed(batch).await.map_err(|error| error.context(attempted))?.tail)
+        let outcome = self.0.commit_borrowed(batch).await.map_err(|error| error.context(attempted))?;
+        Ok(outcome.tail)
     }
 
+    /// The text "cannot ACTION STORE", for `attempted`.
     fn cannot(&self, action: &'static str) -> impl Display + '_ {
         fmt::from_fn(move |f| write!(f, "cannot {action} {}", self.0.place()))
     }
 
-    /// Refuses a batch beyond the limits before it is copied.
+    /// Refuses a batch beyond the limits before it is copied. `lengths` has the bytes of each entry.
     fn check_size(&self, lengths: impl ExactSizeIterator<Item = usize>) -> io::Result<()> {
         let entries = lengths.len();
         let bytes: usize = lengths.sum();
@@ -94,30 +113,41 @@ impl Interfaces {
         Err(refused(self.cannot("write a batch to"), cause))
     }
 
-    fn drain(&self, reader: &mut dyn Read, attempted: impl Display) -> io::Result<Box<dyn Upload>> {
+    /// Starts an upload, and writes all bytes of `reader` into it. This blocks the calling thread.
+    fn read_into_upload(
+        &self,
+        reader: &mut dyn Read,
+        attempted: impl Display,
+    ) -> io::Result<Box<dyn Upload>> {
         let mut upload = self.0.upload().map_err(|error| error.context(&attempted))?;
         read_stream(reader, attempted, |piece| upload.write(piece))?;
         Ok(upload)
     }
 
-    /// Reads `reader` into an upload now. The future finishes the upload, and commits it with `put`.
-    fn stream<'k>(
+    /// Writes a stream. `subject` names its key or hash in messages, and `put` adds the finished upload to
+    /// the batch.
+    ///
+    /// The reader need not be `Send`, so the future must not hold it. This call therefore reads it into an
+    /// upload at once. The future only finishes the upload and commits.
+    fn upload_and_commit<'k>(
         &'k self,
         reader: &mut dyn Read,
         subject: impl Fn() -> String + Send + Sync + 'k,
         put: impl FnOnce(&mut Batch, Staged) + Send + 'k,
     ) -> BoxFuture<'k, io::Result<u64>> {
         let attempted = fmt::from_fn(move |f| write!(f, "cannot write a stream to {}", subject()));
-        let upload = self.drain(reader, &attempted);
+        let upload = self.read_into_upload(reader, &attempted);
         Box::pin(async move {
             let upload = upload?;
-            let staged = if upload.stays_in_memory(0) {
+            // Finishing blocks unless the upload is still in memory, and a poll must not block.
+            let more_bytes = 0;
+            let finished = if upload.stays_in_memory(more_bytes) {
                 upload.finish()
             } else {
                 on_thread("pentad-stream", move |_| upload.finish())?.await?
             };
-            let staged = staged.map_err(|error| error.context(&attempted))?;
-            self.tail_after(attempted, |batch| put(batch, staged)).await
+            let staged = finished.map_err(|error| error.context(&attempted))?;
+            self.commit_batch(attempted, |batch| put(batch, staged)).await
         })
     }
 }
@@ -126,6 +156,8 @@ impl Interfaces {
 impl AsyncDataStoreWriter for Interfaces {
     type DataStoreType = Self;
 
+    // The two stream methods spell out the signatures that `async_trait` would generate. As an `async fn`,
+    // each would keep the reader in its future.
     fn write_stream<'life0, 'life1, 'life2, 'async_trait, R>(
         &'life0 self,
         key: &'life1 [u8],
@@ -138,7 +170,7 @@ impl AsyncDataStoreWriter for Interfaces {
         'life1: 'async_trait,
         'life2: 'async_trait,
     {
-        self.stream(
+        self.upload_and_commit(
             reader,
             move || escape_key(key),
             move |batch, staged| {
@@ -158,7 +190,7 @@ impl AsyncDataStoreWriter for Interfaces {
         'life0: 'async_trait,
         'life1: 'async_trait,
     {
-        self.stream(
+        self.upload_and_commit(
             reader,
             move || hash_text(key_hash),
             move |batch, staged| {
@@ -170,13 +202,13 @@ impl AsyncDataStoreWriter for Interfaces {
     async fn write(&self, key: &[u8], payload: &[u8]) -> io::Result<u64> {
         let attempted = fmt::from_fn(|f| write!(f, "cannot write {}", escape_key(key)));
         refuse_empty(payload, &attempted)?;
-        self.tail_after_writes(attempted, Writes::Put { key, value: payload, expiry: Expiry::Never }).await
+        self.commit_writes(attempted, Writes::Put { key, value: payload, expiry: Expiry::Never }).await
     }
 
     async fn write_with_key_hash(&self, key_hash: u64, payload: &[u8]) -> io::Result<u64> {
         let attempted = fmt::from_fn(|f| write!(f, "cannot write {}", hash_text(key_hash)));
         refuse_empty(payload, &attempted)?;
-        self.tail_after_writes(attempted, Writes::PutHashed(&[(key_hash, payload)])).await
+        self.commit_writes(attempted, Writes::PutHashed(&[(key_hash, payload)])).await
     }
 
     async fn batch_write(&self, entries: &[(&[u8], &[u8])]) -> io::Result<u64> {
@@ -187,7 +219,7 @@ impl AsyncDataStoreWriter for Interfaces {
                 fmt::from_fn(|f| write!(f, "cannot write a batch with {}", escape_key(key))),
             )?;
         }
-        self.tail_after_writes(self.cannot("write a batch to"), Writes::PutSlices(entries)).await
+        self.commit_writes(self.cannot("write a batch to"), Writes::PutSlices(entries)).await
     }
 
     async fn batch_write_with_key_hashes(
@@ -206,7 +238,7 @@ impl AsyncDataStoreWriter for Interfaces {
                 ));
             }
         }
-        self.tail_after_writes(self.cannot("write a batch to"), Writes::PutHashed(&prehashed_keys)).await
+        self.commit_writes(self.cannot("write a batch to"), Writes::PutHashed(&prehashed_keys)).await
     }
 
     async fn rename(&self, old_key: &[u8], new_key: &[u8]) -> io::Result<u64> {
@@ -215,7 +247,7 @@ impl AsyncDataStoreWriter for Interfaces {
         let rename = |batch: &mut Batch| {
             batch.rename(old_key, new_key);
         };
-        self.tail_after(attempted, rename).await
+        self.commit_batch(attempted, rename).await
     }
 
     async fn copy(&self, key: &[u8], target: &Self) -> io::Result<u64> {
@@ -228,16 +260,17 @@ impl AsyncDataStoreWriter for Interfaces {
 
     async fn delete(&self, key: &[u8]) -> io::Result<u64> {
         let attempted = fmt::from_fn(|f| write!(f, "cannot delete {}", escape_key(key)));
-        self.tail_after_writes(attempted, Writes::DeleteWithHashed(&[key])).await
+        self.commit_writes(attempted, Writes::DeleteWithHashed(&[key])).await
     }
 
     async fn batch_delete(&self, keys: &[&[u8]]) -> io::Result<u64> {
         self.check_size(keys.iter().map(|key| key.len()))?;
-        self.tail_after_writes(self.cannot("delete a batch from"), Writes::DeleteWithHashed(keys)).await
+        self.commit_writes(self.cannot("delete a batch from"), Writes::DeleteWithHashed(keys)).await
     }
 
     async fn batch_delete_key_hashes(&self, prehashed_keys: &[u64]) -> io::Result<u64> {
+        // A hash counts as no bytes, so only the number of entries is limited.
         self.check_size(prehashed_keys.iter().map(|_| 0))?;
-        self.tail_after_writes(self.cannot("delete a batch from"), Writes::DeleteHashed(prehashed_keys)).await
+        self.commit_writes(self.cannot("delete a batch from"), Writes::DeleteHashed(prehashed_keys)).await
     }
 }

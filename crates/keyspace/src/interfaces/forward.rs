@@ -1,4 +1,13 @@
-//! `forward!`: implements traits for a type by calling [`Interfaces`](crate::Interfaces).
+//! `forward!`: implements the traits of `pentad-traits` for a type, by forwarding every method to
+//! [`Interfaces`](crate::Interfaces).
+//!
+//! The macro calls itself. Its internal rules begin with `@`, and `forward!(KvBackend for Mine)` expands in
+//! these steps:
+//!
+//! 1. The entry rule calls the rule with the name of each trait, here `@KvBackend`.
+//! 2. That rule lists the signatures of the trait's methods, and passes them to `@async` or `@blocking`.
+//! 3. `@async` or `@blocking` writes the `impl`. Each method calls the same method on a *target*.
+//! 4. For `@async`, the rule `@target` supplies the expression of that target.
 
 /// Implements some of the five traits for a type that has a method `fn interfaces(&self) -> &Interfaces`.
 ///
@@ -18,24 +27,31 @@
 /// ```
 #[macro_export]
 macro_rules! forward {
+    // The entry rule. The anonymous constant keeps the imports and type aliases out of the module of the
+    // caller.
     ($($name:ident),+ for $type:ty) => {
         const _: () = {
             use $crate::traits;
             $($crate::forward!(@$name $type);)+
         };
     };
-    // For our own crates: `$primitives` turns `&self` into `Primitives`.
+    // The entry rule for Pentad's own crates, for `ClientApi` and `KvBackend` only. The type needs no
+    // `interfaces` method. Instead, the function `$primitives` turns `&self` into a value that implements
+    // `Primitives`.
     (@primitives $($name:ident),+ for $type:ty, $primitives:path) => {
         const _: () = {
             use $crate::traits;
             $($crate::forward!(@$name $type, $primitives);)+
         };
     };
+    // The target of a method, where `$this` is `self`. With `[]`, the target is the `Interfaces` of the type.
     (@target [] $this:ident) => { $this.interfaces() };
-    // Skips the implementation for `Interfaces`, which would allocate one more future.
+    // `Interfaces` implements `ClientApi` and `KvBackend` by calling an `Adapter`. With `[adapter]`, the
+    // target is that adapter itself, which saves the allocation of one future.
     (@target [adapter] $this:ident) => { &$crate::Adapter($this.interfaces()) };
     (@target [adapter $primitives:path] $this:ident) => { &$crate::Adapter($primitives($this)) };
-    // Each method is `fn name(arguments) -> result;`. The tokens in front of them are further items.
+    // Implements an asynchronous trait. `$target` is the bracket for `@target`. The items in braces go into
+    // the `impl` as they are. Each `fn name(arguments) -> result;` after them becomes a forwarding method.
     (@async $name:ident $type:ty, $target:tt { $($items:tt)* }
         $(fn $method:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {
         #[$crate::async_trait]
@@ -62,7 +78,10 @@ macro_rules! forward {
             fn file_size() -> std::io::Result<u64>;
         }
     };
+    // Four methods are written out. The stream methods are generic and no `async fn`. `copy` and `transfer`
+    // must also convert their `target` argument.
     (@AsyncDataStoreWriter $type:ty) => {
+        // The future of a write, which returns the end of the log.
         type Tail<'a> = std::pin::Pin<Box<dyn Future<Output = std::io::Result<u64>> + Send + 'a>>;
 
         $crate::forward! { @async AsyncDataStoreWriter $type, [] {
@@ -131,6 +150,7 @@ macro_rules! forward {
             fn get_many(keys: &[&[u8]]) -> Result<Vec<(Vec<u8>, Option<Vec<u8>>)>, String>;
         }
     };
+    // Implements a synchronous trait. Its target is always the `Interfaces` of the type.
     (@blocking $name:ident $type:ty, $(fn $method:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {
         impl traits::$name for $type {
             $(fn $method(&self, $($argument: $kind),*) -> $result {
@@ -147,7 +167,8 @@ macro_rules! forward {
             fn exists(key: &str) -> Result<bool, traits::KvError>;
             fn list_keys(prefix: &str) -> Result<Vec<String>, traits::KvError>;
             fn increment(key: &str, delta: i64) -> Result<i64, traits::KvError>;
-            fn compare_and_swap(key: &str, expected: Option<&[u8]>, new: &[u8]) -> Result<bool, traits::KvError>;
+            fn compare_and_swap(key: &str, expected: Option<&[u8]>, new: &[u8])
+                -> Result<bool, traits::KvError>;
         }
     };
     (@ClientApi $type:ty $(, $primitives:path)?) => {

@@ -1,4 +1,11 @@
-//! `KvBackend` over a keyspace.
+//! Implements `KvBackend`, a key-value interface with string keys, for `Adapter`.
+//!
+//! `Adapter` wraps a type with the `Primitives`, a subset of the calls of a keyspace. So `self.0` is the
+//! keyspace here. Each method becomes one linearizable read or one commit.
+//!
+//! The trait has limits of its own, which come from the `Capabilities` of the keyspace. `check_kv` checks a
+//! key and a value before the call. The limit on the number of keys travels with each commit as `keys_max`,
+//! and the store enforces it.
 
 use std::time::Duration;
 
@@ -14,7 +21,8 @@ use crate::keyspace::Consistency::Linearizable;
 use crate::view::Values;
 
 impl<P: Primitives> Adapter<P> {
-    /// Checks a pair against the limits of `KvBackend`.
+    /// Checks a key and a value against the limits of `KvBackend`. A call without a value passes an empty
+    /// one.
     pub fn check_kv(&self, key: &str, value: &[u8]) -> Result<(), KvError> {
         let limits = self.0.capabilities();
         if key.is_empty() || key.len() > limits.key_bytes_max {
@@ -23,6 +31,7 @@ impl<P: Primitives> Adapter<P> {
         if value.len() as u64 > limits.kv_value_bytes_max { Err(KvError::ValueTooLarge) } else { Ok(()) }
     }
 
+    /// Commits writes without conditions, under the limit on the number of keys.
     async fn write_kv(&self, writes: Writes<'_>) -> Result<Outcome, KvError> {
         let keys_max = self.0.capabilities().kv_keys_max;
         Ok(self.0.commit_borrowed(BorrowedBatch { keys_max, ..BorrowedBatch::new(writes) }).await?)
@@ -33,6 +42,8 @@ impl<P: Primitives> Adapter<P> {
         self.write_kv(Writes::Put { key: key.as_bytes(), value, expiry }).await.map(drop)
     }
 
+    /// Commits the batch that `fill` builds, under the limit on the number of keys. `key` and `value` are
+    /// only checked here; `fill` must add them to the batch.
     async fn commit_kv(
         &self,
         key: &str,
@@ -65,7 +76,8 @@ impl<P: Primitives> KvBackend for Adapter<P> {
 
     async fn delete(&self, key: &str) -> Result<bool, KvError> {
         self.check_kv(key, &[])?;
-        Ok(self.write_kv(Writes::Delete(&[key.as_bytes()])).await?.deleted > 0)
+        let outcome = self.write_kv(Writes::Delete(&[key.as_bytes()])).await?;
+        Ok(outcome.deleted > 0)
     }
 
     async fn exists(&self, key: &str) -> Result<bool, KvError> {
@@ -74,9 +86,11 @@ impl<P: Primitives> KvBackend for Adapter<P> {
     }
 
     async fn list_keys(&self, prefix: &str) -> Result<Vec<String>, KvError> {
-        let (_, rows) = self.0.scan(prefix.as_bytes(), Values::None).await?;
-        let text = |key: Bytes| String::from_utf8(key.into()).ok().filter(|key| !key.is_empty());
-        Ok(rows.try_filter_map(|row| std::future::ready(Ok(text(row.key)))).try_collect().await?)
+        let (_sequence, rows) = self.0.scan(prefix.as_bytes(), Values::None).await?;
+        // Other interfaces can write keys that this trait cannot name: empty keys, and keys that are not
+        // UTF-8. The list leaves them out.
+        let string_key = |key: Bytes| String::from_utf8(key.into()).ok().filter(|key| !key.is_empty());
+        Ok(rows.try_filter_map(|row| std::future::ready(Ok(string_key(row.key)))).try_collect().await?)
     }
 
     async fn increment(&self, key: &str, delta: i64) -> Result<i64, KvError> {
@@ -93,6 +107,7 @@ impl<P: Primitives> KvBackend for Adapter<P> {
         new: &[u8],
     ) -> Result<bool, KvError> {
         let expect = expected.map_or(Expect::Absent, |value| Expect::Value(Bytes::copy_from_slice(value)));
-        Ok(self.commit_kv(key, new, |batch| batch.when(key, expect).put(key, new)).await?.applied)
+        let outcome = self.commit_kv(key, new, |batch| batch.when(key, expect).put(key, new)).await?;
+        Ok(outcome.applied)
     }
 }

@@ -1,4 +1,10 @@
-//! `StoreEngine` over a keyspace. Its calls block, inside and outside a runtime.
+//! Implements `StoreEngine` for `Interfaces`, whose field `self.0` is a keyspace.
+//!
+//! The trait is synchronous, so each method blocks on a call of the keyspace. That works inside and outside
+//! an asynchronous runtime. Reads are linearizable, and errors become strings.
+//!
+//! Every write of this trait returns a *sequence*, the number of its commit. The *batch log* keeps the recent
+//! commits, so that `get_batch` can read them by that number.
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -13,8 +19,10 @@ use crate::range::KeyRange;
 use crate::view::{Lookup, Row, Scan};
 
 impl Interfaces {
+    /// Commits `writes`, and returns the sequence of the commit. With `always`, even a commit that changes
+    /// nothing takes a sequence.
     fn commit_numbered(&self, writes: Writes<'_>) -> Result<u64, String> {
-        // The trait has this limit also in a place that commits more.
+        // The trait has this limit in every backend, even in a backend that could commit more.
         if writes.count() > BATCH_OPERATIONS_MAX {
             return Err(format!(
                 "the number of operations in the batch is {}, and the limit is {BATCH_OPERATIONS_MAX}; nothing was written",
@@ -43,9 +51,10 @@ impl StoreEngine for Interfaces {
         limit: usize,
         forward: bool,
     ) -> Result<Vec<(Bytes, Bytes)>, String> {
+        // Both ends are included, and an empty `end` means no upper bound. `None` says that no row can match.
         let Some(bounds) = scan_bounds(start, end, limit) else { return Ok(Vec::new()) };
         let scan = Scan { reverse: !forward, limit, ..Scan::new(KeyRange::new::<&[u8]>(bounds)) };
-        let (_, rows) = wait(self.0.scan(scan, Linearizable))?;
+        let (_sequence, rows) = wait(self.0.scan(scan, Linearizable))?;
         Ok(wait(rows.map_ok(Row::into_pair).try_collect())?)
     }
 
@@ -54,9 +63,10 @@ impl StoreEngine for Interfaces {
     }
 
     fn current_sequence(&self) -> u64 {
-        // The method cannot fail. If the backend does not answer, the highest sequence so far is still true.
-        let now = wait(self.0.view(At::NOW)).map_or(0, |view| view.sequence());
-        now.max(self.0.sequence_seen())
+        // The method cannot fail. If the backend does not answer, it returns the highest sequence that this
+        // handle has seen.
+        let newest = wait(self.0.view(At::NOW)).map_or(0, |view| view.sequence());
+        newest.max(self.0.sequence_seen())
     }
 
     fn get_batch(&self, sequence_number: u64) -> Result<Option<Vec<(Bytes, Bytes)>>, String> {
