@@ -1,7 +1,22 @@
-//! The commit of a transaction: as drafts on the direct path, or else as a batch with conditions.
+//! The commit of a `Transaction`.
 //!
-//! An exclusive transaction sends a fence in place of its conditions. A new deadline needs a condition, which
-//! an expiry can fail. So the commit puts a renewed value again. A value of over 1 MiB keeps its condition.
+//! A transaction has one *part* for each namespace, and each part has a *draft* with its reads and buffered
+//! writes. The commit has three steps:
+//!
+//! 1. `begin_commit` checks that no read has failed. A transaction without writes ends here, at most with an
+//!    empty commit that flushes earlier commits.
+//! 2. The drafts go to the store in one of two forms. On the *direct path*, a store in this process takes the
+//!    drafts as they are, and validates their reads itself (`take_drafts`). Otherwise the reads become the
+//!    conditions of a batch, and the writes become its operations (`build_batch`).
+//! 3. `finish_commit` turns a failed condition into a conflict, and records the result in the transaction.
+//!
+//! An attempt may have a *turn*, which makes other writes to its keys wait. If the turn is a *lock*, the
+//! batch may have a *fence*: one condition that holds while the lock is intact. A fence replaces conditions
+//! that an expiry could fail. An *exclusive* transaction has locked whole namespaces, and sends a fence in
+//! place of its conditions.
+//!
+//! A *renewal* changes only the deadline of a key, and has no effect once the key has expired. So a commit
+//! under a lock puts the renewed value again. A value of over 1 MiB keeps a condition instead.
 //!
 //! Invariant: the turn leaves the transaction when its commit begins, so a dropped commit ends the turn.
 
@@ -20,14 +35,17 @@ const RESUMABLE_BYTES_MAX: u64 = 1 << 20;
 
 impl Transaction {
     /// Commits all writes, or none. A transaction without writes has read one view, and cannot conflict. With
-    /// [`Durability::Durable`] it still makes the earlier commits durable. If the future is dropped, the outcome is
-    /// unknown.
+    /// [`Durability::Durable`] it still makes the earlier commits durable. If the future is dropped, the
+    /// outcome is unknown.
     ///
     /// # Errors
     ///
-    /// As [`Keyspace::commit`](crate::Keyspace::commit). [`ErrorKind::Conflict`] if a key that was read has changed or expired, or a key was
-    /// added to a range that was read. [`Transaction::again`] then begins the next attempt. The error of a read, if
-    /// one has failed. After an error or a dropped future, all reads and commits of this attempt fail.
+    /// - The errors of [`Keyspace::commit`](crate::Keyspace::commit).
+    /// - [`ErrorKind::Conflict`] if a key that was read has changed or expired, or a key was added to a range
+    ///   that was read. [`Transaction::again`] then begins the next attempt.
+    /// - The error of a read, if one has failed.
+    ///
+    /// After an error or a dropped future, all reads and commits of this attempt fail.
     pub async fn commit(&mut self) -> Result<Outcome> {
         self.commit_and(None).await
     }
@@ -45,14 +63,16 @@ impl Transaction {
     /// Commits the transaction, with the steps of `more` if there are any.
     async fn commit_and(&mut self, more: Option<Batch>) -> Result<Outcome> {
         let _call = self.begin_call().await?;
+        // As locals, the turn and the lease of an exclusive transaction end with this future.
         let turn = self.turn.take();
         let _holder = self.holder.take();
-        if !self.begin_commit(more.as_ref())? {
+        let has_operations = self.begin_commit(more.as_ref())?;
+        if !has_operations {
             drop(turn);
             let Some(batch) = self.flush_batch() else { return Ok(nothing_written()) };
             return outcome_of_flush(self.keyspace.commit(batch).await);
         }
-        let outcome = async {
+        let committing = async {
             // Only a batch can carry further steps, and the options that come with them.
             if more.is_none()
                 && let Some((keyspace, drafts)) = self.take_drafts(turn.as_ref())
@@ -60,11 +80,11 @@ impl Transaction {
                 return keyspace.submit_drafts(drafts)?.await;
             }
             // Boxed, so that a direct commit does not move a large future.
-            let batch = Box::pin(self.batch(more.unwrap_or_default(), turn.as_ref())).await?;
+            let batch = Box::pin(self.build_batch(more.unwrap_or_default(), turn.as_ref())).await?;
             self.keyspace.commit(batch).await
         };
-        let outcome = outcome.await;
-        self.settle(outcome)
+        let outcome = committing.await;
+        self.finish_commit(outcome)
     }
 
     /// Like [`Transaction::commit`], with [`Keyspace::commit_blocking`](crate::Keyspace::commit_blocking).
@@ -74,28 +94,32 @@ impl Transaction {
     /// As [`Transaction::commit`].
     pub fn commit_blocking(&mut self) -> Result<Outcome> {
         self.check_running()?;
+        // Only an exclusive transaction has a lease, and must check that it still has its lock.
         let _call = if self.lease().is_some() { crate::wait(self.begin_call())? } else { None };
         let turn = self.turn.take();
         let _holder = self.holder.take();
-        if !self.begin_commit(None)? {
+        let has_operations = self.begin_commit(None)?;
+        if !has_operations {
             drop(turn);
             let Some(batch) = self.flush_batch() else { return Ok(nothing_written()) };
             return outcome_of_flush(self.keyspace.commit_blocking(batch));
         }
         let outcome = match self.take_drafts(turn.as_ref()) {
             Some((keyspace, drafts)) => keyspace.commit_drafts(drafts),
-            None => crate::wait(self.batch(Batch::new(), turn.as_ref()))
+            None => crate::wait(self.build_batch(Batch::new(), turn.as_ref()))
                 .and_then(|batch| self.keyspace.commit_blocking(batch)),
         };
-        self.settle(outcome)
+        self.finish_commit(outcome)
     }
 
-    /// Takes over the reads and writes of a transaction in other namespaces of the same view. Unlike with
-    /// [`Transaction::append_to`], the next turn covers their keys.
+    /// Takes over the reads and writes of a transaction in other namespaces of the same view. After a
+    /// conflict, the turn of the next attempt covers the keys of `other` too, which
+    /// [`Transaction::append_to`] does not achieve.
     ///
     /// # Errors
     ///
-    /// `other` cannot commit. [`ErrorKind::InvalidInput`] if it has another view, or one of the same namespaces.
+    /// The error of an earlier read or commit of `other`. [`ErrorKind::InvalidInput`] if `other` has another
+    /// view, or uses a namespace that this transaction uses too.
     pub fn join(&mut self, other: Self) -> Result<()> {
         self.checked(other.check_committable())?;
         let is_shared = |part: &Part| self.parts.iter().any(|own| own.name == part.name);
@@ -116,19 +140,23 @@ impl Transaction {
     pub async fn append_to(mut self, batch: &mut Batch) -> Result<()> {
         self.check_committable()?;
         let mut own = Batch::new();
-        self.add_steps(&mut own, None).await?;
+        let turn = None;
+        self.add_steps(&mut own, turn).await?;
         batch.in_namespace(self.keyspace.name()).steps.extend(own.steps);
         Ok(())
     }
 
-    /// For `pentad-any`: whether a commit with steps for the catalog keeps a copy of its writes.
+    /// For `pentad-any`: whether a commit with steps for the catalog of tables keeps a copy of its writes, so
+    /// that [`Transaction::resume`] can follow it.
     #[doc(hidden)]
     pub fn is_resumable(&self) -> bool {
         self.written_bytes() <= RESUMABLE_BYTES_MAX
     }
 
-    /// For `pentad-any`: allows another commit after a conflict, with the same conditions on the reads. Returns `false`
-    /// if the first one has used up the writes.
+    /// For `pentad-any`: allows another commit after a conflict, with the same conditions on the reads. The
+    /// caller uses this if another transaction was the first to record a table in the catalog.
+    ///
+    /// Returns `false` if the last commit did not end in a conflict, or has used up the writes.
     #[doc(hidden)]
     pub fn resume(&mut self) -> bool {
         let is_conflict = matches!(&self.stage, Stage::Failed(error) if error.kind() == ErrorKind::Conflict);
@@ -139,20 +167,23 @@ impl Transaction {
         can_resume
     }
 
-    /// Adds the conditions and writes of all parts for a commit under `turn`. Afterwards the batch has the namespace of
-    /// the first part selected again.
+    /// Adds the conditions and writes of all parts for a commit under `turn`. Afterwards the batch has the
+    /// namespace of the first part selected again.
     async fn add_steps(&mut self, batch: &mut Batch, turn: Option<&GrantedTurn>) -> Result<()> {
         let lock = if is_lock(turn) { self.retries.claim() } else { None };
-        let count = self.parts.len();
-        for at in 0..count {
-            self.parts[at].add_steps(batch, lock).await?;
-            if count > 1 {
-                batch.in_namespace(&self.parts[(at + 1) % count].name);
+        let part_count = self.parts.len();
+        for index in 0..part_count {
+            self.parts[index].add_steps(batch, lock).await?;
+            if part_count > 1 {
+                // Select the namespace of the next part, or that of the first part after the last one.
+                let next_index = (index + 1) % part_count;
+                batch.in_namespace(&self.parts[next_index].name);
             }
         }
         Ok(())
     }
 
+    /// Fails if an earlier commit or a read has failed.
     fn check_committable(&self) -> Result<()> {
         self.check_running()?;
         let Some(error) = self.failure.get() else { return Ok(()) };
@@ -170,8 +201,9 @@ impl Transaction {
         Ok(true)
     }
 
-    /// The empty commit that makes the earlier commits durable. A transaction that neither asks for durability nor
-    /// has locked the store is a read, and must not wait for the disk.
+    /// The empty batch with which a transaction without writes makes the earlier commits durable. `None` if
+    /// the transaction neither asks for durability nor is exclusive: it is then a plain read, and must not
+    /// wait for the disk.
     fn flush_batch(&self) -> Option<Batch> {
         let is_needed = match self.durability {
             Durability::Durable => true,
@@ -186,26 +218,32 @@ impl Transaction {
         Some(batch)
     }
 
-    /// The commit for the direct path, if there is one. Only a batch has fences for some of its keys, and can renew
-    /// a key that has expired.
+    /// Takes the writes out of the parts for a commit on the direct path. Returns `None`, and takes nothing,
+    /// if the commit needs a batch.
     fn take_drafts(&mut self, turn: Option<&GrantedTurn>) -> Option<(&dyn DirectKeyspace, Drafts<'_>)> {
         let keyspace = self.keyspace.direct()?;
+        // A claim is honoured if the store keeps the lock for as long as the transaction is active.
         let is_exclusive = turn.is_some() && self.exclusive_claim().is_some_and(Claim::is_honoured);
         let needs_batch = if is_exclusive {
+            // Only a batch can renew a key that has expired, by putting its value again.
             self.has_renewals || !keyspace.takes_exclusive_drafts()
         } else {
-            // A batch leaves the writes here, so that the commit can be resumed after another first writer of a table.
+            // Only a batch can have a fence for some of its keys. A batch also leaves the writes in the
+            // drafts, so that a commit with steps for the catalog can be resumed.
             is_lock(turn) || (!self.catalog_steps.is_empty() && self.is_resumable())
         };
-        // A shared store may have to pass a stream to its server, which cannot validate a draft.
+        // A part with an upload needs a batch too. A store that several processes share may have to pass the
+        // upload to another process, which cannot validate a draft.
         let is_direct = |part: &Part| !part.has_streams && keyspace.can_validate(&part.name, &*part.view);
         if needs_batch || !self.parts.iter().all(is_direct) {
             return None;
         }
-        // The commit takes the writes, and a first run should not pay for a list of their keys.
+        // The commit takes the writes away, so note their keys for the turn of the next attempt. A first
+        // attempt has no turn and usually succeeds, so it skips this cost.
         if turn.is_some() && !is_exclusive {
+            let has_whole_ranges = false;
             for part in &self.parts {
-                part.add_keys(&mut self.targets, false);
+                part.add_keys(&mut self.targets, has_whole_ranges);
             }
         }
         self.retries.begin_commit();
@@ -216,13 +254,25 @@ impl Transaction {
         Some((keyspace, Drafts { namespaces, steps, durability, turn, is_exclusive, is_impatient: false }))
     }
 
-    /// Puts the conditions and the writes before the steps of `batch`.
-    async fn batch(&mut self, mut batch: Batch, turn: Option<&GrantedTurn>) -> Result<Batch> {
+    /// Builds the batch of the commit from `batch`, which has the caller's further steps. The transaction's
+    /// conditions and writes come first, then those further steps, and last the steps for the catalog.
+    async fn build_batch(&mut self, mut batch: Batch, turn: Option<&GrantedTurn>) -> Result<Batch> {
         batch.durability = self.durability;
         batch.turn = turn.map(|granted| granted.turn.id);
-        let more = std::mem::take(&mut batch.steps);
-        let own_steps = more.iter().take_while(|step| !matches!(step, Step::InNamespace(_))).count();
-        visit_steps(self.keyspace.name(), &more[..own_steps], &mut |effect| {
+        let further_steps = std::mem::take(&mut batch.steps);
+        self.note_targets(&further_steps);
+        self.add_steps(&mut batch, turn).await?;
+        batch.steps.extend(further_steps);
+        batch.steps.append(&mut self.catalog_steps);
+        self.retries.begin_commit();
+        Ok(batch)
+    }
+
+    /// Adds the keys that `steps` write to `targets`, so that the turn of the next attempt covers them. Only
+    /// the steps before the first selection of a namespace count.
+    fn note_targets(&mut self, steps: &[Step]) {
+        let own_count = steps.iter().take_while(|step| !matches!(step, Step::InNamespace(_))).count();
+        visit_steps(self.keyspace.name(), &steps[..own_count], &mut |effect| {
             // A turn on a whole namespace would hold up all of its writers.
             if !matches!(effect.target, Target::All)
                 && let Some(span) = effect.written_span()
@@ -230,16 +280,11 @@ impl Transaction {
                 self.targets.add(effect.namespace, span);
             }
         });
-        self.add_steps(&mut batch, turn).await?;
-        batch.steps.extend(more);
-        batch.steps.append(&mut self.catalog_steps);
-        self.retries.begin_commit();
-        Ok(batch)
     }
 
-    /// Ends a commit. A success discards the writes. A failed condition becomes a conflict, and any error stays for
-    /// later calls.
-    fn settle(&mut self, outcome: Result<Outcome>) -> Result<Outcome> {
+    /// Ends a commit. A success discards the writes. A failed condition becomes a conflict. The transaction
+    /// keeps any error, and returns it from later calls.
+    fn finish_commit(&mut self, outcome: Result<Outcome>) -> Result<Outcome> {
         let text = "another commit changed data that the transaction read; nothing was written, run it again";
         let error = match outcome {
             Ok(outcome) if outcome.applied => {
@@ -249,6 +294,8 @@ impl Transaction {
                 self.stage = Stage::Running;
                 return Ok(outcome);
             }
+            // The commit was not applied. No other commit can change the keys of an exclusive transaction
+            // while it has its lock.
             Ok(_) if self.exclusive_claim().is_some() => lock_lost(),
             Ok(_) => Error::new(ErrorKind::Conflict, text),
             Err(error)
@@ -264,10 +311,12 @@ impl Transaction {
     }
 }
 
+/// The outcome of a transaction without writes.
 fn nothing_written() -> Outcome {
     Outcome { applied: true, ..Outcome::default() }
 }
 
+/// The outcome of a transaction without writes, given the outcome of its empty batch.
 fn outcome_of_flush(outcome: Result<Outcome>) -> Result<Outcome> {
     match outcome {
         // A handle that may not write has no commits to flush.

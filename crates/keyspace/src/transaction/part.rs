@@ -1,4 +1,21 @@
-//! `Part`: the draft of a transaction in one namespace, and its steps in a commit with conditions.
+//! `Part`: the state of a transaction in one namespace.
+//!
+//! A part has the view of its namespace and a *draft*, which buffers the writes and lists the reads. The
+//! first half of the file serves the reads of `Transaction`. The second half, from `add_steps` on, turns the
+//! draft into the steps of a batch:
+//!
+//! | in the draft | in the batch |
+//! | --- | --- |
+//! | a key that was read | the condition that the key has the same version, or is still absent |
+//! | a range that was read | the condition that the range has the same number of keys, and no newer key |
+//! | a write | the same operation |
+//!
+//! An expiry fails such a condition, and no lock can stop the time. So if the transaction has a *lock* on a
+//! key that may expire, the batch has a *fence* instead: a condition that holds while the lock is intact.
+//!
+//! A *renewal* is a write that changes only the deadline of a key. It has no effect on a key that has
+//! expired, so a fence is not enough for it. The commit turns the renewal into a put of the old value, or
+//! keeps a condition.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -17,8 +34,9 @@ use crate::keyspace::Capabilities;
 use crate::range::KeyRange;
 use crate::view::{Info, Lookup, READS_AT_ONCE, Row, SHORT_BYTES_MAX, Scan, Values, View};
 
-/// The policy for the buffer of writes outside the direct path. A server counts only the last write of each key against
-/// its limits, so overwritten values must go soon.
+/// How a draft uses memory if the store is not in this process. After 1 MiB of writes, the draft looks for
+/// overwritten values. They must go soon, because a server counts only the last write of each key against its
+/// limits.
 const MEMORY: Memory = Memory { unhashed_bytes_max: 1 << 20, advise: |_| {}, alignment: 1 };
 
 pub(super) type Draft = pentad_draft::Draft<Content, Expiry, StoredRows>;
@@ -27,16 +45,24 @@ pub(super) type Draft = pentad_draft::Draft<Content, Expiry, StoredRows>;
 pub(super) struct Part {
     pub(super) name: String,
     pub(super) view: Arc<dyn View>,
-    /// The draft has a mutex, because a read indexes the newest writes, and some reads have only a shared reference.
+    /// The draft has a mutex, because a read indexes the newest writes, and some reads have only a shared
+    /// reference.
     draft: Mutex<Draft>,
-    /// Metadata that the view has returned. A condition on such a key needs no further read.
+    /// The metadata that the view has returned for each key; `None` for an absent key. A condition on such a
+    /// key needs no further read.
     infos: Mutex<HashMap<Bytes, Option<Info>>>,
+    /// The stored rows of the last range that was dropped. The next range may continue them, and so save a
+    /// new scan.
     spare_rows: OnceLock<Arc<SpareRows>>,
     /// Whether the draft may have an upload.
     pub(super) has_streams: bool,
 }
 
-/// The value of `key`, if a write of the transaction decides it.
+/// The value of `key`, if a write of the transaction decides it:
+///
+/// - `None` if no write decides it, so that the caller must read the view.
+/// - `Some(Ok(None))` if the transaction has deleted the key.
+/// - `Some(Err(_))` if the transaction has put an upload, whose bytes it does not have.
 pub(super) fn own_value(draft: &mut Draft, key: &[u8]) -> Option<Result<Option<Bytes>>> {
     match draft.writes.read(key)? {
         OwnValue::Put(value) => Some(readable(key, value).map(Some)),
@@ -59,11 +85,13 @@ impl Part {
         }
     }
 
+    /// The draft, without the cost of locking.
     #[inline]
     pub(super) fn draft(&mut self) -> &mut Draft {
         self.draft.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Locks the draft.
     pub(super) fn lock(&self) -> MutexGuard<'_, Draft> {
         self.draft.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -91,6 +119,8 @@ impl Part {
     /// Reads the stored values of `keys`, and makes the commit depend on them.
     pub(super) async fn read_values(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>> {
         let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
+        // A store in this process validates the reads itself. Any other store needs conditions, so the read
+        // also fetches the metadata.
         if self.view.direct().is_some() {
             for key in &keys {
                 self.lock().reads.add_key(key);
@@ -106,7 +136,10 @@ impl Part {
         Ok(values.collect())
     }
 
-    /// Counts the stored rows, and corrects the count by the writes. So it reads no value.
+    /// The number of rows in `range`, as the transaction sees them. Makes the commit depend on the range.
+    ///
+    /// This reads no value. It adds the puts to the stored rows, and subtracts the stored rows that the
+    /// transaction has deleted or overwritten.
     pub(super) async fn count(&self, range: KeyRange) -> Result<u64> {
         let change = self.lock().count(&Cut::span(&range));
         let mut count = change.puts + self.view.count(range).await?;
@@ -118,7 +151,8 @@ impl Part {
         Ok(count - replaced_rows)
     }
 
-    /// The rows of `span`, with the options of `scan`.
+    /// The stored rows of `span` merged with the draft's writes, with the options of `scan`. If there is a
+    /// `Loan`, the caller hands the stored rows back through it, so that the next range can reuse them.
     pub(super) fn rows(
         &self,
         span: Span,
@@ -126,11 +160,13 @@ impl Part {
         dependency: Dependency,
     ) -> (Merge<StoredRows>, Option<Loan>) {
         let mut draft = self.lock();
-        // Most transactions have at most one range, and should not pay for keeping it.
-        let is_kept = draft.reads.has_ranges() && scan.values == Values::All && !scan.deadlines;
+        // Most transactions have at most one range, so only the later ranges pay for keeping their stored
+        // rows. Only rows with all values and without deadlines are reused.
+        let is_reusable = draft.reads.has_ranges() && scan.values == Values::All && !scan.deadlines;
+        // A short range is one that the caller may leave early, so its first scan asks for few rows.
         let is_short = dependency == Dependency::PartRead || !draft.writes.is_empty();
         let open = || StoredRows::open(&self.view, &span, scan, is_short);
-        if !is_kept {
+        if !is_reusable {
             let stored = open();
             return (draft.rows(span, dependency, |_| stored), None);
         }
@@ -138,6 +174,7 @@ impl Part {
         (draft.rows(span, dependency, |_| stored), Some(loan))
     }
 
+    /// Deletes and returns the row at one end of the keys with `prefix`.
     #[inline]
     pub(super) fn poll_pop(
         &mut self,
@@ -146,12 +183,14 @@ impl Part {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Row>>> {
         let open = |span: &Span| {
-            StoredRows::open(&self.view, span, &Scan { limit: 1, ..Scan::new(KeyRange::ALL) }, true)
+            let is_short = true;
+            StoredRows::open(&self.view, span, &Scan { limit: 1, ..Scan::new(KeyRange::ALL) }, is_short)
         };
         self.draft.get_mut().unwrap_or_else(PoisonError::into_inner).poll_pop(prefix, end, open, context)
     }
 
-    /// Adds the keys that the next turn needs.
+    /// Adds the keys that were read or written to `set`, so that the next attempt can claim them.
+    /// `has_whole_ranges` also adds the unread rest of each range.
     pub(super) fn add_keys(&self, set: &mut KeySet, has_whole_ranges: bool) {
         let draft = self.lock();
         for span in draft.reads.spans(has_whole_ranges).chain(draft.writes.spans()) {
@@ -159,29 +198,40 @@ impl Part {
         }
     }
 
-    /// Gives the writes away, for a direct commit.
+    /// Takes the writes out of the draft, for a store in this process that validates the reads itself.
     pub(super) fn take_draft(&mut self) -> NamespaceDraft<'_> {
         let draft = self.draft.get_mut().unwrap_or_else(PoisonError::into_inner);
         NamespaceDraft { view: &*self.view, writes: draft.take_writes(), reads: &draft.reads }
     }
 
-    /// Adds the conditions and the writes. An expiry would fail a condition. So a fence replaces the conditions on
-    /// keys with deadlines, as far as `lock` covers them. A fence is a condition that holds while the lock is intact.
+    /// Adds the conditions and then the writes to `batch`. `lock` has the keys that the transaction has
+    /// locked, if any.
     pub(super) async fn add_steps(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<()> {
+        // An exclusive transaction has locked the whole namespace.
         if lock.is_some_and(Claim::is_exclusive) {
             self.replace_renewals().await?;
         }
         if lock.is_some_and(Claim::is_honoured) {
+            // The store keeps this lock while the transaction is active, so one fence replaces the conditions
+            // on all reads.
             batch.push(fence(Bytes::from_static(b"lock")));
-            // These long values must not be gone when they get their new deadlines.
+            // These renewals could not become puts, so their keys must still exist at the commit.
             for key in self.renewed_keys() {
                 batch.push(Step::When { key, expect: Expect::Present });
             }
         } else {
-            let fenced = self.add_key_conditions(batch, lock).await?;
+            let fenced_key = self.add_key_conditions(batch, lock).await?;
             self.add_range_conditions(batch, lock).await?;
-            batch.steps.extend(fenced.map(fence));
+            if let Some(key) = fenced_key {
+                batch.push(fence(key));
+            }
         }
+        self.add_writes(batch);
+        Ok(())
+    }
+
+    /// Adds the range deletes, and then the last write of each key.
+    fn add_writes(&mut self, batch: &mut Batch) {
         let writes = &mut self.draft().writes;
         for span in writes.deleted_ranges() {
             batch.delete_range(KeyRange::of(span));
@@ -194,42 +244,48 @@ impl Part {
                 Write::Delete => batch.delete(key),
             };
         }
-        Ok(())
     }
 
-    /// Adds a condition for each key that was read, except for the expiring keys under `lock`. Returns one of those
-    /// keys, if there are any, because they need a fence.
+    /// Adds a condition for each key that was read, except for the expiring keys under `lock`. Returns one of
+    /// those keys, if there are any, because they need a fence.
     async fn add_key_conditions(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<Option<Bytes>> {
         // A key beyond the limit can never exist, and a server would refuse its condition.
         let key_bytes_max = Capabilities::default().key_bytes_max;
-        let keys = self.draft().reads.keys();
-        let keys = keys.iter().filter(|key| key.len() <= key_bytes_max).map(|key| batch.copy(key));
-        let keys = Vec::from_iter(keys);
-        let unknown = Vec::from_iter(keys.iter().filter(|key| !self.infos().contains_key(*key)).cloned());
-        if !unknown.is_empty() {
-            self.read_infos(unknown).await?;
+        let read_keys = self.draft().reads.keys();
+        let possible_keys = read_keys.iter().filter(|key| key.len() <= key_bytes_max);
+        let keys = Vec::from_iter(possible_keys.map(|key| batch.copy(key)));
+        // A read of a store in this process has not fetched the metadata that a condition needs.
+        let keys_without_info =
+            Vec::from_iter(keys.iter().filter(|key| !self.infos().contains_key(*key)).cloned());
+        if !keys_without_info.is_empty() {
+            self.read_infos(keys_without_info).await?;
         }
-        let mut fenced = None;
+
+        let mut fenced_key = None;
         for key in keys {
             let info = self.infos()[&key];
             if let Some(Info { deadline: Some(_), length, .. }) = info
                 && lock.is_some_and(|lock| lock.covers(&self.name, &Cut::around(key.clone())))
             {
+                // The key may expire, and is locked. The fence covers it, unless it has a renewal that cannot
+                // become a put.
                 if length <= SHORT_BYTES_MAX {
                     self.renew_by_put(&key).await?;
                 }
-                if !matches!(self.draft().writes.get(&key), Some(Write::SetExpiry(_))) {
-                    fenced = Some(key);
+                let has_renewal = matches!(self.draft().writes.get(&key), Some(Write::SetExpiry(_)));
+                if !has_renewal {
+                    fenced_key = Some(key);
                     continue;
                 }
             }
             let expect = info.map_or(Expect::Absent, |info| Expect::Unmodified(info.sequence));
             batch.push(Step::When { key, expect });
         }
-        Ok(fenced)
+        Ok(fenced_key)
     }
 
-    /// A renewal needs a condition, which an expiry can fail. So this turns the renewals of short values into puts.
+    /// Replaces the renewals by writes that need no condition: by a delete if the view does not have the key,
+    /// and by a put if the value is short. The renewal of a long value stays.
     async fn replace_renewals(&mut self) -> Result<()> {
         let renewed = Vec::from_iter(self.renewed_keys());
         if !renewed.is_empty() {
@@ -246,13 +302,15 @@ impl Part {
         Ok(())
     }
 
-    /// A new deadline has no effect on an expired key, so the commit puts the value again.
+    /// If the last write of `key` is a renewal, replaces it by a put of the stored value with the new expiry.
+    /// The put works even if the key expires before the commit.
     async fn renew_by_put(&mut self, key: &[u8]) -> Result<()> {
         let Some(Write::SetExpiry(expiry)) = self.draft().writes.get(key) else { return Ok(()) };
         match self.view.get(Lookup::Key(key)).await {
             Ok(Some(value)) => self.draft().write(key, Write::Put(Value::Held(value.into()), expiry)),
             Err(error) if error.kind() != ErrorKind::PermissionDenied => return Err(error),
-            // A token that only writes keeps its condition.
+            // The key is absent, or the token may write but not read. The renewal stays, and keeps its
+            // condition.
             _ => {}
         }
         Ok(())
@@ -265,11 +323,12 @@ impl Part {
             return Ok(());
         }
         let renewed = self.renewed_keys();
-        let is_locked = |span: &Span| {
+        // A range with a remaining renewal keeps its condition, even under the lock.
+        let may_fence = |span: &Span| {
             lock.is_some_and(|lock| lock.covers(&self.name, span))
                 && renewed.range(KeyRange::of(span.clone())).next().is_none()
         };
-        let conditions = stream::iter(spans).map(|span| condition(&*self.view, is_locked(&span), span));
+        let conditions = stream::iter(spans).map(|span| range_condition(&*self.view, may_fence(&span), span));
         batch.steps.extend(conditions.buffered(READS_AT_ONCE).boxed().try_collect::<Vec<_>>().await?);
         Ok(())
     }
@@ -282,24 +341,27 @@ impl Part {
     }
 }
 
+/// A fence: the condition that the commit `FENCE`, which does not exist, has written `key`. The store removes
+/// this condition if the lock is intact. Otherwise the condition fails, and the commit is a conflict.
 fn fence(key: Bytes) -> Step {
     Step::When { key, expect: Expect::Unmodified(FENCE) }
 }
 
-/// The condition that no commit has changed `span` since `view`. A locked span with an expiring key gets a fence.
-async fn condition(view: &dyn View, is_locked: bool, span: Span) -> Result<Step> {
+/// The condition that no commit has changed `span` since `view`. With `may_fence`, a span that has an
+/// expiring key gets a fence instead.
+async fn range_condition(view: &dyn View, may_fence: bool, span: Span) -> Result<Step> {
     let range = KeyRange::of(span);
-    let mut keys = 0;
-    if is_locked {
+    let mut key_count = 0;
+    if may_fence {
         let mut rows = view.scan(Scan { deadlines: true, ..Scan::keys(range.clone()) });
         while let Some(row) = rows.try_next().await? {
             if row.deadline.is_some() {
                 return Ok(fence(row.key));
             }
-            keys += 1;
+            key_count += 1;
         }
     } else {
-        keys = view.count(range.clone()).await?;
+        key_count = view.count(range.clone()).await?;
     }
-    Ok(Step::WhenRange { range, keys, since: view.sequence() })
+    Ok(Step::WhenRange { range, keys: key_count, since: view.sequence() })
 }
