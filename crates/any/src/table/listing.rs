@@ -1,4 +1,11 @@
-//! Lists and drops tables.
+//! Lists and drops typed tables, for `Store::tables`, `Store::drop_table` and the `pentad` command.
+//!
+//! The rows of a table are ordinary keys that begin with the table's *start*: its name and a NUL. The
+//! *catalog* is a namespace with one *record* for each table. The key of a record names the table's namespace
+//! and its start, and the value names its key type.
+//!
+//! A record stays after its table has lost all rows. So a listing walks through the records in order, and
+//! reports a table only if a seek finds a row with that start.
 
 use std::ops::{Bound, RangeBounds as _};
 
@@ -24,10 +31,11 @@ pub struct TableInfo {
 with_blocking!(
     #[blocking(Store, dropped = "no effect")]
     impl AsyncStore {
-        /// The tables of this namespace that have rows, in the order of their names. A table of an earlier version or
-        /// of `pentad-engine` appears after its next put through this crate.
+        /// The tables of this namespace that have rows, in the order of their names. A table of an earlier
+        /// version or of `pentad-engine` appears after its next put through this crate.
         pub async fn tables(&self) -> Result<Vec<TableInfo>> {
-            tables_in(&*self.keyspace().view(At::NOW).await?, self.keyspace().name(), &KeyRange::ALL).await
+            let view = self.keyspace().view(At::NOW).await?;
+            tables_in(&*view, self.keyspace().name(), &KeyRange::ALL).await
         }
     }
 );
@@ -35,55 +43,73 @@ with_blocking!(
 with_blocking!(
     #[blocking(Store, dropped = "may apply")]
     impl AsyncStore {
-        /// Deletes all rows of the table `name`, and returns their number. The next put may have any key type.
+        /// Deletes all rows of the table `name`, and returns their number. The next put may have any key
+        /// type.
         pub async fn drop_table(&self, name: &str) -> Result<u64> {
-            let start = table_named(name)?.start();
-            let deleted = self.delete_prefix(&start).await;
+            let table_start = table_named(name)?.start();
+            let deleted = self.delete_prefix(&table_start).await;
+            // This handle has cached its checks of the key type. It forgets them even after an error, because
+            // the delete may have been applied nevertheless.
             let keyspace = self.keyspace();
-            self.shared.catalog.forget(&catalog_key(keyspace.name(), &start), keyspace.sequence_seen());
+            let record_key = catalog_key(keyspace.name(), &table_start);
+            self.shared.catalog.forget(&record_key, keyspace.sequence_seen());
             deleted
         }
     }
 );
 
-/// For the command: the tables that have rows in `range`, in a view of `namespace`. A token for that range will do,
-/// if it covers whole tables.
+/// For the `pentad` command: the tables that have rows in `range`. `view` must be a view of `namespace`. A
+/// client needs a token only for that range, if the range covers whole tables.
 #[doc(hidden)]
 pub async fn tables_in(view: &dyn View, namespace: &str, range: &KeyRange) -> Result<Vec<TableInfo>> {
     let mut tables = Vec::new();
     let Some(catalog) = view.namespace(CATALOG).await? else { return Ok(tables) };
-    let name_offset = catalog_key(namespace, b"").len();
-    // The name of a table ends with the first NUL.
+
+    // Scan only the records of the tables that can have keys in `range`. The key of a record ends with the
+    // NUL after the table's name, so the prefix is cut after its first NUL.
     let name_prefix = range.common_prefix().split_inclusive(|byte| *byte == 0).next().unwrap_or_default();
-    let mut records = catalog.scan(Scan::new(KeyRange::prefix(catalog_key(namespace, name_prefix))));
-    // The key that the last seek has found. One seek passes any number of dropped tables.
-    let mut next_key = Bytes::new();
+    let record_range = KeyRange::prefix(catalog_key(namespace, name_prefix));
+    let mut records = catalog.scan(Scan::new(record_range));
+
+    let name_offset = catalog_key(namespace, b"").len();
+    // The key of the row that the last seek has found. Tables that sort before this row are empty, so they
+    // need no seek of their own.
+    let mut found_key = Bytes::new();
     while let Some(record) = records.try_next().await? {
-        let (key, key_type) = record.into_pair();
-        let start = &key[name_offset..];
-        if next_key < start {
-            // Seeks the first key of `range` from the start of this table on.
-            let mut rest = range.clone();
-            if (range.start.clone(), Bound::<Bytes>::Unbounded).contains(&key.slice(name_offset..)) {
-                rest.start = Bound::Included(key.slice(name_offset..));
-            }
-            let mut rows = view.scan(Scan { limit: 1, ..Scan::keys(rest) });
-            let Some(row) = rows.try_next().await? else { break };
-            next_key = row.key;
+        let (record_key, key_type) = record.into_pair();
+        let table_start = record_key.slice(name_offset..);
+        if found_key < table_start {
+            let Some(key) = first_key_from(view, range, &table_start).await? else { break };
+            found_key = key;
         }
-        if let Some(name) = start.strip_suffix(&[0])
-            && next_key.starts_with(start)
-        {
-            let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-            tables.push(TableInfo { name: text(name), key_type: text(&key_type) });
+        let has_rows = found_key.starts_with(&table_start);
+        if has_rows && let Some(name) = table_start.strip_suffix(&[0]) {
+            tables.push(TableInfo {
+                name: String::from_utf8_lossy(name).into_owned(),
+                key_type: String::from_utf8_lossy(&key_type).into_owned(),
+            });
         }
     }
     Ok(tables)
 }
 
-/// For the command: the recorded key type of the table `name`.
+/// The first stored key in `range` that is not less than `from`.
+async fn first_key_from(view: &dyn View, range: &KeyRange, from: &Bytes) -> Result<Option<Bytes>> {
+    let mut remaining = range.clone();
+    // The start of the range may move forward, but not backward.
+    let from_range_start_on = (range.start.clone(), Bound::<Bytes>::Unbounded);
+    if from_range_start_on.contains(from) {
+        remaining.start = Bound::Included(from.clone());
+    }
+    let mut rows = view.scan(Scan { limit: 1, ..Scan::keys(remaining) });
+    let first_row = rows.try_next().await?;
+    Ok(first_row.map(|row| row.key))
+}
+
+/// For the `pentad` command: the key type in the record of the table `name`, if the table has a record.
 #[doc(hidden)]
 pub async fn recorded_key_type(view: &dyn View, namespace: &str, name: &str) -> Result<Option<String>> {
-    let record = read_record(view, &catalog_key(namespace, &table_named(name)?.start())).await?;
-    Ok(record.map(|(key_type, _)| key_type))
+    let record_key = catalog_key(namespace, &table_named(name)?.start());
+    let record = read_record(view, &record_key).await?;
+    Ok(record.map(|(key_type, _sequence)| key_type))
 }

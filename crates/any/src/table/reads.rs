@@ -1,4 +1,15 @@
-//! The gets and ranges of a table.
+//! The gets and ranges of a typed table, in a store, a snapshot or a transaction.
+//!
+//! A `Table` has two fields: `place` is the handle through which it reads, and `layout` converts typed keys
+//! and values to bytes and back. Every read takes the same steps:
+//!
+//! 1. It encodes its key or its bounds.
+//! 2. It checks that the table has the caller's key type. `check_read` returns that check, or `None` if a
+//!    recent check has passed, and `passed` awaits it. A range runs its check before its first row.
+//! 3. It reads bytes through the place, and decodes them.
+//!
+//! The file has the stream and the iterator of a range first. The macro `reads!` then implements the calls
+//! that all handles share. The calls that only transactions have come last.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -16,15 +27,19 @@ use super::layout::Layout;
 use super::{Table, TableValue};
 use crate::blocking::with_blocking;
 use crate::{
-    AsyncRange, AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader, Snapshot, Store,
+    AsyncRange, AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader, Range, Snapshot, Store,
     Transaction, TransactionReader,
 };
+
+/// The argument `is_put` of `note_table_write` for a delete.
+const AS_DELETE: bool = false;
 
 /// The rows of a table as a [`Stream`]; see [`AsyncRange`]. A row of the wrong type is an error, and the next
 /// rows still follow. If the table has another key type, that error is the only item.
 #[derive(Debug)]
 #[must_use = "a range reads nothing until it is polled"]
 pub struct TableRange<K, V> {
+    /// The stored keys and values, as bytes.
     rows: AsyncRange,
     layout: Layout<K, V>,
     state: State,
@@ -33,7 +48,9 @@ pub struct TableRange<K, V> {
 /// The progress of the check of the key type, which precedes the first row.
 enum State {
     Checking(Check),
+    /// The key type fits, so rows can be read.
     Accepted,
+    /// The check has failed, and the stream has returned its error. No item follows.
     Refused,
 }
 
@@ -49,11 +66,20 @@ impl<K: TableKey, V: DeserializeOwned> TableRange<K, V> {
         Self { rows: self.rows.rev(), ..self }
     }
 
+    /// Converts a range that was never polled to an iterator, and waits for the check of the key type. The
+    /// iterator has either the rows, or the error of that check as its only item.
     fn into_blocking(self) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
         let Self { rows, layout, state } = self;
-        let refusal = if let State::Checking(check) = state { wait(check).err() } else { None };
-        let rows = refusal.is_none().then(|| BlockingRows { rows: rows.into_blocking().0, layout });
-        rows.into_iter().flatten().chain(refusal.map(Err))
+        let check_error = if let State::Checking(check) = state { wait(check).err() } else { None };
+        let typed_rows = if check_error.is_none() {
+            // The conversion takes the view of the range now, as for any other blocking range.
+            let Range(rows) = rows.into_blocking();
+            Some(BlockingRows { rows, layout })
+        } else {
+            None
+        };
+        // Exactly one of the two options is set. Chaining them gives both cases one type.
+        typed_rows.into_iter().flatten().chain(check_error.map(Err))
     }
 }
 
@@ -64,28 +90,34 @@ impl<K: TableKey, V: DeserializeOwned> Stream for TableRange<K, V> {
         match &mut self.state {
             State::Checking(check) => {
                 let verdict = ready!(check.as_mut().poll(context));
-                self.state = if verdict.is_ok() { State::Accepted } else { State::Refused };
-                verdict?;
+                if let Err(error) = verdict {
+                    self.state = State::Refused;
+                    return Poll::Ready(Some(Err(error)));
+                }
+                self.state = State::Accepted;
             }
             State::Accepted => {}
             State::Refused => return Poll::Ready(None),
         }
         let Self { rows, layout, .. } = self.get_mut();
+        // Yield now and then, because a source that is always ready would starve other tasks.
         ready!(rows.budget.spend(context));
         let is_back = rows.is_reverse;
         layout.poll_row(rows, is_back, context)
     }
 }
 
+/// The decoded rows of a range, as an iterator that blocks. The key type has been checked.
 struct BlockingRows<K, V> {
     rows: AsyncRange,
     layout: Layout<K, V>,
 }
 
 impl<K: TableKey, V: DeserializeOwned> BlockingRows<K, V> {
+    /// The next row from the front of the range, or from its back if `is_back` is set.
     #[inline(always)]
     fn next_from(&mut self, is_back: bool) -> Option<Result<(K::Read, V)>> {
-        // Most rows are ready, and need no waker.
+        // Most rows are ready at once, so the first poll saves the cost of a real waker.
         match self.layout.poll_row(&mut self.rows, is_back, &mut Context::from_waker(Waker::noop())) {
             Poll::Ready(row) => row,
             Poll::Pending => self.wait_for_row(is_back),
@@ -104,17 +136,26 @@ impl<K: TableKey, V: DeserializeOwned> Iterator for BlockingRows<K, V> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        self.next_from(false)
+        let is_back = false;
+        self.next_from(is_back)
     }
 }
 
 impl<K: TableKey, V: DeserializeOwned> DoubleEndedIterator for BlockingRows<K, V> {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.next_from(true)
+        let is_back = true;
+        self.next_from(is_back)
     }
 }
 
+/// Implements the reads for the tables of an asynchronous handle, and of its blocking form.
+///
+/// A transaction passes `mut` as the third argument. `&$($mut)? self` then expands to `&mut self`, and
+/// otherwise to `&self`.
+///
+/// `with_blocking!` derives the blocking forms of the first three calls. The blocking `get` and the blocking
+/// ranges are written out: `get` is a hot path, and a blocking range is an iterator instead of a stream.
 macro_rules! reads {
     ($asynchronous:ty, $blocking:ty $(, $mut:tt)?) => {
         with_blocking!(
@@ -127,8 +168,8 @@ macro_rules! reads {
                     self.place.contains_key(key).await
                 }
 
-                /// The number of rows with keys in `bounds`. `count(..)` counts the table. The call passes each
-                /// of these keys, but reads no value.
+                /// The number of rows with keys in `bounds`. `count(..)` counts the table. The call passes
+                /// each of these keys, but reads no value.
                 pub async fn count<'k>(&$($mut)? self, bounds: impl RangeBounds<K::Given<'k>>) -> Result<u64> {
                     let range = self.layout.range(&bounds);
                     passed(self.place.check_read(&self.layout.table)).await?;
@@ -139,20 +180,24 @@ macro_rules! reads {
                 pub async fn get_many(&$($mut)? self, keys: &[K::Given<'_>]) -> Result<Vec<Option<V>>> {
                     let keys = Vec::from_iter(keys.iter().map(|key| self.layout.key(key)));
                     passed(self.place.check_read(&self.layout.table)).await?;
-                    let values = self.place.get_many(&keys).await?.into_iter().zip(&keys);
-                    values.map(|(value, key)| self.layout.read_optional(key, value)).collect()
+                    let values = self.place.get_many(&keys).await?;
+                    let values_with_keys = values.into_iter().zip(&keys);
+                    values_with_keys.map(|(value, key)| self.layout.read_optional(key, value)).collect()
                 }
             }
         );
 
         impl<K: TableKey, V: TableValue> Table<$asynchronous, K, V> {
-            /// The value of `key`. Fails with [`WrongType`](crate::ErrorKind) if it is not of the table's type.
+            /// The value of `key`. Fails with [`WrongType`](crate::ErrorKind) if it is not of the table's
+            /// type.
             ///
             /// Dropping the future has no effect.
             pub async fn get(&$($mut)? self, key: K::Given<'_>) -> Result<Option<V>> {
+                // `key.0` is the stored key, in a buffer that the thread reuses.
                 let key = self.layout.transient_key(&key);
                 passed(self.place.check_read(&self.layout.table)).await?;
-                self.layout.read_found(&key.0, self.place.get(&key.0).await)
+                let stored_value = self.place.get(&key.0).await;
+                self.layout.read_found(&key.0, stored_value)
             }
 
             /// All rows, in the order of their keys.
@@ -170,14 +215,19 @@ macro_rules! reads {
                 self.rows(KeyRange::prefix(self.layout.prefix(&head)))
             }
 
+            /// The rows in `range`, a range of stored keys.
             fn rows(&$($mut)? self, range: KeyRange) -> TableRange<K, V> {
-                let state = self.place.check_read(&self.layout.table).map_or(State::Accepted, State::Checking);
+                let state = match self.place.check_read(&self.layout.table) {
+                    Some(check) => State::Checking(check),
+                    None => State::Accepted,
+                };
                 TableRange { rows: self.place.rows(range), layout: self.layout.clone(), state }
             }
         }
 
         impl<K: TableKey, V: TableValue> Table<$blocking, K, V> {
-            /// The value of `key`. Fails with [`WrongType`](crate::ErrorKind) if it is not of the table's type.
+            /// The value of `key`. Fails with [`WrongType`](crate::ErrorKind) if it is not of the table's
+            /// type.
             ///
             /// ```
             /// # let directory = tempfile::tempdir()?;
@@ -190,12 +240,14 @@ macro_rules! reads {
             /// ```
             #[inline]
             pub fn get(&$($mut)? self, key: K::Given<'_>) -> Result<Option<V>> {
-                // The key comes first, because a hash of bytes that were just written in pieces has to wait for them.
+                // The key is encoded before the check, for speed. The get hashes the key, and the processor
+                // stalls if it reads bytes that it has only just written in pieces.
                 let key = self.layout.transient_key(&key);
                 if let Some(check) = self.place.inner().check_read(&self.layout.table) {
                     wait(check)?;
                 }
                 let found = self.layout.read_found(&key.0, self.place.get(&key.0));
+                // This returns the buffer to the thread. Unlike a drop, the call is inlined.
                 key.release();
                 found
             }
@@ -245,6 +297,7 @@ reads!(&AsyncSnapshot, &Snapshot);
 reads!(&mut AsyncTransaction, &mut Transaction, mut);
 reads!(AsyncTransactionReader<'_>, TransactionReader<'_>);
 
+// The rows at the ends of a table, in a transaction. `layout.start()` is the prefix of all keys of the table.
 with_blocking!(
     #[blocking(Table<TransactionReader<'_>, K, V>, dropped = "no effect")]
     impl<K: TableKey, V: TableValue> Table<AsyncTransactionReader<'_>, K, V> {
@@ -264,6 +317,7 @@ with_blocking!(
     }
 );
 
+// A pop is also a delete. `note_table_write` makes the commit check the key type of the table.
 with_blocking!(
     #[blocking(Table<&mut Transaction, K, V>, dropped = "no effect")]
     impl<K: TableKey, V: TableValue> Table<&mut AsyncTransaction, K, V> {
@@ -280,7 +334,7 @@ with_blocking!(
         /// The first row, which the commit deletes.
         pub async fn pop_first(&mut self) -> Result<Option<(K::Read, V)>> {
             passed(self.place.check_read(&self.layout.table)).await?;
-            self.place.note_table_write(&self.layout.table, false);
+            self.place.note_table_write(&self.layout.table, AS_DELETE);
             let row = self.place.pop_first(self.layout.start()).await?;
             row.map(|row| self.layout.read_row(row)).transpose()
         }
@@ -288,7 +342,7 @@ with_blocking!(
         /// The last row, which the commit deletes.
         pub async fn pop_last(&mut self) -> Result<Option<(K::Read, V)>> {
             passed(self.place.check_read(&self.layout.table)).await?;
-            self.place.note_table_write(&self.layout.table, false);
+            self.place.note_table_write(&self.layout.table, AS_DELETE);
             let row = self.place.pop_last(self.layout.start()).await?;
             row.map(|row| self.layout.read_row(row)).transpose()
         }

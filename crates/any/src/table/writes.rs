@@ -1,4 +1,13 @@
-//! The writes of a table.
+//! The puts and deletes of a typed table.
+//!
+//! A `Table` has two fields: `place` is the handle through which it writes, and `layout` converts typed keys
+//! and values to bytes. There are two kinds of places:
+//!
+//! - In a batch or a transaction, a write is only buffered. The macro `buffered_writes!` at the end of the
+//!   file implements these calls. Each call also notes its table with `note_table_write`, so that the commit
+//!   checks the table's key type. The first put to a table records that type in the store.
+//! - In a store, each call commits at once. It builds a batch of one write with the buffered calls. A put
+//!   skips the batch if a recent check has accepted its key type.
 
 use std::borrow::Borrow;
 use std::ops::{Deref, RangeBounds};
@@ -12,6 +21,12 @@ use super::layout::TransientKey;
 use crate::blocking::with_blocking;
 use crate::{AsyncStore, AsyncTransaction, Store, Transaction};
 
+/// The argument `is_put` of `note_table_write` for a put, which may have to record the key type.
+const AS_PUT: bool = true;
+/// The argument `is_put` for a delete or a change of a deadline. These writes never record a key type.
+const AS_NON_PUT: bool = false;
+
+// The writes in a store. `with_blocking!` derives the blocking calls, and gives each form its own example.
 with_blocking!(
     #[blocking(Table<&Store, K, V>, dropped = "may apply")]
     impl<K: TableKey, V: Serialize> Table<&AsyncStore, K, V> {
@@ -59,6 +74,7 @@ with_blocking!(
         ) -> Result<Outcome> {
             let row = self.layout.row(&key, value.borrow())?;
             let expiry = expiry.into();
+            // The row is encoded, so the call need not keep its arguments while it waits for the commit.
             drop((key, value));
             self.put_row(row, expiry).await
         }
@@ -106,24 +122,31 @@ with_blocking!(
 );
 
 impl<K, V> Table<&AsyncStore, K, V> {
+    /// Commits an encoded row: its stored key, and the bytes of its value.
     async fn put_row(&self, (key, value): (TransientKey, Vec<u8>), expiry: Expiry) -> Result<Outcome> {
+        let stored_key = &key.0;
         if self.place.has_accepted_put(&self.layout.table) {
-            return self.place.put_expiring(&key.0, value, expiry).await;
+            // A recent check has accepted the key type, so a plain put will do.
+            return self.place.put_expiring(stored_key, value, expiry).await;
         }
+        // The commit of this batch checks the key type, and records it if necessary.
         let mut batch = Batch::new();
-        batch.note_table_write(&self.layout.table, true);
-        batch.put_expiring(&key.0, value, expiry);
-        // Boxed, so that the other puts do not move a large future.
+        batch.note_table_write(&self.layout.table, AS_PUT);
+        batch.put_expiring(stored_key, value, expiry);
+        // The future of a commit is large. The box keeps it out of the future that every plain put moves.
         Box::pin(self.place.commit(batch)).await
     }
 
+    /// The same table, with `batch` as its place.
     fn in_batch<'b>(&self, batch: &'b mut Batch) -> Table<&'b mut Batch, K, V> {
         Table { place: batch, layout: self.layout.clone() }
     }
 }
 
+// The bound on `V` says that it has a borrowed form, `V::Target`, from which a `V` can be made. For `String`,
+// that form is `str`.
 impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&AsyncStore, K, V> {
-    /// `put` with a `&str` for a `String`, or with a slice for a `Vec` or `Bytes`.
+    /// Like `put`, with a borrowed value: a `&str` for a `String`, or a slice for a `Vec` or `Bytes`.
     pub async fn put_ref(&self, key: K::Given<'_>, value: &V::Target) -> Result<Outcome> {
         let row = self.layout.row(&key, &value.to_owned().into())?;
         drop(key);
@@ -132,17 +155,20 @@ impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&
 }
 
 impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&Store, K, V> {
-    /// `put` with a `&str` for a `String`, or with a slice for a `Vec` or `Bytes`.
+    /// Like `put`, with a borrowed value: a `&str` for a `String`, or a slice for a `Vec` or `Bytes`.
     pub fn put_ref(&self, key: K::Given<'_>, value: &V::Target) -> Result<Outcome> {
         pentad_keyspace::wait(self.inner().put_ref(key, value))
     }
 }
 
-/// The writes that wait for a commit.
-macro_rules! writing {
+/// Implements the writes for a table in a batch or a transaction, which buffers them until its commit.
+///
+/// `$key_bytes_max` is a closure that takes the place, and returns the store's limit for the length of a key,
+/// or `None` if that limit is unknown.
+macro_rules! buffered_writes {
     ($place:ty, $key_bytes_max:expr) => {
         impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&mut $place, K, V> {
-            /// `put` with a `&str` for a `String`, or with a slice for a `Vec` or `Bytes`.
+            /// Like `put`, with a borrowed value: a `&str` for a `String`, or a slice for a `Vec` or `Bytes`.
             pub fn put_ref(&mut self, key: K::Given<'_>, value: &V::Target) -> Result<&mut Self> {
                 self.put(key, Into::<V>::into(value.to_owned()))
             }
@@ -153,8 +179,9 @@ macro_rules! writing {
             ///
             /// # Errors
             ///
-            /// [`ErrorKind::InvalidInput`] if the key is too long, or the codec refuses the value. The other writes then
-            /// stay. If the table has another key type, only the commit fails.
+            /// [`ErrorKind::InvalidInput`] if the key is too long, or the codec refuses the value. The other
+            /// writes then stay in the batch or the transaction. If the table has another key type, only the
+            /// commit fails.
             pub fn put(&mut self, key: K::Given<'_>, value: impl Borrow<V>) -> Result<&mut Self> {
                 self.put_expiring(key, value, Expiry::Never)
             }
@@ -166,13 +193,14 @@ macro_rules! writing {
                 value: impl Borrow<V>,
                 expiry: impl Into<Expiry>,
             ) -> Result<&mut Self> {
-                self.layout.with_row(&key, value.borrow(), |key, value| {
+                // `with_row` encodes the row in reused buffers, and lends the bytes to the closure.
+                self.layout.with_row(&key, value.borrow(), |stored_key, stored_value| {
                     if let Some(limit) = $key_bytes_max(self.place) {
-                        let checked = self.layout.values.check_length(key, limit);
+                        let checked = self.layout.values.check_length(stored_key, limit);
                         checked.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?;
                     }
-                    self.place.note_table_write(&self.layout.table, true);
-                    self.place.put_expiring(key, value, expiry);
+                    self.place.note_table_write(&self.layout.table, AS_PUT);
+                    self.place.put_expiring(stored_key, stored_value, expiry);
                     Ok(())
                 })?;
                 Ok(self)
@@ -180,28 +208,29 @@ macro_rules! writing {
 
             /// Changes the deadline of a row at the commit, if the row exists.
             pub fn set_expiry(&mut self, key: K::Given<'_>, expiry: impl Into<Expiry>) -> &mut Self {
-                self.place.note_table_write(&self.layout.table, false);
+                self.place.note_table_write(&self.layout.table, AS_NON_PUT);
                 self.place.set_expiry(self.layout.key(&key), expiry);
                 self
             }
 
             /// Deletes a row at the commit, if it exists.
             pub fn delete(&mut self, key: K::Given<'_>) -> &mut Self {
-                self.place.note_table_write(&self.layout.table, false);
+                self.place.note_table_write(&self.layout.table, AS_NON_PUT);
                 self.place.delete(self.layout.key(&key));
                 self
             }
 
             /// Deletes the rows that `bounds` have at the commit.
             pub fn delete_range<'k>(&mut self, bounds: impl RangeBounds<K::Given<'k>>) -> &mut Self {
-                self.place.note_table_write(&self.layout.deleting(&bounds), false);
+                // `deleting` lets a delete of the whole table pass the check with any key type.
+                self.place.note_table_write(&self.layout.deleting(&bounds), AS_NON_PUT);
                 self.place.delete_range(self.layout.range(&bounds));
                 self
             }
 
             /// Deletes the rows whose keys begin with `head` at the commit.
             pub fn delete_prefix(&mut self, head: K::Head<'_>) -> &mut Self {
-                self.place.note_table_write(&self.layout.table, false);
+                self.place.note_table_write(&self.layout.table, AS_NON_PUT);
                 self.place.delete_range(KeyRange::prefix(self.layout.prefix(&head)));
                 self
             }
@@ -209,7 +238,7 @@ macro_rules! writing {
     };
 }
 
-writing!(AsyncTransaction, |place: &mut AsyncTransaction| place.shared.key_bytes_max);
-writing!(Transaction, |place: &mut Transaction| place.inner().shared.key_bytes_max);
+buffered_writes!(AsyncTransaction, |place: &mut AsyncTransaction| place.shared.key_bytes_max);
+buffered_writes!(Transaction, |place: &mut Transaction| place.inner().shared.key_bytes_max);
 // A batch does not know its store, so only the limit of the format applies.
-writing!(Batch, |_: &mut Batch| None);
+buffered_writes!(Batch, |_: &mut Batch| None);
