@@ -1,4 +1,10 @@
-//! Exclusive transactions.
+//! `begin_write`: exclusive transactions, which lock whole namespaces and so cannot conflict.
+//!
+//! The blocking and the asynchronous call take the same two steps:
+//!
+//! 1. `lock` waits for the lock, and returns it together with a view.
+//! 2. `begin_under_lock` builds the transaction, and enters it in the store's `Holders`. That list of open
+//!    locks lets a thread or a task notice that it is about to wait for its own lock.
 
 use std::sync::Arc;
 
@@ -9,8 +15,9 @@ use super::{AsyncTransaction, Transaction};
 use crate::{AsyncStore, Store};
 
 impl Store {
-    /// Begins a transaction that cannot conflict, for code that must run only once. It waits for earlier ones. All
-    /// other writes to this namespace then wait for its commit or its drop, and reads go on.
+    /// Begins a transaction that cannot conflict, for code that must run only once. It waits for earlier such
+    /// transactions. All other writes to this namespace then wait for its commit or its drop, and reads go
+    /// on.
     ///
     /// ```
     /// let store = pentad_any::Store::in_memory()?;
@@ -22,20 +29,22 @@ impl Store {
     /// # Ok::<(), pentad_any::Error>(())
     /// ```
     ///
-    /// The transaction keeps its lock as long as it is active: each call and each row of a range renews it. An idle one
-    /// loses it to a waiting write after 7 s on a server, after 60 s in a shared directory or a bucket, and never in
-    /// another directory. Its next read or its commit then fails with [`Conflict`](crate::ErrorKind::Conflict), as
-    /// after the loss of its server or leader.
+    /// The transaction keeps its lock as long as it is active: each call and each row of a range renews the
+    /// lock. An idle transaction loses the lock to a waiting write after 7 s on a server, and after 60 s in a
+    /// shared directory or a bucket. In a directory that is not shared, it never does. After the loss, the
+    /// next read or the commit fails with [`Conflict`](crate::ErrorKind::Conflict), as after the loss of the
+    /// server or the leader.
     ///
-    /// Write only through the transaction. Another write of the same thread or task waits for its own lock. It fails with
-    /// [`Locked`](crate::ErrorKind::Locked) once the transaction has been idle for 30 s.
+    /// Write only through the transaction. Another write of the same thread or task waits for its own lock.
+    /// It fails with [`Locked`](crate::ErrorKind::Locked) once the transaction has been idle for 30 s.
     ///
     /// # Errors
     ///
-    /// - [`Locked`](crate::ErrorKind::Locked) if this thread or task already holds the lock, and that transaction has
-    ///   been idle for 30 s.
+    /// - [`Locked`](crate::ErrorKind::Locked) if this thread or task already holds the lock, and that
+    ///   transaction has been idle for 30 s.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if a server is too old, or grants no lock in time.
-    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied) if the token may not write the whole namespace.
+    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied) if the token may not write the whole
+    ///   namespace.
     /// - [`ReadOnly`](crate::ErrorKind::ReadOnly) if the store is open only for reading.
     /// - [`LimitExceeded`](crate::ErrorKind::LimitExceeded) if too many snapshots and transactions are open.
     /// - [`Closed`](crate::ErrorKind::Closed) if the store was closed.
@@ -43,52 +52,60 @@ impl Store {
         self.begin_write_across(&[])
     }
 
-    /// Like [`Store::begin_write`], and also locks the namespaces `others` for [`Transaction::in_namespace`]. The empty
-    /// name means the main keyspace.
+    /// Like [`Store::begin_write`], and also locks the namespaces `others` for [`Transaction::in_namespace`].
+    /// The empty name means the main keyspace.
     #[inline]
     pub fn begin_write_across(&self, others: &[&str]) -> Result<Transaction> {
-        let locked = wait(self.0.lock(others))?;
-        Ok(Transaction { inner: self.0.begin_under(locked, others) })
+        let async_store = &self.0;
+        let locked = wait(async_store.lock(others))?;
+        Ok(Transaction { inner: async_store.begin_under_lock(locked, others) })
     }
 }
 
 /// Dropping a future of these methods has no effect.
 impl AsyncStore {
-    /// See [`Store::begin_write`].
+    /// Begins a transaction that cannot conflict; see [`Store::begin_write`].
     ///
     /// # Errors
     ///
-    /// [`Unavailable`](crate::ErrorKind::Unavailable) if a server grants no lock in time, and the other errors of
-    /// [`Store::begin_write`].
+    /// [`Unavailable`](crate::ErrorKind::Unavailable) if a server grants no lock in time, and the other
+    /// errors of [`Store::begin_write`].
     pub async fn begin_write(&self) -> Result<AsyncTransaction> {
         self.begin_write_across(&[]).await
     }
 
-    /// See [`Store::begin_write_across`].
+    /// Like [`Self::begin_write`], and also locks the namespaces `others`; see [`Store::begin_write_across`].
     pub async fn begin_write_across(&self, others: &[&str]) -> Result<AsyncTransaction> {
         yield_periodically().await;
-        Ok(self.begin_under(self.lock(others).await?, others))
+        let locked = self.lock(others).await?;
+        Ok(self.begin_under_lock(locked, others))
     }
 
+    /// Locks this handle's namespace and the namespaces `others`.
     async fn lock(&self, others: &[&str]) -> Result<LockedView> {
-        self.shared.holders.wait_for_own(self.may_block, || self.names_with(others)).await?;
+        // A caller that already holds a lock could wait in the queue for ever. So it waits here first, where
+        // the wait can fail with `Locked`.
+        self.shared.holders.wait_for_own(self.may_block, || self.locked_namespaces(others)).await?;
         pentad_keyspace::Transaction::lock(&**self.keyspace(), others).await
     }
 
+    /// Builds the transaction for the result of `lock`, and enters its lock in the list of holders.
     #[inline]
-    fn begin_under(&self, locked: LockedView, others: &[&str]) -> AsyncTransaction {
+    fn begin_under_lock(&self, locked: LockedView, others: &[&str]) -> AsyncTransaction {
         let core = pentad_keyspace::Transaction::under_lock(Arc::clone(self.keyspace()), locked);
-        let mut begun = AsyncTransaction::new(core, self);
-        if let Some(lease) = begun.core.lease() {
-            let is_main = others.is_empty() && self.keyspace().name().is_empty();
-            let names = if is_main { Vec::new() } else { self.names_with(others) };
-            begun.holding = Some(Holding::new(&self.shared.holders, lease, names));
+        let mut transaction = AsyncTransaction::new(core, self);
+        // The lease records which thread and task use the transaction, and whether the lock still holds.
+        if let Some(lease) = transaction.core.lease() {
+            // An empty list stands for the main keyspace alone, which saves the usual lock an allocation.
+            let locks_only_main = others.is_empty() && self.keyspace().name().is_empty();
+            let namespaces = if locks_only_main { Vec::new() } else { self.locked_namespaces(others) };
+            transaction.holding = Some(Holding::new(&self.shared.holders, lease, namespaces));
         }
-        begun
+        transaction
     }
 
     /// The names in `others`, and the name of this handle's namespace.
-    fn names_with(&self, others: &[&str]) -> Vec<String> {
+    fn locked_namespaces(&self, others: &[&str]) -> Vec<String> {
         others.iter().copied().chain([self.keyspace().name()]).map(str::to_owned).collect()
     }
 }

@@ -1,8 +1,18 @@
-//! `Holders`: keeps a thread or a task from waiting for ever while it holds a lock.
+//! `Holders`: keeps a thread or a task from waiting for ever for its own lock.
 //!
-//! A caller that writes outside of its own exclusive transaction would wait for itself. But the caller that has used a
-//! transaction last need not be its holder: a pool runs other work on the same thread, and a task may join several
-//! futures. So such a caller waits here, and fails only if the transactions stay idle.
+//! `begin_write` locks namespaces, and all other writes to them wait. If the holder of the lock writes
+//! through the store instead of its transaction, it waits for itself. So each write first calls
+//! `wait_for_own`:
+//!
+//! 1. It looks for the caller's *own* locks: those whose transaction was last used by the same thread or
+//!    task. The *lease* of a lock records that user, and counts the calls. Without an own lock, the write
+//!    goes on.
+//! 2. Otherwise it waits until it has no own lock any more, or until the locks that block the write have
+//!    ended.
+//! 3. It fails with `Locked` once all these locks have been idle for `IDLE_TIME_MAX`.
+//!
+//! The write cannot fail at once, because the last user of a transaction need not be its holder. A pool runs
+//! other work on the same thread, and a task may join several futures.
 //!
 //! Invariant: the write has not entered a queue yet, so its failure has a known outcome.
 
@@ -11,45 +21,78 @@ use std::hash::{Hash as _, Hasher};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use pentad_keyspace::turns::{Lease, Observer};
 use pentad_keyspace::{Error, ErrorKind, Result};
 
-/// A wait fails once its transactions have been idle for this time. It is longer than a slow call to another service,
-/// which a holder may await.
+/// A wait fails once its transactions have been idle for this time. It is longer than a slow call to another
+/// service, which a holder may await.
 const IDLE_TIME_MAX: Duration = Duration::from_millis(if cfg!(test) { 100 } else { 30_000 });
+/// A waiting caller is woken this often, to measure the idle time.
 const CHECK_PERIOD: Duration = Duration::from_millis(250);
 
-/// The exclusive transactions of a store. The package for Python uses this too.
+/// The exclusive transactions of a store. The Python package uses this type too.
 #[derive(Debug, Default)]
 pub struct Holders {
     state: Mutex<State>,
-    /// The number of locks, so that other writes take no mutex.
+    /// A copy of the number of locks. While it is 0, a write need not take the mutex.
     count: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
 struct State {
     locks: Vec<Lock>,
+    /// The waiting callers. Each change of the state wakes them all.
     wakers: Vec<Waker>,
+    /// Whether the thread of `start_timer` is running.
     has_timer: bool,
-    /// Replaces `IDLE_TIME_MAX`.
+    /// Replaces `IDLE_TIME_MAX` in tests.
     idle_time_max: Option<Duration>,
 }
 
+/// The lock of one open exclusive transaction.
 #[derive(Debug)]
 struct Lock {
     lease: Arc<Lease>,
-    /// An empty list stands for the main keyspace, so that the usual lock allocates nothing.
+    /// The locked namespaces. An empty list stands for the main keyspace, so that the usual lock allocates
+    /// nothing.
     namespaces: Vec<String>,
 }
 
 impl Lock {
     fn covers(&self, name: &String) -> bool {
-        self.namespaces.contains(name) || (self.namespaces.is_empty() && name.is_empty())
+        if self.namespaces.is_empty() {
+            // The main keyspace has the empty name.
+            return name.is_empty();
+        }
+        self.namespaces.contains(name)
+    }
+}
+
+/// The state of one call of `wait_for_own`. An `Observer` measures how long one lock has been idle.
+struct Waiter {
+    /// The locks whose transactions the caller has used last.
+    own_locks: Vec<Observer>,
+    /// The locks on the namespaces that the caller wants to write.
+    blocking_locks: Vec<Observer>,
+    blocks_thread: bool,
+}
+
+impl Waiter {
+    /// Forgets the locks that have ended, and the own locks that another thread or task has used since.
+    fn forget_released_locks(&mut self) {
+        let blocks_thread = self.blocks_thread;
+        self.own_locks.retain(|lock| !lock.lease().is_over() && lock.lease().is_of_caller(blocks_thread));
+        self.blocking_locks.retain(|lock| !lock.lease().is_over());
+    }
+
+    /// The time since the last activity under any of the locks; `None` without locks.
+    fn idle_time(&mut self, now: Instant) -> Option<Duration> {
+        let locks = self.own_locks.iter_mut().chain(&mut self.blocking_locks);
+        locks.map(|lock| lock.idle_time(now)).min()
     }
 }
 
@@ -59,17 +102,21 @@ impl Holders {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether the store has no open exclusive transaction.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.count.load(Relaxed) == 0
     }
 
-    /// For the tests of the package for Python.
+    /// Changes the idle time after which a wait fails, for the tests of the Python package.
     pub fn set_idle_time_max(&self, time: Duration) {
         self.state().idle_time_max = Some(time);
     }
 
-    /// If the caller holds a lock, waits for the locks on `namespaces`. Their holders may wait for the caller in turn.
+    /// If the caller holds a lock, waits for the locks on `namespaces`. That includes the locks of others,
+    /// because their holders may in turn be waiting for the caller's lock.
+    ///
+    /// `blocks_thread` says that the caller is blocking code, which stops all tasks of its thread.
     #[inline]
     pub async fn wait_for_own(
         self: &Arc<Self>,
@@ -79,13 +126,14 @@ impl Holders {
         if self.is_empty() {
             return Ok(());
         }
-        let own = self.observe(|lock| lock.lease.is_of_caller(blocks_thread));
-        if own.is_empty() {
+        let own_locks = self.observe(|lock| lock.lease.is_of_caller(blocks_thread));
+        if own_locks.is_empty() {
             return Ok(());
         }
         let namespaces = namespaces();
-        let awaited = self.observe(|lock| namespaces.iter().any(|name| lock.covers(name)));
-        Box::pin(self.wait(own, awaited, blocks_thread)).await
+        let blocking_locks = self.observe(|lock| namespaces.iter().any(|name| lock.covers(name)));
+        // The box keeps the state of this rare wait out of the future of every write.
+        Box::pin(self.wait(own_locks, blocking_locks, blocks_thread)).await
     }
 
     /// Begins to measure the idle time of the locks that `is_selected` accepts.
@@ -99,38 +147,42 @@ impl Holders {
             .collect()
     }
 
-    /// Waits until the caller has none of its `own` locks any more, or all `awaited` locks have ended. Fails if all of
-    /// these locks stay idle.
+    /// Waits until either list has no lock left. Fails if all of the locks stay idle.
     async fn wait(
         self: &Arc<Self>,
-        mut own: Vec<Observer>,
-        mut awaited: Vec<Observer>,
+        own_locks: Vec<Observer>,
+        blocking_locks: Vec<Observer>,
         blocks_thread: bool,
     ) -> Result<()> {
-        poll_fn(|context| {
-            let mut state = self.state();
-            own.retain(|it| !it.lease().is_over() && it.lease().is_of_caller(blocks_thread));
-            awaited.retain(|it| !it.lease().is_over());
-            if own.is_empty() || awaited.is_empty() {
-                return Poll::Ready(Ok(()));
-            }
-            let now = Instant::now();
-            let idle_time_max = state.idle_time_max.unwrap_or(IDLE_TIME_MAX);
-            let idle_time = own.iter_mut().chain(&mut awaited).map(|it| it.idle_time(now)).min();
-            if idle_time >= Some(idle_time_max) {
-                let text = "this thread or task has an open `begin_write`; write through that transaction, or end it first";
-                return Poll::Ready(Err(Error::new(ErrorKind::Locked, text)));
-            }
-            if !state.has_timer {
-                self.start_timer()?;
-                state.has_timer = true;
-            }
-            if !state.wakers.last().is_some_and(|last| last.will_wake(context.waker())) {
-                state.wakers.push(context.waker().clone());
-            }
-            Poll::Pending
-        })
-        .await
+        let mut waiter = Waiter { own_locks, blocking_locks, blocks_thread };
+        poll_fn(|context| self.poll_wait(&mut waiter, context)).await
+    }
+
+    fn poll_wait(self: &Arc<Self>, waiter: &mut Waiter, context: &Context<'_>) -> Poll<Result<()>> {
+        // The mutex is held until the waker is registered, so the end of a lock cannot go unnoticed.
+        let mut state = self.state();
+        waiter.forget_released_locks();
+        if waiter.own_locks.is_empty() || waiter.blocking_locks.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+
+        let idle_time = waiter.idle_time(Instant::now());
+        let idle_time_max = state.idle_time_max.unwrap_or(IDLE_TIME_MAX);
+        if idle_time.is_some_and(|time| time >= idle_time_max) {
+            let text = "this thread or task has an open `begin_write`; write through that transaction, or \
+                        end it first";
+            return Poll::Ready(Err(Error::new(ErrorKind::Locked, text)));
+        }
+
+        if !state.has_timer {
+            self.start_timer()?;
+            state.has_timer = true;
+        }
+        let is_registered = state.wakers.last().is_some_and(|last| last.will_wake(context.waker()));
+        if !is_registered {
+            state.wakers.push(context.waker().clone());
+        }
+        Poll::Pending
     }
 
     /// Wakes all waiters after [`CHECK_PERIOD`]. It uses a thread, because the caller may have no runtime.
@@ -156,7 +208,7 @@ impl Holders {
     }
 }
 
-/// The entry of one transaction among the [`Holders`].
+/// The entry of one transaction among the [`Holders`]. Its drop removes the lock from the list.
 #[derive(Debug)]
 pub struct Holding {
     holders: Arc<Holders>,
@@ -165,6 +217,8 @@ pub struct Holding {
 
 #[doc(hidden)]
 impl Holding {
+    /// Adds the lock on `namespaces` to `holders`, and makes `lease` record the thread and the task of each
+    /// call.
     pub fn new(holders: &Arc<Holders>, lease: &Arc<Lease>, namespaces: Vec<String>) -> Self {
         lease.track_callers(current_task);
         holders.change(|state| state.locks.push(Lock { lease: Arc::clone(lease), namespaces }));
@@ -178,7 +232,8 @@ impl Drop for Holding {
     }
 }
 
-/// The number of the current task of Tokio; 0 outside of one. The tasks of other executors count as their threads.
+/// The number of the current task of Tokio; 0 outside of one. The tasks of other executors count as their
+/// threads.
 fn current_task() -> u64 {
     let mut number = TaskNumber(0);
     if let Some(id) = tokio::task::try_id() {
@@ -187,12 +242,16 @@ fn current_task() -> u64 {
     number.finish()
 }
 
-/// Tokio reveals the number of a task only to a hasher.
+/// Captures the number in the id of a Tokio task. The id has no getter for its number, but passes it to a
+/// hasher.
 struct TaskNumber(u64);
 
 impl Hasher for TaskNumber {
     fn write(&mut self, bytes: &[u8]) {
-        self.0 = bytes.iter().fold(self.0, |number, byte| number.rotate_left(8) ^ u64::from(*byte));
+        // The eight bytes of a number each land in a byte of their own, so different tasks stay different.
+        for byte in bytes {
+            self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
+        }
     }
 
     fn finish(&self) -> u64 {
@@ -210,15 +269,19 @@ mod tests {
     #[test]
     fn f39_a_thread_does_not_wait_for_ever_for_its_own_lock() {
         let store = Store::in_memory().unwrap();
-        let other = store.namespace("other").unwrap();
+        let other_namespace = store.namespace("other").unwrap();
         let mut transaction = store.begin_write().unwrap();
-        let inner = store.transact(|inner| Ok(inner.put("k", "").sequence()));
+
+        // Every kind of write to the locked namespace fails.
+        let nested = store.transact(|nested| Ok(nested.put("k", "").sequence()));
         for error in
-            [store.put("k", "").err(), store.delete("k").err(), store.begin_write().err(), inner.err()]
+            [store.put("k", "").err(), store.delete("k").err(), store.begin_write().err(), nested.err()]
         {
             assert_eq!(error.unwrap().kind(), ErrorKind::Locked);
         }
-        other.put("k", "free").unwrap();
+
+        // Another namespace, a read and the transaction itself still work.
+        other_namespace.put("k", "free").unwrap();
         assert_eq!(store.transact(|reader| reader.get("k")).unwrap(), None);
         transaction.put("k", "inside");
         transaction.commit().unwrap();
@@ -229,33 +292,42 @@ mod tests {
         let database = Store::in_memory().unwrap().traits();
         let set = || pentad_keyspace::wait(crate::KvBackend::set(&database, "k", b""));
         let transaction = database.begin_write().unwrap();
+
+        // Under the lock, writes fail and reads work.
         assert!(set().unwrap_err().to_string().contains("begin_write"));
         assert!(crate::StoreEngine::delete_batch(&database, &[b"k"]).unwrap_err().contains("begin_write"));
         assert_eq!(crate::StoreEngine::get(&database, b"k"), Ok(None));
+
         drop(transaction);
         set().unwrap();
     }
 
-    /// The holder's task waited for ever, and another task of its thread could fail.
+    /// Writes of the holder's task fail while its transaction is idle. Another task on the same thread waits
+    /// for the lock, and so does the holder's task while its transaction is active.
     #[tokio::test]
     async fn f39_only_the_task_of_an_idle_holder_fails() {
         let store = Store::in_memory().unwrap().to_async();
         let holder = async move {
             let mut transaction = store.begin_write().await.unwrap();
             let clone = store.clone();
-            let innocent = tokio::spawn(async move { clone.increment("k", 1).await });
+            let other_task = tokio::spawn(async move { clone.increment("k", 1).await });
+
+            // The transaction is idle, so each write of this task fails.
             assert_eq!(store.put("k", "").await.unwrap_err().kind(), ErrorKind::Locked);
             assert_eq!(store.begin_write().await.unwrap_err().kind(), ErrorKind::Locked);
             assert_eq!(store.to_blocking().put("k", "").unwrap_err().kind(), ErrorKind::Locked);
 
+            // The transaction is active, so a write of this task waits longer than `IDLE_TIME_MAX`.
             let mut joined = Box::pin(store.increment("k", 1));
             for _ in 0..3 {
                 assert!(joined.as_mut().now_or_never().is_none(), "the holder is active");
                 thread::sleep(IDLE_TIME_MAX);
                 transaction.put("k", "10");
             }
+
+            // Both increments follow the commit of 10. They return 11 and 12, in any order.
             transaction.commit().await.unwrap();
-            assert_eq!(joined.await.unwrap() + innocent.await.unwrap().unwrap(), 11 + 12);
+            assert_eq!(joined.await.unwrap() + other_task.await.unwrap().unwrap(), 11 + 12);
         };
         tokio::spawn(holder).await.unwrap();
     }

@@ -1,13 +1,18 @@
-//! The reads of a transaction through a shared reference.
+//! The reads of a transaction through a shared reference, which `Transaction::read` returns.
 //!
-//! The transaction's own reads keep their `&mut self`. With `&self`, a program's trait that has a `get(&mut self)`
-//! would win the method resolution, and its `self.get(key)` would call itself.
+//! A reader is only a reference to its transaction. It forwards each call to the transaction's `core`, the
+//! `pentad_keyspace::Transaction` that records the reads for the commit. `with_blocking!` derives the
+//! blocking calls from the asynchronous ones.
+//!
+//! The transaction's own reads take `&mut self`, and cannot change to `&self`. A program may have implemented
+//! a trait with `get(&mut self)` for `Transaction`, whose body calls `self.get(key)`. If our `get` took
+//! `&self`, Rust would pick the trait's method there, and that method would call itself for ever.
 
 use std::ops::RangeBounds;
 
 use pentad_keyspace::{Bytes, KeyRange, Result, Row};
 
-use super::{AsyncTransaction, Transaction};
+use super::{ASCENDING, AsyncTransaction, DESCENDING, Transaction};
 use crate::blocking::with_blocking;
 use crate::{AsyncRange, Range};
 
@@ -20,8 +25,8 @@ pub struct TransactionReader<'t>(&'t Transaction);
 pub struct AsyncTransactionReader<'t>(pub(crate) &'t AsyncTransaction);
 
 impl Transaction {
-    /// Reads through a shared reference, also from several threads. These reads see the transaction's writes, and
-    /// the commit depends on them as on any other read.
+    /// Reads through a shared reference, also from several threads. These reads see the transaction's writes,
+    /// and the commit depends on them as on any other read.
     ///
     /// ```
     /// use pentad_any::{Bytes, Result, Store, Transaction};
@@ -75,12 +80,12 @@ with_blocking!(
 
         /// The first row whose key starts with `prefix`. The commit depends only on the keys up to that row.
         pub async fn first(&self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.0.core.first_of_prefix(prefix.as_ref(), false).await?.map(Row::into_pair))
+            Ok(self.0.core.first_of_prefix(prefix.as_ref(), ASCENDING).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::first`], from the other end.
         pub async fn last(&self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.0.core.first_of_prefix(prefix.as_ref(), true).await?.map(Row::into_pair))
+            Ok(self.0.core.first_of_prefix(prefix.as_ref(), DESCENDING).await?.map(Row::into_pair))
         }
     }
 );
@@ -107,6 +112,7 @@ impl AsyncTransactionReader<'_> {
 }
 
 impl<'t> TransactionReader<'t> {
+    /// The asynchronous reader of the same transaction, which the blocking calls use.
     #[inline]
     pub(crate) fn inner(&self) -> AsyncTransactionReader<'t> {
         self.0.inner.read()
