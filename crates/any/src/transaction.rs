@@ -1,4 +1,15 @@
 //! Transactions, and the loop that repeats them after a conflict.
+//!
+//! `pentad_keyspace::Transaction`, the *core*, reads a snapshot, buffers the writes and detects conflicts.
+//! `AsyncTransaction` wraps the core, and `Transaction` is its blocking form. `transact` works as follows:
+//!
+//! 1. It begins a transaction, calls the user's function, and commits. That is one *run*.
+//! 2. After a conflict, the core waits for a *turn*: for a limited time, other writes to the keys of the lost
+//!    run wait for this transaction. The next run then begins on a new snapshot.
+//!
+//! Before the core commits, this file does two things. It waits if the caller holds the lock of another
+//! transaction (`holders`), and it checks the key types of the typed tables that were written. `exclusive`
+//! begins transactions under a lock, and `reader` reads through a shared reference.
 
 mod exclusive;
 mod holders;
@@ -22,8 +33,13 @@ use crate::range::Source;
 use crate::store::Shared;
 use crate::{AsyncRange, AsyncStore, Range, Store};
 
+// The values of the argument `reverse` of the core's `first_of_prefix` and `pop_of_prefix`.
+const ASCENDING: bool = false;
+const DESCENDING: bool = true;
+
 /// A running transaction. It reads one snapshot and its own writes, and commits only if its reads still hold.
-/// Dropping it discards its writes. After a failed read it does not commit, even if the caller has ignored the error.
+/// Dropping it discards its writes. After a failed read it does not commit, even if the caller has ignored
+/// the error.
 ///
 /// [`Store::transact`] repeats it after a conflict, and [`Store::begin_write`] prevents conflicts.
 /// [`Transaction::read`] reads it through `&self`.
@@ -70,16 +86,19 @@ pub struct Transaction {
 #[derive(Debug)]
 pub struct AsyncTransaction {
     pub(crate) core: pentad_keyspace::Transaction,
+    /// The state that all handles of the store share.
     pub(crate) shared: Arc<Shared>,
-    /// Set in an exclusive transaction. It is dropped after the core, which ends the lease.
+    /// In an exclusive transaction, its entry in the store's list of locks. The field follows `core`, so the
+    /// lock has ended when the drop of the entry wakes the waiting callers.
     holding: Option<Holding>,
+    /// The typed tables that this run has used.
     #[cfg(feature = "tables")]
     pub(crate) tables: crate::table::UsedTables,
 }
 
 impl AsyncStore {
-    /// Begins a transaction. [`AsyncStore::transact`] also repeats it after a conflict. Dropping the future has no
-    /// effect.
+    /// Begins a transaction. [`AsyncStore::transact`] also repeats it after a conflict. Dropping the future
+    /// has no effect.
     pub async fn transaction(&self) -> Result<AsyncTransaction> {
         yield_periodically().await;
         let core = pentad_keyspace::Transaction::begin(Arc::clone(self.keyspace())).await?;
@@ -101,11 +120,12 @@ impl AsyncStore {
     /// # }
     /// ```
     ///
-    /// Each run gets a clone of the closure. So the closure can borrow any variable, but cannot change one; return
-    /// the result instead. With `AsyncFnMut` the compiler could not prove that the future is `Send`.
+    /// Each run gets a clone of the closure. So the closure can borrow any variable, but cannot change one;
+    /// return the result instead. With `AsyncFnMut` the compiler could not prove that the future is `Send`.
     ///
     /// Dropping the future discards the writes and ends the turn. If the commit has begun, it may still take
-    /// effect, but never in part. A future that is woken and not polled gives up its turn, and may need another run.
+    /// effect, but never in part. A future that is woken and not polled gives up its turn, and may need
+    /// another run.
     ///
     /// # Errors
     ///
@@ -123,10 +143,12 @@ impl AsyncStore {
         &self,
         run: impl AsyncFnOnce(&mut AsyncTransaction) -> Result<T, E> + Clone,
     ) -> Result<T, E> {
-        let mut transaction = self.first_run().await?;
+        let mut transaction = self.begin_first_run().await?;
         if let Some(result) = transaction.run_and_commit(run.clone()).await? {
             return Ok(result);
         }
+        // Only further runs get turns. The watchdog takes a turn away if this future is woken but not polled,
+        // because the turn would otherwise stall other writers.
         let watchdog = &Arc::<Watchdog>::default();
         let further_runs = Box::pin(async move {
             loop {
@@ -139,7 +161,8 @@ impl AsyncStore {
         watchdog.watch(further_runs).await
     }
 
-    async fn first_run(&self) -> Result<AsyncTransaction> {
+    /// Begins a transaction whose commit depends only on the part of each range that was read.
+    async fn begin_first_run(&self) -> Result<AsyncTransaction> {
         let transaction = self.transaction().await?;
         Ok(AsyncTransaction { core: transaction.core.with_partial_ranges(), ..transaction })
     }
@@ -164,6 +187,7 @@ impl Store {
         Ok(self.begin_on(self.current_view()?))
     }
 
+    /// A view of the newest commit. A directory gives it directly, without a future to wait for.
     fn current_view(&self) -> Result<Arc<dyn View>> {
         #[cfg(feature = "directory")]
         if let Some(snapshot) = crate::snapshot::of_directory(&**self.keyspace()) {
@@ -178,12 +202,13 @@ impl Store {
         Transaction { inner: AsyncTransaction::new(core, &self.0) }
     }
 
-    /// Runs `run` in a transaction and commits it. If another commit interferes, runs it again. An error of `run`
-    /// ends the transaction, and nothing is written.
+    /// Runs `run` in a transaction and commits it. If another commit interferes, runs it again. An error of
+    /// `run` ends the transaction, and nothing is written.
     ///
-    /// After a conflict the transaction gets a *turn*: other writes to its keys wait for its next commit. So it
-    /// finishes within a few runs. A turn ends after three times the duration of the lost run. It lasts at least a
-    /// second, and at most a minute, or seven seconds on a server. The call gives up after a hundred runs.
+    /// After a conflict the transaction gets a *turn*: other writes to its keys wait for its next commit. So
+    /// it finishes within a few runs. A turn ends after three times the duration of the lost run. It lasts at
+    /// least a second, and at most a minute, or seven seconds on a server. The call gives up after a hundred
+    /// runs.
     ///
     /// # Errors
     ///
@@ -238,7 +263,9 @@ impl Store {
         let mut transaction = self.begin_on(self.current_view()?);
         transaction.inner.core.depend_on_rows_read();
         loop {
-            let result = holding(transaction.inner.core.turn_id(), || run(&mut transaction))?;
+            // Within `holding`, plain writes of `run` to the store do not wait for this run's own turn.
+            let turn = transaction.inner.core.turn_id();
+            let result = holding(turn, || run(&mut transaction))?;
             if is_committed(transaction.commit_blocking())? {
                 return Ok(result);
             }
@@ -265,34 +292,34 @@ with_blocking!(
             Ok(self.core.info(key).await?.is_some())
         }
 
-        /// The number of keys in `bounds`. [`KeyRange::ALL`] counts all keys. The call passes each key of the range,
-        /// but reads no value. The commit depends on the whole range.
+        /// The number of keys in `bounds`. [`KeyRange::ALL`] counts all keys. The call passes each key of the
+        /// range, but reads no value. The commit depends on the whole range.
         pub async fn count<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> Result<u64> {
             self.core.count(KeyRange::new(bounds)).await
         }
 
         /// The first row whose key starts with `prefix`. The commit depends only on the keys up to that row.
         pub async fn first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.core.first_of_prefix(prefix.as_ref(), false).await?.map(Row::into_pair))
+            Ok(self.core.first_of_prefix(prefix.as_ref(), ASCENDING).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::first`], from the other end.
         pub async fn last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.core.first_of_prefix(prefix.as_ref(), true).await?.map(Row::into_pair))
+            Ok(self.core.first_of_prefix(prefix.as_ref(), DESCENDING).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::first`], and deletes the row at the commit.
         pub async fn pop_first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.core.pop_of_prefix(prefix.as_ref(), false).await?.map(Row::into_pair))
+            Ok(self.core.pop_of_prefix(prefix.as_ref(), ASCENDING).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::last`], and deletes the row at the commit.
         pub async fn pop_last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.core.pop_of_prefix(prefix.as_ref(), true).await?.map(Row::into_pair))
+            Ok(self.core.pop_of_prefix(prefix.as_ref(), DESCENDING).await?.map(Row::into_pair))
         }
 
-        /// Adds `delta` to the decimal number at `key`, and returns the sum, like [`Store::increment`]. It reads and
-        /// puts the key, so no two committed transactions get the same number.
+        /// Adds `delta` to the decimal number at `key`, and returns the sum, like [`Store::increment`]. It
+        /// reads and puts the key, so no two committed transactions get the same number.
         pub async fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
             self.core.increment(key, delta).await
         }
@@ -337,17 +364,19 @@ impl AsyncTransaction {
         AsyncRange::new(Source::Transaction(Box::new(rows)), self.core.keyspace())
     }
 
-    /// See [`Transaction::commit`]. If you drop the future, the commit may still take effect, but never in part.
+    /// See [`Transaction::commit`]. If you drop the future, the commit may still take effect, but never in
+    /// part.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Conflict`] if another commit has changed what the transaction read, and the other errors of
-    /// [`Transaction::commit`].
+    /// [`ErrorKind::Conflict`] if another commit has changed what the transaction read, and the other errors
+    /// of [`Transaction::commit`].
     pub async fn commit(mut self) -> Result<Outcome> {
         self.commit_run().await
     }
 
-    /// Waits before the commit if the caller holds the lock of another transaction; see [`Holders`].
+    /// If the caller holds the lock of another transaction, waits for the locks on the written namespaces, so
+    /// that the commit cannot deadlock. `blocks_thread` says whether the caller is blocking code.
     async fn wait_for_own_lock(&self, blocks_thread: bool) -> Result<()> {
         if self.holding.is_some() {
             return Ok(());
@@ -357,10 +386,11 @@ impl AsyncTransaction {
     }
 
     async fn commit_run(&mut self) -> Result<Outcome> {
-        self.wait_for_own_lock(false).await?;
+        let blocks_thread = false;
+        self.wait_for_own_lock(blocks_thread).await?;
         #[cfg(feature = "tables")]
         if self.has_unchecked_tables() {
-            return futures_util::FutureExt::boxed(self.commit_to_tables(false)).await;
+            return futures_util::FutureExt::boxed(self.commit_to_tables(blocks_thread)).await;
         }
         self.core.commit().await
     }
@@ -373,17 +403,20 @@ impl AsyncTransaction {
         let turn = self.core.turn_id();
         let result = {
             let mut running = pin!(run(self));
+            // `holding` marks only the current thread, so it must wrap each poll.
             poll_fn(|context| holding(turn, || running.as_mut().poll(context))).await?
         };
-        Ok(is_committed(self.commit_run().await)?.then_some(result))
+        let outcome = self.commit_run().await;
+        Ok(is_committed(outcome)?.then_some(result))
     }
 }
 
 /// Turns a conflict into `false`, and a success into `true`. Other errors stay.
 fn is_committed(outcome: Result<Outcome>) -> Result<bool> {
     match outcome {
+        Ok(_) => Ok(true),
         Err(error) if error.kind() == ErrorKind::Conflict => Ok(false),
-        outcome => outcome.map(|_| true),
+        Err(error) => Err(error),
     }
 }
 
@@ -393,8 +426,9 @@ impl Transaction {
         &mut self.inner
     }
 
-    /// Applies the following calls to the namespace `name`, which must have existed when the transaction began. The
-    /// empty name means the main keyspace. All namespaces are read at the same moment, and written in one commit.
+    /// Applies the following calls to the namespace `name`, which must have existed when the transaction
+    /// began. The empty name means the main keyspace. All namespaces are read at the same moment, and written
+    /// in one commit.
     ///
     /// ```
     /// # let directory = tempfile::tempdir()?;
@@ -414,10 +448,11 @@ impl Transaction {
         Ok(self)
     }
 
-    /// The rows with keys in `bounds`, from both ends. Later writes do not change them. An error is the last item.
+    /// The rows with keys in `bounds`, from both ends. Later writes do not change them. An error is the last
+    /// item.
     ///
-    /// In [`Store::transact`] the commit depends on the part that was read. In a [`Store::transaction`] it depends
-    /// on the whole range.
+    /// In [`Store::transact`] the commit depends on the part that was read. In a [`Store::transaction`] it
+    /// depends on the whole range.
     pub fn range<K: AsRef<[u8]>, B: RangeBounds<K>>(&mut self, bounds: B) -> Range {
         self.inner().range(bounds).into_blocking()
     }
@@ -434,15 +469,15 @@ impl Transaction {
 
     /// Commits all writes, or none.
     ///
-    /// A durable commit also makes all earlier commits durable. Without writes, it does so after
-    /// [`Store::begin_write`], or if you have set [`Durability::Durable`]. Any other transaction without writes is a read.
+    /// A durable commit also makes all earlier commits durable. A transaction without writes does that only
+    /// after [`Store::begin_write`], or if you have set [`Durability::Durable`]. Otherwise it is only a read.
     ///
     /// # Errors
     ///
     /// After an error nothing was written, unless [`Error::is_outcome_unknown`] says otherwise.
     ///
-    /// - [`ErrorKind::Conflict`] if a key that was read has changed or expired, or a key was added to a range that was
-    ///   read. After [`Store::begin_write`], it means that the transaction has lost its lock.
+    /// - [`ErrorKind::Conflict`] if a key that was read has changed or expired, or a key was added to a range
+    ///   that was read. After [`Store::begin_write`], it means that the transaction has lost its lock.
     /// - The error of the first failed read, even if you have ignored it.
     /// - [`ErrorKind::WrongType`] if a changed table has another key type.
     /// - [`ErrorKind::InvalidInput`] if a key, a value or the whole commit is too large.
@@ -452,19 +487,21 @@ impl Transaction {
     }
 
     fn commit_blocking(&mut self) -> Result<Outcome> {
+        let blocks_thread = true;
         let inner = &mut self.inner;
         if inner.holding.is_none() && !inner.shared.holders.is_empty() {
-            wait(inner.wait_for_own_lock(true))?;
+            wait(inner.wait_for_own_lock(blocks_thread))?;
         }
         #[cfg(feature = "tables")]
         if inner.has_unchecked_tables() {
-            return wait(inner.commit_to_tables(true));
+            return wait(inner.commit_to_tables(blocks_thread));
         }
         inner.core.commit_blocking()
     }
 }
 
-/// The methods that never wait.
+/// Implements the methods that never wait, for both kinds of transactions. `Transaction` passes `inner`, so
+/// `self$(.$inner())?.core` expands to `self.inner().core`. Otherwise it expands to `self.core`.
 macro_rules! buffered {
     ($type:ty $(, $inner:ident)?) => {
         impl $type {
@@ -478,7 +515,8 @@ macro_rules! buffered {
                 self.put_expiring(key, value, Expiry::Never)
             }
 
-            /// Stores `value` under `key` at the commit, with a deadline. A time to live begins at the commit.
+            /// Stores `value` under `key` at the commit, with a deadline. A time to live begins at the
+            /// commit.
             pub fn put_expiring(
                 &mut self,
                 key: impl AsRef<[u8]>,
@@ -489,8 +527,8 @@ macro_rules! buffered {
                 self
             }
 
-            /// Stores a finished [stream](Store::stream) under `key` at the commit. Write the stream before the
-            /// transaction, and put a clone in each run.
+            /// Stores a finished [stream](Store::stream) under `key` at the commit. Write the stream before
+            /// the transaction, and put a clone in each run.
             ///
             /// ```
             /// # let store = pentad_any::Store::in_memory()?;
@@ -507,8 +545,8 @@ macro_rules! buffered {
             /// # Ok::<(), Box<dyn std::error::Error>>(())
             /// ```
             ///
-            /// The transaction sees and counts the key, but cannot read the stream. A get or a range that reaches it
-            /// fails with [`ErrorKind::InvalidInput`], and so does the commit after that.
+            /// The transaction sees and counts the key, but cannot read the stream. A get or a range that
+            /// reaches it fails with [`ErrorKind::InvalidInput`], and so does the commit after that.
             pub fn put_content(
                 &mut self,
                 key: impl AsRef<[u8]>,
@@ -531,15 +569,15 @@ macro_rules! buffered {
                 self
             }
 
-            /// Deletes the keys that `bounds` have at the commit, except those that the transaction puts after
-            /// this call. The commit does not depend on them.
+            /// Deletes the keys that `bounds` have at the commit, except those that the transaction puts
+            /// after this call. The commit does not depend on them.
             pub fn delete_range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> &mut Self {
                 self$(.$inner())?.core.delete_range(KeyRange::new(bounds));
                 self
             }
 
-            /// Deletes the keys that start with `prefix`, by the rules of `delete_range`. These keys include rows of
-            /// tables; see [`Store::delete_prefix`].
+            /// Deletes the keys that start with `prefix`, by the rules of `delete_range`. These keys include
+            /// rows of tables; see [`Store::delete_prefix`].
             pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> &mut Self {
                 self.delete_range(KeyRange::prefix(prefix))
             }

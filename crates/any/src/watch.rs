@@ -1,4 +1,8 @@
-//! Changes as a stream, and as an iterator that blocks.
+//! `Watch` and `AsyncWatch`, the changes of a store as a blocking iterator and as a stream.
+//!
+//! `Store::watch` gets a stream of events from its backend, a `pentad_keyspace::Watch`. Both types here read
+//! that stream through `Watch::next_event`, which skips the events of progress. The module `closing` ends the
+//! stream when the store closes.
 
 mod closing;
 
@@ -15,10 +19,11 @@ pub(crate) use self::closing::OpenWatches;
 
 /// The changes to some keys, in the order of their commits. [`Iterator::next`] waits for the next one.
 ///
-/// It leaves out [`Event::Progress`], which only a cluster sends. If it cannot go on, an error is its last item.
+/// It leaves out [`Event::Progress`], which only a cluster sends. If it cannot go on, an error is its last
+/// item.
 ///
-/// If you drop the last handle of a store that nobody else can write, the watch reports the remaining commits, and
-/// ends with [`Closed`](crate::ErrorKind::Closed).
+/// If you drop the last handle of a store that nobody else can write, the watch reports the remaining
+/// commits, and ends with [`Closed`](crate::ErrorKind::Closed).
 ///
 /// ```
 /// use pentad_any::{Event, Store, WatchFilter};
@@ -31,25 +36,38 @@ pub(crate) use self::closing::OpenWatches;
 /// ```
 pub struct Watch {
     events: Box<dyn pentad_keyspace::Watch>,
-    /// The last item, if it was an error.
+    /// The last item, if it was an error. `next_timeout` repeats this error after the end of the stream.
     failure: Option<Error>,
 }
 
-/// [`Watch`] as a [`Stream`]. Dropping the future of an item loses no event. Dropping the stream ends the watch.
+/// [`Watch`] as a [`Stream`]. Dropping the future of an item loses no event. Dropping the stream ends the
+/// watch.
 #[derive(Debug)]
-pub struct AsyncWatch(pub(crate) Watch, Budget);
+pub struct AsyncWatch(
+    pub(crate) Watch,
+    /// Makes the stream yield now and then, because a stream that is always ready would starve other tasks.
+    Budget,
+);
 
 impl Watch {
     /// The next event, or `None` if there is none within `time`, or the store cannot change. If an error has
     /// ended the watch, every call returns that error.
     pub fn next_timeout(&mut self, time: Duration) -> Result<Option<Event>> {
-        match wait_for(self.next_event(), time) {
-            Some(None) => self.failure.clone().map_or(Ok(None), Err),
-            event => event.flatten().transpose(),
+        let Some(item) = wait_for(self.next_event(), time) else {
+            // The time is up.
+            return Ok(None);
+        };
+        if let Some(event) = item {
+            return event.map(Some);
+        }
+        // The stream has ended.
+        match &self.failure {
+            Some(error) => Err(error.clone()),
+            None => Ok(None),
         }
     }
 
-    /// The commit at which another watch can resume: every earlier one was reported.
+    /// The commit at which another watch can resume: every earlier commit was reported.
     pub fn resume_at(&self) -> u64 {
         self.events.resume_at()
     }
@@ -59,6 +77,7 @@ impl Watch {
         self.events
     }
 
+    /// The next item other than `Event::Progress`; `None` at the end of the stream.
     async fn next_event(&mut self) -> Option<Result<Event>> {
         loop {
             let event = self.events.next().await?;
@@ -89,7 +108,7 @@ impl AsyncWatch {
         Self(Watch { events, failure: None }, Budget::default())
     }
 
-    /// The commit at which another watch can resume: every earlier one was reported.
+    /// The commit at which another watch can resume: every earlier commit was reported.
     pub fn resume_at(&self) -> u64 {
         self.0.resume_at()
     }
@@ -101,6 +120,7 @@ impl Stream for AsyncWatch {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Self(watch, budget) = &mut *self;
         ready!(budget.spend(context));
+        // The future of `next_event` keeps no state of its own, so each poll can make a new one.
         std::pin::pin!(watch.next_event()).poll(context)
     }
 }
