@@ -1,4 +1,7 @@
 //! The arguments of `backup`, `backups` and `restore`, and those for the backup of `serve`.
+//!
+//! The doc comments on the structs and their fields are the text of `--help`. The parsers for times and for
+//! the point of a restore follow the structs.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -15,13 +18,13 @@ pub(crate) struct BackupArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) keep: Option<u32>,
     /// Delete a backup once its successor is older than this, such as 7d
-    #[arg(long, value_name = "TIME", conflicts_with = "keep", value_parser = age)]
+    #[arg(long, value_name = "TIME", conflicts_with = "keep", value_parser = parse_age)]
     pub(crate) keep_for: Option<Duration>,
     /// Go on copying new commits, so that `restore --at` reaches each of them
     #[arg(long)]
     pub(crate) follow: bool,
     /// With --follow: the time between two copies [default: 10s]
-    #[arg(long, value_name = "TIME", requires = "follow", value_parser = interval)]
+    #[arg(long, value_name = "TIME", requires = "follow", value_parser = parse_interval)]
     pub(crate) interval: Option<Duration>,
     /// Like --encryption-key-file, for the backups only; for a store in a bucket that has another key, or none
     #[arg(long, value_name = "FILE")]
@@ -51,10 +54,10 @@ pub(crate) struct ServeBackupArgs {
     #[arg(long, value_name = "TO")]
     pub(crate) backup: Option<PathBuf>,
     /// Delete a backup once its successor is older than this, such as 7d [default: keep all]
-    #[arg(long, value_name = "TIME", requires = "backup", value_parser = age)]
+    #[arg(long, value_name = "TIME", requires = "backup", value_parser = parse_age)]
     pub(crate) backup_keep_for: Option<Duration>,
     /// The time between two copies of the backup [default: 10s]
-    #[arg(long, value_name = "TIME", requires = "backup", value_parser = interval)]
+    #[arg(long, value_name = "TIME", requires = "backup", value_parser = parse_interval)]
     pub(crate) backup_interval: Option<Duration>,
 }
 
@@ -67,7 +70,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "N")]
     pub(crate) number: Option<u64>,
     /// The state after this commit, at a time such as 2026-11-21T05:00:00+01:00, or at an age such as 5m
-    #[arg(long, value_name = "SEQUENCE|TIME", conflicts_with = "damaged", value_parser = point)]
+    #[arg(long, value_name = "SEQUENCE|TIME", conflicts_with = "damaged", value_parser = parse_restore_point)]
     pub(crate) at: Option<RestorePoint>,
     /// Restore a backup even if it is damaged
     #[arg(long)]
@@ -77,12 +80,14 @@ pub(crate) struct RestoreArgs {
     pub(crate) cluster: bool,
 }
 
-fn age(text: &str) -> Result<Duration, String> {
+/// Parses a duration above zero, such as `7d`.
+fn parse_age(text: &str) -> Result<Duration, String> {
     let age = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if age.is_zero() { Err("the time must be above 0".to_owned()) } else { Ok(age) }
 }
 
-fn interval(text: &str) -> Result<Duration, String> {
+/// Parses the time between two copies of a continuous backup.
+fn parse_interval(text: &str) -> Result<Duration, String> {
     let interval = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if BackupOptions::INTERVALS.contains(&interval) {
         Ok(interval)
@@ -91,36 +96,67 @@ fn interval(text: &str) -> Result<Duration, String> {
     }
 }
 
-fn point(text: &str) -> Result<RestorePoint, String> {
+/// Parses the value of `restore --at`. It tries a sequence, then a timestamp, and then an age.
+fn parse_restore_point(text: &str) -> Result<RestorePoint, String> {
     if let Ok(sequence) = text.parse() {
         return Ok(RestorePoint::sequence(sequence));
     }
-    let ago = || SystemTime::now().checked_sub(humantime::parse_duration(text).ok()?);
-    let expected = "expected the sequence of a commit, an age such as 5m, or a time in UTC or with its offset, such as \
-                    2026-11-21T04:00:00Z or 2026-11-21T05:00:00+01:00";
-    time(text).or_else(ago).map(RestorePoint::time).ok_or_else(|| expected.to_owned())
+    if let Some(time) = parse_timestamp(text) {
+        return Ok(RestorePoint::time(time));
+    }
+    if let Ok(age) = humantime::parse_duration(text)
+        && let Some(time) = SystemTime::now().checked_sub(age)
+    {
+        return Ok(RestorePoint::time(time));
+    }
+    let expected = "expected the sequence of a commit, an age such as 5m, or a time in UTC or with its \
+                    offset, such as 2026-11-21T04:00:00Z or 2026-11-21T05:00:00+01:00";
+    Err(expected.to_owned())
 }
 
-/// Parses RFC 3339. A time without its zone is refused, because it could be meant as local time.
-fn time(text: &str) -> Option<SystemTime> {
-    let text = text.to_ascii_uppercase().replacen(' ', "T", 1);
-    let (local, zone) = text.split_at(text.rfind(['Z', '+', '-'])?);
-    let is_plain = local.get(19..)?.bytes().all(|byte| byte == b'.' || byte.is_ascii_digit());
-    if !is_plain {
+/// Parses a timestamp of RFC 3339, such as `2026-11-21T05:00:00+01:00`. A timestamp without its zone is
+/// refused, because it could be meant as local time.
+///
+/// `humantime` reads only UTC. So this function reads the clock time as if it were UTC, and then applies the
+/// offset of the zone.
+fn parse_timestamp(text: &str) -> Option<SystemTime> {
+    const DATE_AND_TIME_BYTES: usize = "2026-11-21T05:00:00".len();
+
+    // RFC 3339 allows small letters, and a space instead of the `T`.
+    let timestamp = text.to_ascii_uppercase().replacen(' ', "T", 1);
+    let zone_start = timestamp.rfind(['Z', '+', '-'])?;
+    let (clock_text, zone) = timestamp.split_at(zone_start);
+    // Without a zone, the search has found a hyphen in the date, and `clock_text` is too short.
+    let fraction = clock_text.get(DATE_AND_TIME_BYTES..)?;
+    let is_fraction = fraction.bytes().all(|byte| byte == b'.' || byte.is_ascii_digit());
+    if !is_fraction {
         return None;
     }
-    let local = humantime::parse_rfc3339(&format!("{local}Z")).ok()?;
+    let clock_time = humantime::parse_rfc3339(&format!("{clock_text}Z")).ok()?;
     if zone == "Z" {
-        return Some(local);
+        return Some(clock_time);
     }
-    let (sign, offset) = zone.split_at(1);
-    let (hours, minutes) = offset.split_once(':')?;
-    let number =
-        |digits: &str, end| digits.parse::<u64>().ok().filter(|number| digits.len() == 2 && *number < end);
-    let offset = Duration::from_secs(number(hours, 24)? * 3_600 + number(minutes, 60)? * 60);
+
+    let (sign, offset_text) = zone.split_at(1);
+    let offset = parse_zone_offset(offset_text)?;
     match sign {
-        "+" => local.checked_sub(offset),
-        "-" => local.checked_add(offset),
+        // A clock at +01:00 is an hour ahead of UTC.
+        "+" => clock_time.checked_sub(offset),
+        "-" => clock_time.checked_add(offset),
         _ => None,
     }
+}
+
+/// Parses `HH:MM`, the offset of a time zone without its sign.
+fn parse_zone_offset(text: &str) -> Option<Duration> {
+    let (hours, minutes) = text.split_once(':')?;
+    if hours.len() != 2 || minutes.len() != 2 {
+        return None;
+    }
+    let hours: u64 = hours.parse().ok()?;
+    let minutes: u64 = minutes.parse().ok()?;
+    if hours >= 24 || minutes >= 60 {
+        return None;
+    }
+    Some(Duration::from_secs(hours * 3_600 + minutes * 60))
 }

@@ -1,4 +1,5 @@
-//! The arguments of `bench`.
+//! The arguments of `bench`, which measures a store with the workloads of the Yahoo! Cloud Serving Benchmark
+//! (YCSB). The doc comments on the types and their fields are the text of `--help`.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ Examples:
 #[derive(Args, Debug)]
 pub(crate) struct BenchArgs {
     /// The workloads, separated by commas
-    #[arg(long, value_name = "LETTERS", value_delimiter = ',', value_parser = workload, default_value = "a,b,c,f,d,e")]
+    #[arg(long, value_name = "LETTERS", value_delimiter = ',')]
+    #[arg(value_parser = parse_workload, default_value = "a,b,c,f,d,e")]
     pub(crate) workloads: Vec<Workload>,
     /// The number of rows to load first
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = value_parser!(u64).range(1..=10_000_000_000))]
@@ -39,7 +41,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_enum, value_name = "SHAPE", default_value_t = KeyShape::Random16)]
     pub(crate) keys: KeyShape,
     /// The duration of each workload
-    #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "3s")]
+    #[arg(long, value_name = "TIME", value_parser = entries::parse_duration, default_value = "3s")]
     pub(crate) time: Duration,
     /// The number of clients; each has one operation in flight
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = value_parser!(u32).range(1..=1_024))]
@@ -51,7 +53,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "PERCENT", value_parser = value_parser!(u8).range(..=100))]
     pub(crate) reads: Option<u8>,
     /// The key distribution: zipfian, latest or uniform [default: as in the workload]
-    #[arg(long, value_name = "NAME", value_parser = distribution)]
+    #[arg(long, value_name = "NAME", value_parser = parse_distribution)]
     pub(crate) distribution: Option<Distribution>,
     /// In a directory: do not wait for the disk after each write
     #[arg(long)]
@@ -72,12 +74,13 @@ pub(crate) enum KeyShape {
     Path,
 }
 
-fn workload(text: &str) -> Result<Workload, &'static str> {
+/// Finds a workload by its letter, in any case. The letter is the name of the workload's variant.
+fn parse_workload(text: &str) -> Result<Workload, &'static str> {
     let is_named = |workload: &Workload| format!("{workload:?}").eq_ignore_ascii_case(text);
     Workload::ALL.into_iter().find(is_named).ok_or("expected a letter from a to f")
 }
 
-fn distribution(text: &str) -> Result<Distribution, &'static str> {
+fn parse_distribution(text: &str) -> Result<Distribution, &'static str> {
     match text {
         "zipfian" => Ok(Distribution::Zipfian),
         "latest" => Ok(Distribution::Latest),

@@ -1,4 +1,8 @@
-//! `--endpoints`, and the arguments of `serve` and `cluster`.
+//! The arguments of `serve` and `cluster`, and the handling of the global option `--endpoints`.
+//!
+//! The file has three parts: the long texts that `--help` prints below the options, the types for clap, and
+//! the methods of `Global` for `--endpoints`. The doc comments on clap's types and fields are also text of
+//! `--help`.
 
 use std::path::PathBuf;
 
@@ -56,6 +60,7 @@ With --json:
   snapshot  {\"index\"}
   recover   {\"node\", \"term\", \"last_log\", \"members\": [{\"id\", \"address\", \"voter\"}], \"recovered\"}";
 
+/// The end of `pentad cluster init --help`.
 const INIT_AFTER_HELP: &str = "\
 Stop every program that has the store open. The command copies no data. Sequences, the batch log, namespaces, deadlines
 and tokens stay. Afterwards programs connect to the cluster, and cannot open the directory. If the command is
@@ -65,6 +70,7 @@ interrupted, run it again.
   pentad serve --store orders.pentad --listen 127.0.0.1:7420 --insecure
   pentad serve --store n2 --listen 127.0.0.1:7421 --join 127.0.0.1:7420 --insecure";
 
+/// The end of `pentad cluster recover --help`.
 const RECOVER_AFTER_HELP: &str = "\
 Without --yes, the command shows the node's log position and the risks, and changes nothing. Run it on every surviving
 node. Recover the node with the highest term; break a tie by the highest entry. The node keeps its id and its data, and
@@ -236,9 +242,11 @@ pub(crate) enum ClusterVerb {
 }
 
 impl Global {
-    /// Lets `--store pentad://…` stand for `--endpoints` in every verb.
+    /// If `--store` is a `pentad://` URL, copies its nodes into `endpoints`. Every verb then treats that URL
+    /// like `--endpoints`.
     pub(crate) fn find_endpoints(&mut self) -> Result<()> {
-        if let Some(Address::Cluster(endpoints)) = self.store.as_ref().map(Address::resolve).transpose()?
+        let Some(store) = &self.store else { return Ok(()) };
+        if let Address::Cluster(endpoints) = Address::resolve(store)?
             && self.endpoints.is_empty()
         {
             self.endpoints = endpoints;
@@ -248,14 +256,14 @@ impl Global {
 
     /// The nodes of a cluster, if one was named instead of a directory.
     pub(crate) fn endpoints(&self) -> Option<&[String]> {
-        (!self.endpoints.is_empty()).then_some(&*self.endpoints)
+        if self.endpoints.is_empty() { None } else { Some(self.endpoints.as_slice()) }
     }
 
     /// Rejects a cluster where a verb needs local files.
     ///
     /// # Errors
     ///
-    /// [`Failure::Usage`] when one was named.
+    /// [`Failure::Usage`] if a cluster was named.
     pub(crate) fn check_no_endpoints(&self) -> Result<()> {
         if self.endpoints.is_empty() {
             return Ok(());

@@ -1,6 +1,9 @@
-//! The arguments of `copy`.
+//! The arguments of `copy`, and the settings for its two sides, the source and the target.
+//!
+//! A `Session` describes how to open one store: its address, certificates, token and encryption key. Each
+//! side begins with the global options. Its own options, `--from-…` or `--to-…`, then override them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use pentad_client::Security;
@@ -74,7 +77,7 @@ pub(crate) struct CopyArgs {
 }
 
 impl CopyArgs {
-    /// The source and the target.
+    /// The sessions of the source and the target, in this order. Refuses options that do not fit them.
     pub(crate) fn sessions<'g>(&'g self, global: &'g Global) -> Result<[Session<'g>; 2]> {
         if global.store.is_some() || global.endpoints().is_some() {
             let text = "copy takes its stores as FROM and TO, not with --store or --endpoints";
@@ -83,34 +86,53 @@ impl CopyArgs {
         if self.no_namespaces && global.namespace().is_some() {
             return Err(Failure::Usage("--no-namespaces and --namespace cannot be used together".to_owned()));
         }
-        let session = |address: &PathBuf, certs: &Option<PathBuf>, token_file: &Option<PathBuf>| {
-            let session = Session::new(global, Address::resolve(address)?);
-            let mut security = certs.as_ref().map_or(session.security, |certs| Security::new().certs(certs));
-            if let Some(file) = token_file {
-                security = security.token_file(file);
-            }
-            Ok::<_, Failure>(Session { security, ..session })
-        };
-        let target = session(&self.to, &self.to_certs, &self.to_token_file)?;
+        let target = session_of(global, &self.to, self.to_certs.as_deref(), self.to_token_file.as_deref())?;
         if global.compression().is_some() && !matches!(target.address, Address::Directory(_)) {
             return Err(Failure::Usage("--compress needs a directory as the target".to_owned()));
         }
-        self.with_keys(global, [session(&self.from, &self.from_certs, &self.from_token_file)?, target])
+        let source =
+            session_of(global, &self.from, self.from_certs.as_deref(), self.from_token_file.as_deref())?;
+        self.with_encryption_keys(global, [source, target])
     }
 
-    /// Gives each side its own key, and refuses a key that no bucket takes.
-    fn with_keys<'g>(&'g self, global: &Global, mut sides: [Session<'g>; 2]) -> Result<[Session<'g>; 2]> {
-        let mut is_global_unused = global.encryption_key_file.is_some();
-        for (side, own) in
-            sides.iter_mut().zip([&self.from_encryption_key_file, &self.to_encryption_key_file])
-        {
-            match (&side.address, own) {
-                (Address::Bucket(_), Some(own)) => side.key_file = Some(own),
-                (Address::Bucket(_), None) => is_global_unused = false,
+    /// Replaces the global encryption key with a side's own key, if it has one. Only a bucket uses a key, so
+    /// this refuses every key that no bucket would get.
+    fn with_encryption_keys<'g>(
+        &'g self,
+        global: &Global,
+        mut sides: [Session<'g>; 2],
+    ) -> Result<[Session<'g>; 2]> {
+        let own_keys = [&self.from_encryption_key_file, &self.to_encryption_key_file];
+        let mut is_global_key_used = false;
+        for (side, own_key) in sides.iter_mut().zip(own_keys) {
+            match (&side.address, own_key) {
+                (Address::Bucket(_), Some(own_key)) => side.key_file = Some(own_key),
+                (Address::Bucket(_), None) => is_global_key_used = true,
                 (_, Some(_)) => return Err(unused_key()),
                 (_, None) => {}
             }
         }
-        if is_global_unused { Err(unused_key()) } else { Ok(sides) }
+        if global.encryption_key_file.is_some() && !is_global_key_used {
+            return Err(unused_key());
+        }
+        Ok(sides)
     }
+}
+
+/// The session of one side, with that side's own certificates and token, if it has any.
+fn session_of<'g>(
+    global: &'g Global,
+    address: &Path,
+    certs: Option<&Path>,
+    token_file: Option<&Path>,
+) -> Result<Session<'g>> {
+    let mut session = Session::new(global, Address::resolve(address)?);
+    if let Some(certs) = certs {
+        // The settings start afresh, so a cluster with its own certificates never gets the global token.
+        session.security = Security::new().certs(certs);
+    }
+    if let Some(file) = token_file {
+        session.security = session.security.token_file(file);
+    }
+    Ok(session)
 }

@@ -1,5 +1,9 @@
 //! `--encryption-key-file`, and the arguments of `key`.
 //!
+//! A key encrypts backups, and stores in buckets. It does nothing for a directory or a cluster, so a user who
+//! passes a key there would wrongly believe that the data is encrypted. Before any verb runs,
+//! `check_encryption_key` therefore reads the key, and refuses it if the verb has no use for it.
+//!
 //! Invariant: a verb uses the key, or refuses it.
 
 use std::ffi::OsString;
@@ -55,6 +59,7 @@ pub(crate) enum KeyVerb {
 #[derive(Clone, Debug)]
 pub(crate) struct KeyFile {
     path: PathBuf,
+    /// The key, after the first successful read.
     key: OnceLock<EncryptionKey>,
 }
 
@@ -65,16 +70,18 @@ impl From<OsString> for KeyFile {
 }
 
 impl KeyFile {
-    /// The option for a command that the user may copy.
+    /// `--encryption-key-file` with this path, quoted for a shell. Messages use it to suggest a command.
     pub(crate) fn option(&self) -> String {
         crate::output::shell_option("--encryption-key-file", self.path.as_os_str())
     }
 
+    /// The key in the file. Later calls return the key that the first successful call has read.
     pub(crate) fn read(&self) -> Result<&EncryptionKey> {
-        match self.key.get() {
-            Some(key) => Ok(key),
-            None => bucket::read_key(&self.path).map(|key| self.key.get_or_init(|| key)),
+        if let Some(key) = self.key.get() {
+            return Ok(key);
         }
+        let key = bucket::read_key(&self.path)?;
+        Ok(self.key.get_or_init(|| key))
     }
 }
 
@@ -86,6 +93,7 @@ pub(crate) fn unused_key() -> Failure {
 }
 
 impl Global {
+    /// The key of `--encryption-key-file`, if that option was given.
     pub(crate) fn encryption_key(&self) -> Result<Option<&EncryptionKey>> {
         self.encryption_key_file.as_ref().map(KeyFile::read).transpose()
     }
@@ -103,9 +111,10 @@ impl Arguments {
             Verb::Key(arguments) => matches!(arguments.verb, KeyVerb::Change { .. }),
             Verb::Import(arguments) if is_bucket(&arguments.path) => true,
             Verb::Export(arguments) if is_bucket(&arguments.path) => true,
-            // These check their own addresses.
+            // These verbs name their stores in other ways, so they check the use of the key themselves.
             Verb::Copy(_) | Verb::Serve(_) | Verb::Config(_) => true,
             Verb::Completions(_) | Verb::Certs(_) => false,
+            // Any other verb uses the key only if `--store` names a bucket.
             _ => self.global.bucket()?.is_some(),
         };
         if is_used { Ok(()) } else { Err(unused_key()) }

@@ -1,4 +1,5 @@
-//! The arguments of the verbs that change or inspect single entries.
+//! The arguments of `put`, `del`, `info`, `expire`, `incr` and `txn`, the verbs that change or inspect
+//! entries. The doc comments on the structs and their fields are the text of `--help`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -8,8 +9,8 @@ use clap::Args;
 
 use super::{Reading, TableArgs};
 
-/// A human-readable duration.
-pub(super) fn time(text: &str) -> Result<Duration, String> {
+/// Parses a duration such as `90s` or `1h 30m`. The arguments of other verbs use this parser too.
+pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|error| format!("{error}; write 90s, 15m, 1h 30m, 7d"))
 }
 
@@ -25,7 +26,7 @@ pub(crate) struct PutArgs {
     #[arg(long, conflicts_with = "raw")]
     pub(crate) escaped: bool,
     /// Let the entry expire after this time
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) ttl: Option<Duration>,
     /// Only if the key does not exist
     #[arg(long)]
@@ -78,7 +79,7 @@ pub(crate) struct ExpireArgs {
     /// The key
     pub(crate) key: OsString,
     /// Let the entry expire after this time
-    #[arg(long, value_name = "TIME", value_parser = time, required_unless_present = "never")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, required_unless_present = "never")]
     pub(crate) ttl: Option<Duration>,
     /// Remove the time to live
     #[arg(long, conflicts_with = "ttl")]

@@ -1,4 +1,8 @@
 //! The arguments and the long help of `import` and `export`.
+//!
+//! The doc comments on the structs and their fields are the text of `--help`. A comment that begins with
+//! formats, such as "tsv, csv:", belongs to an option that applies only to those. "Rows:" stands for the
+//! formats lines, tsv, csv, jsonl and json. The two texts at the end of the file explain the formats.
 
 use std::path::PathBuf;
 
@@ -39,7 +43,7 @@ pub(crate) struct ImportArgs {
     #[arg(long)]
     pub(crate) no_header: bool,
     /// csv: the character between the fields, or the word tab [default: detected]
-    #[arg(long, value_name = "CHAR", value_parser = separator)]
+    #[arg(long, value_name = "CHAR", value_parser = parse_separator)]
     pub(crate) separator: Option<u8>,
     /// Rows: the encoding of the input, such as windows-1252 [default: UTF-8, or UTF-16 if detected]
     #[arg(long, value_name = "NAME", value_parser = decode::named)]
@@ -100,8 +104,8 @@ pub(crate) struct ExportArgs {
     pub(crate) reading: Reading,
 }
 
-/// The character between two fields.
-fn separator(text: &str) -> Result<u8, String> {
+/// Parses `--separator`: a tab, or one punctuation character other than the quote, which encloses fields.
+fn parse_separator(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
         [byte] if byte.is_ascii_punctuation() && *byte != b'"' => Ok(*byte),
@@ -109,6 +113,7 @@ fn separator(text: &str) -> Result<u8, String> {
     }
 }
 
+/// The end of `pentad import --help`.
 pub(super) const IMPORT: &str = "\
 Formats. Without --format, the extension of PATH decides:
   dir    a directory: one entry for each file. The key is the path inside the directory (with /), the value the contents.
@@ -174,6 +179,7 @@ With --json, standard output has one object for each line:
   {\"imported\": ENTRIES, \"bytes\", \"seconds\", \"first_sequence\", \"last_sequence\", \"skipped_links\",
    \"skipped_special\", \"ignored\", \"unreadable\", \"damaged\", \"unnamed\", \"store\"}   once, at the end";
 
+/// The end of `pentad export --help`.
 pub(super) const EXPORT: &str = "\
 Exports the keyspace of the store, or with --namespace NAME that namespace. A note names the namespaces that are not exported.
 --all-namespaces writes the keyspace of the store and every namespace as of one commit, and import creates them again:

@@ -1,4 +1,10 @@
-//! The long texts of `--help`: details of each verb, its formats, and its output with `--json`.
+//! The long texts that `--help` prints below the options.
+//!
+//! `GENERAL` belongs to `pentad --help`. Every other constant belongs to the verb of its name, and gives that
+//! verb's details and its output with `--json`. The remaining verbs keep their texts beside their arguments.
+//!
+//! A pipe gets each text with the line breaks that it has here. For a narrow terminal, `reflow` breaks the
+//! paragraphs anew, but never an example: a line that begins with two spaces and `pentad`.
 
 pub(super) const GENERAL: &str = "\
 Keys and values are bytes. The output shows unprintable bytes as \\xNN (hexadecimal) and a backslash as \\\\. Keys on the

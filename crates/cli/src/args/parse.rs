@@ -1,5 +1,12 @@
 //! Parses the command line, fits the help to the terminal, and adds tips to clap's errors.
 //!
+//! clap returns both a mistake and a request for help as an error. Before the process ends with that error,
+//! this file improves it in three cases:
+//!
+//! - `pentad set` uses another program's name for a verb, so the tip suggests `put`.
+//! - `pentad scan docs/` lacks an option, so the tip suggests `--prefix docs/`.
+//! - Help for a terminal is wrapped to the terminal's width.
+//!
 //! Invariant: only the tip of an error changes. A synonym never runs a verb.
 
 use std::ffi::OsString;
@@ -12,7 +19,7 @@ use super::Arguments;
 use super::reflow::reflow;
 use crate::terminal;
 
-/// Each verb, and its names elsewhere.
+/// Verbs, each with the names that other programs have for it.
 const SYNONYMS: [(&str, &[&str]); 8] = [
     ("put", &["set", "add", "insert", "write"]),
     ("get", &["cat", "read"]),
@@ -27,26 +34,70 @@ const SYNONYMS: [(&str, &[&str]); 8] = [
 impl Arguments {
     /// Parses a command line, or ends the process with clap's message.
     pub(crate) fn parse_or_exit(line: &[OsString]) -> Self {
-        Self::try_parse_from(line).unwrap_or_else(|mut error| {
-            if let Some(verb) = meant(&error, line) {
-                // By spelling alone, clap would suggest `get` for `set`.
-                error.insert(ContextKind::SuggestedSubcommand, ContextValue::String(verb.to_owned()));
-            }
-            if let Some(tip) = prefix_tip(&error, line) {
-                error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
-            }
-            let is_help = matches!(
-                error.kind(),
-                ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
-            );
-            match terminal::columns() {
-                Some(columns) if is_help => exit_with_help(&error, columns),
-                _ => error.exit(),
-            }
-        })
+        let mut error = match Self::try_parse_from(line) {
+            Ok(arguments) => return arguments,
+            Err(error) => error,
+        };
+        add_tips(&mut error, line);
+        let is_help = matches!(
+            error.kind(),
+            ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+        );
+        match terminal::columns() {
+            Some(columns) if is_help => exit_with_help(&error, columns),
+            _ => error.exit(),
+        }
     }
 }
 
+fn add_tips(error: &mut clap::Error, line: &[OsString]) {
+    if let Some(verb) = verb_for_synonym(error, line) {
+        // This replaces clap's own suggestion, which goes by spelling and would be `get` for `set`.
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::String(verb.to_owned()));
+    }
+    if let Some(tip) = prefix_tip(error, line) {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+}
+
+/// The verb that the user meant, if `error` refuses one of its synonyms.
+fn verb_for_synonym(error: &clap::Error, line: &[OsString]) -> Option<&'static str> {
+    if error.kind() != ErrorKind::InvalidSubcommand {
+        return None;
+    }
+    let ContextValue::String(typed_word) = error.get(ContextKind::InvalidSubcommand)? else { return None };
+    let lowercase_word = typed_word.to_lowercase();
+    let (verb, _) = SYNONYMS.iter().find(|(_, synonyms)| synonyms.contains(&lowercase_word.as_str()))?;
+    // The word must stand in the place of the verb: `cluster rm` does not mean `del`.
+    let follows_valid_verb = parse_ignoring_errors(line)?.subcommand().is_some();
+    if follows_valid_verb { None } else { Some(*verb) }
+}
+
+/// Suggests `--prefix`, if `error` refuses a bare word after `scan` or `watch`.
+fn prefix_tip(error: &clap::Error, line: &[OsString]) -> Option<String> {
+    if error.kind() != ErrorKind::UnknownArgument {
+        return None;
+    }
+    let ContextValue::String(typed_word) = error.get(ContextKind::InvalidArg)? else { return None };
+    let parsed = parse_ignoring_errors(line)?;
+    let verb = parsed.subcommand_name()?;
+    let is_option = typed_word.starts_with('-');
+    if is_option || !["scan", "watch"].contains(&verb) {
+        return None;
+    }
+    // The tip repeats the word only if a shell would take it without quotes.
+    let is_plain = |character: char| character.is_alphanumeric() || "/:._-".contains(character);
+    let needs_quotes = typed_word.is_empty() || !typed_word.chars().all(is_plain);
+    let prefix = if needs_quotes { "<P>" } else { typed_word.as_str() };
+    Some(format!("for the keys with this prefix, use '{verb} --prefix {prefix}'"))
+}
+
+/// Parses as much of a faulty command line as possible, to learn its verb.
+fn parse_ignoring_errors(line: &[OsString]) -> Option<clap::ArgMatches> {
+    Arguments::command().ignore_errors(true).try_get_matches_from(line).ok()
+}
+
+/// Prints the help where clap would print it, wrapped to `columns`, and ends the process.
 fn exit_with_help(help: &clap::Error, columns: usize) -> ! {
     let (mut output, has_colours): (Box<dyn io::Write>, _) = if help.use_stderr() {
         (Box::new(io::stderr()), console::colors_enabled_stderr())
@@ -54,37 +105,7 @@ fn exit_with_help(help: &clap::Error, columns: usize) -> ! {
         (Box::new(io::stdout()), console::colors_enabled())
     };
     let text = if has_colours { help.render().ansi().to_string() } else { help.render().to_string() };
-    // A terminal that has gone away could not show an error either.
+    // A failed write is ignored, because a terminal that has gone away could not show that error either.
     drop(output.write_all(reflow(&text, columns).as_bytes()));
     std::process::exit(help.exit_code())
-}
-
-/// Names the option that a bare word lacks, as in `scan docs/`.
-fn prefix_tip(error: &clap::Error, line: &[OsString]) -> Option<String> {
-    let (ErrorKind::UnknownArgument, Some(ContextValue::String(typed))) =
-        (error.kind(), error.get(ContextKind::InvalidArg))
-    else {
-        return None;
-    };
-    let parsed = Arguments::command().ignore_errors(true).try_get_matches_from(line).ok()?;
-    let verb = parsed.subcommand_name()?;
-    if typed.starts_with('-') || !["scan", "watch"].contains(&verb) {
-        return None;
-    }
-    let is_plain = !typed.is_empty() && typed.chars().all(|it| it.is_alphanumeric() || "/:._-".contains(it));
-    let prefix = if is_plain { typed } else { "<P>" };
-    Some(format!("for the keys with this prefix, use '{verb} --prefix {prefix}'"))
-}
-
-/// The verb that the user meant, if `error` refuses one of its synonyms.
-fn meant(error: &clap::Error, line: &[OsString]) -> Option<&'static str> {
-    let (ErrorKind::InvalidSubcommand, Some(ContextValue::String(typed))) =
-        (error.kind(), error.get(ContextKind::InvalidSubcommand))
-    else {
-        return None;
-    };
-    let (verb, _) = SYNONYMS.iter().find(|(_, synonyms)| synonyms.contains(&&*typed.to_lowercase()))?;
-    // `cluster rm` does not mean `del`.
-    let parsed = Arguments::command().ignore_errors(true).try_get_matches_from(line).ok()?;
-    parsed.subcommand().is_none().then_some(verb)
 }

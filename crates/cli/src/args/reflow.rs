@@ -1,18 +1,31 @@
-//! Fits the help to a terminal that is narrower than its lines.
+//! Fits the help to a terminal that is narrower than its lines. `parse_or_exit` passes the help that clap has
+//! rendered.
 //!
-//! clap's own wrapping would keep the line breaks within our paragraphs, and would also change the help in a pipe.
+//! `reflow` groups the lines into *blocks*: paragraphs, and items of lists. If a block has a line that is too
+//! wide, its words are filled into new lines, below the column at which its text begins:
+//!
+//! ```text
+//! |  dir  six seven eight      becomes      |  dir  six seven
+//!  ^^^^^^^ the head                         |       eight
+//! ```
+//!
+//! clap's own wrapping would keep the line breaks within our paragraphs, and would also change the help in a
+//! pipe.
 //!
 //! Invariant: only white space changes. An example stays on its line, so that it can be copied.
 
 use console::measure_text_width;
 
 /// The indentation of a description that stands below its label.
-const BELOW_LABEL: usize = 10;
+const BELOW_LABEL_INDENT: usize = 10;
+/// Examples and options are indented by at most this many columns. The text of a description begins further
+/// right.
+const ITEM_INDENT_MAX: usize = 6;
 
 /// A paragraph, or an item of a list.
 struct Block<'t> {
     lines: Vec<&'t str>,
-    /// The first line up to its text: the indentation, and the label of an item.
+    /// The first line up to its text: the indentation, and the label of an item with the spaces after it.
     head: &'t str,
 }
 
@@ -25,7 +38,8 @@ pub(super) fn reflow(help: &str, columns: usize) -> String {
             _ => blocks.push(Block::new(line)),
         }
     }
-    blocks.iter().flat_map(|block| block.fitted(columns)).map(|line| line + "\n").collect()
+    let fitted_lines = blocks.iter().flat_map(|block| block.fit_to(columns));
+    fitted_lines.map(|line| line + "\n").collect()
 }
 
 fn indentation(line: &str) -> usize {
@@ -34,45 +48,65 @@ fn indentation(line: &str) -> usize {
 
 impl<'t> Block<'t> {
     fn new(line: &'t str) -> Self {
-        let text = line.trim_start();
-        let text = text.split_once("  ").map_or(text, |(_, description)| description.trim_start());
+        let unindented = line.trim_start();
+        // Two spaces in a row separate a label from its description.
+        let text = match unindented.split_once("  ") {
+            Some((_label, description)) => description.trim_start(),
+            None => unindented,
+        };
         Self { lines: vec![line], head: &line[..line.len() - text.len()] }
     }
 
+    /// Whether `line` continues the text of this block.
     fn continues_with(&self, line: &str) -> bool {
-        let column = measure_text_width(self.head);
-        // Examples and options are indented by less than a description, and each has a line of its own.
-        let is_prose = column == 0 || column > 6;
-        let has_text = !line.trim().is_empty() && !self.lines[0].trim().is_empty();
-        is_prose && has_text && indentation(line) == column && !line.trim_start().starts_with("- ")
+        let text_column = measure_text_width(self.head);
+        // Lines with a small indentation are examples or options. Each of them is a block of its own.
+        let is_prose = text_column == 0 || text_column > ITEM_INDENT_MAX;
+        let is_either_blank = line.trim().is_empty() || self.lines[0].trim().is_empty();
+        let is_aligned = indentation(line) == text_column;
+        let begins_list_item = line.trim_start().starts_with("- ");
+        is_prose && is_aligned && !is_either_blank && !begins_list_item
     }
 
-    fn fitted(&self, columns: usize) -> Vec<String> {
+    /// The lines of the block for a terminal of `columns`. An example, or a block that fits, stays as it is.
+    fn fit_to(&self, columns: usize) -> Vec<String> {
         let is_example = self.lines[0].starts_with("  pentad ");
         if is_example || self.lines.iter().all(|line| measure_text_width(line) <= columns) {
             return self.lines.iter().map(|line| (*line).to_owned()).collect();
         }
-        let mut lines = Vec::new();
-        let mut line = self.head.to_owned();
-        if measure_text_width(self.head) > columns / 2 && !self.head.trim().is_empty() {
-            lines.push(self.head.trim_end().to_owned());
-            line = " ".repeat(BELOW_LABEL);
+        let joined = self.lines.join(" ");
+        let text = &joined[self.head.len()..];
+        let has_label = !self.head.trim().is_empty();
+        if has_label && measure_text_width(self.head) > columns / 2 {
+            // The label would leave too little room beside it, so the description moves below it.
+            let mut lines = vec![self.head.trim_end().to_owned()];
+            lines.extend(fill(&" ".repeat(BELOW_LABEL_INDENT), text, columns));
+            return lines;
         }
-        let margin = " ".repeat(measure_text_width(&line));
-        let text = self.lines.join(" ");
-        let mut words = text[self.head.len()..].split_whitespace();
-        line.extend(words.next());
-        for word in words {
-            if measure_text_width(&line) + 1 + measure_text_width(word) > columns {
-                lines.push(std::mem::replace(&mut line, margin.clone()));
-            } else {
-                line.push(' ');
-            }
-            line.push_str(word);
-        }
-        lines.push(line);
-        lines
+        fill(self.head, text, columns)
     }
+}
+
+/// Fills the words of `text` into lines of at most `columns`; only a single word can overflow a line. The
+/// first line begins with `head`, and the other lines are indented by the width of `head`.
+fn fill(head: &str, text: &str, columns: usize) -> Vec<String> {
+    let margin = " ".repeat(measure_text_width(head));
+    let mut lines = Vec::new();
+    let mut words = text.split_whitespace();
+    let mut line = head.to_owned();
+    line.push_str(words.next().unwrap_or_default());
+    for word in words {
+        let width_with_word = measure_text_width(&line) + 1 + measure_text_width(word);
+        if width_with_word > columns {
+            lines.push(line);
+            line = margin.clone();
+        } else {
+            line.push(' ');
+        }
+        line.push_str(word);
+    }
+    lines.push(line);
+    lines
 }
 
 #[cfg(test)]
@@ -81,7 +115,8 @@ mod tests {
 
     use super::*;
 
-    fn check(command: &mut clap::Command) {
+    /// Checks the help of `command` and of all verbs below it, at 80 columns.
+    fn assert_help_fits(command: &mut clap::Command) {
         let help = command.render_long_help().ansi().to_string();
         let fitted = reflow(&help, 80);
         assert!(fitted.split_whitespace().eq(help.split_whitespace()), "{fitted}");
@@ -89,7 +124,7 @@ mod tests {
             assert!(measure_text_width(line) <= 80 || line.starts_with("  pentad "), "{line}");
         }
         for verb in command.get_subcommands_mut() {
-            check(verb);
+            assert_help_fits(verb);
         }
     }
 
@@ -97,7 +132,7 @@ mod tests {
     fn the_help_of_every_verb_fits_eighty_columns_and_keeps_its_words() {
         let mut command = crate::args::Arguments::command();
         command.build();
-        check(&mut command);
+        assert_help_fits(&mut command);
     }
 
     #[test]

@@ -1,4 +1,6 @@
-//! The arguments of `scan`, and the range that a prefix and two bounds select.
+//! The arguments of `scan`, and `key_range`, which combines a prefix and two bounds into one range for
+//! `scan`, `del`, `export` and `copy`. The doc comments on the struct and its fields are the text of
+//! `--help`.
 
 use std::ffi::OsString;
 use std::ops::Bound;
@@ -59,12 +61,15 @@ pub(crate) struct ScanArgs {
 /// The keys that begin with `prefix` and lie between `from` and `to`, both included.
 pub(crate) fn key_range(prefix: Option<Bytes>, from: Option<Bytes>, to: Option<Bytes>) -> KeyRange {
     let prefix = prefix.unwrap_or_default();
-    let end = match (to, KeyRange::prefix(&prefix).end) {
-        (Some(to), Bound::Excluded(past)) if to >= past => Bound::Excluded(past),
+    // The range is the intersection, so it has the later of the two starts and the earlier of the two ends.
+    let prefix_end = KeyRange::prefix(&prefix).end;
+    let end = match (to, prefix_end) {
+        (Some(to), Bound::Excluded(after_prefix)) if to >= after_prefix => Bound::Excluded(after_prefix),
         (Some(to), _) => Bound::Included(to),
-        (None, end) => end,
+        (None, prefix_end) => prefix_end,
     };
-    KeyRange { start: Bound::Included(from.unwrap_or_default().max(prefix)), end }
+    let start = from.unwrap_or_default().max(prefix);
+    KeyRange { start: Bound::Included(start), end }
 }
 
 #[cfg(test)]
@@ -73,6 +78,8 @@ mod tests {
 
     use super::*;
 
+    /// Short keys of few bytes, so that they often share prefixes. The bytes include the lowest and the
+    /// highest, which are the special cases at the end of a prefix.
     fn key() -> impl Strategy<Value = Bytes> {
         prop::collection::vec(prop::sample::select(&[0, b'a', 0xfe, 0xff][..]), 0..4).prop_map(Bytes::from)
     }
@@ -88,8 +95,8 @@ mod tests {
             let expected = prefix.as_ref().is_none_or(|prefix| key.starts_with(prefix))
                 && from.as_ref().is_none_or(|from| *from <= key)
                 && to.as_ref().is_none_or(|to| key <= *to);
-            let held = key_range(prefix, from, to).holds(&key);
-            prop_assert_eq!(held, expected);
+            let is_in_range = key_range(prefix, from, to).holds(&key);
+            prop_assert_eq!(is_in_range, expected);
         }
     }
 
@@ -97,7 +104,9 @@ mod tests {
     fn f16_bounds_that_cross_hold_nothing() {
         let a = Some(Bytes::from("a"));
         let b = Some(Bytes::from("b"));
-        for range in [key_range(None, b.clone(), a.clone()), key_range(a, b, None)] {
+        let from_after_to = key_range(None, b.clone(), a.clone());
+        let from_after_prefix = key_range(a, b, None);
+        for range in [from_after_to, from_after_prefix] {
             assert!(!["", "a", "ab", "b", "c"].iter().any(|key| range.holds(key.as_bytes())));
         }
     }

@@ -1,4 +1,8 @@
-//! `--certs` and `--token-file`, and the arguments of `certs` and `token`.
+//! The global options `--certs` and `--token-file`, and the arguments of the verbs `certs` and `token`.
+//!
+//! Certificates encrypt the connections to a cluster, and a token gives a client its rights there. The two
+//! long texts below end the `--help` of their verbs. The doc comments on clap's types and fields are also
+//! text of `--help`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -72,7 +76,7 @@ impl SecurityArgs {
         security
     }
 
-    /// Whether the command line itself names certificates.
+    /// Whether `--certs` was given. `PENTAD_CERTS` does not count.
     pub(crate) fn names_certs(&self) -> bool {
         self.certs.is_some()
     }
@@ -101,7 +105,7 @@ pub(crate) enum CertsVerb {
         #[arg(value_name = "DIR")]
         dir: PathBuf,
         /// How long the CAs are valid
-        #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "10years")]
+        #[arg(long, value_name = "TIME", value_parser = entries::parse_duration, default_value = "10years")]
         valid: Duration,
     },
     /// Create or renew the certificates of a node
@@ -116,13 +120,13 @@ pub(crate) enum CertsVerb {
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
         /// How long the certificates are valid
-        #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "1year")]
+        #[arg(long, value_name = "TIME", value_parser = entries::parse_duration, default_value = "1year")]
         valid: Duration,
     },
     /// Create or renew the certificate of a client; `token create --certificate` grants its rights
     Client {
         /// The common name
-        #[arg(value_name = "NAME", value_parser = common_name)]
+        #[arg(value_name = "NAME", value_parser = parse_common_name)]
         name: String,
         /// The directory that `certs ca` created
         #[arg(long, value_name = "DIR")]
@@ -131,7 +135,7 @@ pub(crate) enum CertsVerb {
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
         /// How long the certificate is valid
-        #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "1year")]
+        #[arg(long, value_name = "TIME", value_parser = entries::parse_duration, default_value = "1year")]
         valid: Duration,
     },
     /// Show when the certificates in a directory expire, and whether they match
@@ -167,13 +171,13 @@ pub(crate) enum TokenVerb {
         #[arg(long, value_name = "P")]
         prefix: Option<OsString>,
         /// Let the token expire after this time, as in 90d
-        #[arg(long, value_name = "TIME", value_parser = entries::time)]
+        #[arg(long, value_name = "TIME", value_parser = entries::parse_duration)]
         ttl: Option<Duration>,
         /// Write the token to this new file, which only its owner can read
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
         /// Create no secret; grant the rights to client certificates with this common name
-        #[arg(long, value_name = "NAME", value_parser = common_name, conflicts_with = "out")]
+        #[arg(long, value_name = "NAME", value_parser = parse_common_name, conflicts_with = "out")]
         certificate: Option<String>,
     },
     /// List the tokens: id, scopes, limits, expiry, name
@@ -198,8 +202,10 @@ pub(crate) enum ScopeName {
 
 /// Rejects a name with a port, because a certificate cannot hold one.
 pub(crate) fn check_host(host: &str) -> Result<()> {
-    let is_address = host.parse::<std::net::IpAddr>().is_ok();
-    if is_address || (!host.is_empty() && !host.contains([':', '/', ' '])) {
+    // An IPv6 address has colons, but no port.
+    let is_ip_address = host.parse::<std::net::IpAddr>().is_ok();
+    let is_host_name = !host.is_empty() && !host.contains([':', '/', ' ']);
+    if is_ip_address || is_host_name {
         return Ok(());
     }
     Err(Failure::Usage(format!(
@@ -207,7 +213,11 @@ pub(crate) fn check_host(host: &str) -> Result<()> {
     )))
 }
 
-fn common_name(text: &str) -> std::result::Result<String, &'static str> {
-    let is_valid = (1..=64).contains(&text.chars().count()) && !text.contains(char::is_control);
-    is_valid.then(|| text.to_owned()).ok_or("a common name has 1 to 64 characters, and no control character")
+/// Checks the common name of a client's certificate. X.509 limits that name to 64 characters.
+fn parse_common_name(text: &str) -> std::result::Result<String, &'static str> {
+    let has_valid_length = (1..=64).contains(&text.chars().count());
+    if !has_valid_length || text.contains(char::is_control) {
+        return Err("a common name has 1 to 64 characters, and no control character");
+    }
+    Ok(text.to_owned())
 }
