@@ -1,4 +1,11 @@
-//! Detects the encoding of an input from its first bytes.
+//! Detects the encoding and the line ends of an input from its first bytes, for `import` and `txn`.
+//!
+//! `Coding::find` takes these steps:
+//!
+//! 1. It refuses a known kind of file that is not text, such as a ZIP archive.
+//! 2. It takes the encoding from a byte-order mark, or else from the user's `--encoding`. Without either, the
+//!    input is UTF-8, unless it has NULs and reads as plausible UTF-16.
+//! 3. It notes whether lines end in a carriage return alone.
 //!
 //! Invariant: only unambiguous cases are detected: a byte-order mark, UTF-16, and lines that end in carriage
 //! returns. A code page is never guessed; the user names it.
@@ -12,7 +19,7 @@ const SAMPLE_BYTES: usize = 4 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Coding {
     pub(super) encoding: &'static Encoding,
-    /// The length of the byte-order mark.
+    /// The length of the byte-order mark, or 0 without one.
     pub(super) mark_bytes: usize,
     /// Lines end in a carriage return alone, as on old Macs.
     pub(super) ends_in_returns: bool,
@@ -33,29 +40,31 @@ const UNSUPPORTED_FILES: [(&[u8], &str); 10] = [
 ];
 
 impl Coding {
-    /// Bytes that are taken unchanged.
+    /// Takes all bytes unchanged, as `--exact` does.
     pub(crate) const EXACT: Self = Self { encoding: UTF_8, mark_bytes: 0, ends_in_returns: false };
 
     /// The encoding of an input that begins with `start`. `is_whole` says whether `start` is the whole input,
-    /// and `named` is the encoding that the user named.
+    /// and `user_encoding` is the encoding that the user named.
     ///
     /// # Errors
     ///
-    /// The kind of file, if it is not text.
+    /// A message that names the kind of file, if the input is not text.
     pub(crate) fn find(
         start: &[u8],
         is_whole: bool,
-        named: Option<&'static Encoding>,
+        user_encoding: Option<&'static Encoding>,
     ) -> Result<Self, String> {
         if let Some((_, what)) = UNSUPPORTED_FILES.iter().find(|(magic, _)| start.starts_with(magic)) {
             return Err(format!("this is {what}, or import its raw bytes with --exact"));
         }
-        let (encoding, mark_bytes) = match (Encoding::for_bom(start), named) {
+        let (encoding, mark_bytes) = match (Encoding::for_bom(start), user_encoding) {
             (Some((encoding, mark_bytes)), _) => (encoding, mark_bytes),
-            (None, Some(named)) => (named, 0),
-            (None, None) => (unmarked(start, is_whole), 0),
+            (None, Some(encoding)) => (encoding, 0),
+            (None, None) => (guess_encoding(start, is_whole), 0),
         };
-        let (text, _) = encoding.decode_without_bom_handling(&start[mark_bytes..]);
+
+        // Lines end in carriage returns if the text has one, and no newline at all.
+        let (text, _has_errors) = encoding.decode_without_bom_handling(&start[mark_bytes..]);
         let has_inner_return = text.trim_end_matches('\r').contains('\r');
         // A return at the end of a partial input may be the first half of `\r\n`.
         let has_final_return = is_whole && text.ends_with('\r');
@@ -69,37 +78,54 @@ impl Coding {
     }
 }
 
-/// The encoding with this name.
+/// The encoding with this name. This is the parser of `--encoding`.
 pub(crate) fn named(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label(name.as_bytes())
         .ok_or_else(|| "unknown encoding; use utf-8, utf-16le, windows-1252, shift_jis, gbk, …".to_owned())
 }
 
-/// UTF-16 if only that decodes to plausible text, else UTF-8.
-fn unmarked(start: &[u8], is_whole: bool) -> &'static Encoding {
-    let is_cut = start.len() > SAMPLE_BYTES || !is_whole;
-    if !start.contains(&0) || !is_cut && start.len() % 2 == 1 {
+/// The encoding of an input without a byte-order mark: UTF-16 if it decodes to plausible text, else UTF-8.
+fn guess_encoding(start: &[u8], is_whole: bool) -> &'static Encoding {
+    // In UTF-16, every ASCII character has a NUL, including the separators and the line ends.
+    if !start.contains(&0) {
         return UTF_8;
     }
-    let start = &start[..start.len().min(SAMPLE_BYTES) & !1];
-    [UTF_16LE, UTF_16BE].into_iter().find(|encoding| is_text(encoding, start, is_cut)).unwrap_or(UTF_8)
+    // A sample is cut if more input follows it. A complete text in UTF-16 has an even length.
+    let is_cut = start.len() > SAMPLE_BYTES || !is_whole;
+    if !is_cut && start.len() % 2 == 1 {
+        return UTF_8;
+    }
+    let length = start.len().min(SAMPLE_BYTES);
+    let even_length = length - length % 2;
+    let sample = &start[..even_length];
+    let mut byte_orders = [UTF_16LE, UTF_16BE].into_iter();
+    byte_orders.find(|encoding| is_plausible_text(encoding, sample, is_cut)).unwrap_or(UTF_8)
 }
 
-/// Whether the bytes decode to plausible text in this byte order: only characters that occur in text, and
-/// some that occur in every text.
-fn is_text(encoding: &'static Encoding, start: &[u8], is_cut: bool) -> bool {
-    let (text, _) = encoding.decode_without_bom_handling(start);
-    // The end of `start` may have cut the last character in half.
+/// Whether `sample` decodes to plausible text in `encoding`, which is one of the byte orders of UTF-16.
+fn is_plausible_text(encoding: &'static Encoding, sample: &[u8], is_cut: bool) -> bool {
+    let (text, _has_errors) = encoding.decode_without_bom_handling(sample);
+    // The cut may have split the last character, which then decodes to the replacement character U+FFFD.
     let text = if is_cut { text.strip_suffix('\u{fffd}').unwrap_or(&text) } else { &text };
-    let is_odd = |character: char| {
-        character.is_control() && !"\t\r\n".contains(character)
-            || matches!(character, '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..='\u{ffff}')
-    };
-    // If most characters are not ASCII, the bytes must also be invalid as UTF-8.
-    let is_ascii = text.chars().filter(char::is_ascii).count() * 2 > text.chars().count();
-    let is_foreign =
-        text.contains(['\r', '\n']) && str::from_utf8(start).is_err_and(|error| error.error_len().is_some());
-    !text.contains(is_odd) && (is_ascii || is_foreign)
+    if text.contains(is_unlikely_in_text) {
+        return false;
+    }
+    let is_mostly_ascii = text.chars().filter(char::is_ascii).count() * 2 > text.chars().count();
+    if is_mostly_ascii {
+        return true;
+    }
+    // Almost any two bytes decode to some character of another script. So such a text needs more evidence: it
+    // has a line end, and its bytes are not UTF-8. An error without a length is only a cut character.
+    let has_line_end = text.contains(['\r', '\n']);
+    has_line_end && str::from_utf8(sample).is_err_and(|error| error.error_len().is_some())
+}
+
+fn is_unlikely_in_text(character: char) -> bool {
+    let is_unusual_control = character.is_control() && !"\t\r\n".contains(character);
+    let is_private_use = matches!(character, '\u{e000}'..='\u{f8ff}');
+    // The block "Specials" includes U+FFFD, which stands for invalid bytes.
+    let is_special = matches!(character, '\u{fff0}'..='\u{ffff}');
+    is_unusual_control || is_private_use || is_special
 }
 
 #[cfg(test)]
@@ -110,9 +136,15 @@ mod tests {
         text.encode_utf16().flat_map(to_bytes).collect()
     }
 
-    fn found(start: &[u8]) -> (&'static Encoding, usize, bool) {
-        let Coding { encoding, mark_bytes, ends_in_returns } = Coding::find(start, true, None).unwrap();
-        (encoding, mark_bytes, ends_in_returns)
+    /// The coding of a complete input, without `--encoding`.
+    fn coding_of(input: &[u8]) -> Coding {
+        let is_whole = true;
+        Coding::find(input, is_whole, None).unwrap()
+    }
+
+    /// The coding of a text whose lines end in newlines.
+    fn with_newlines(encoding: &'static Encoding, mark_bytes: usize) -> Coding {
+        Coding { encoding, mark_bytes, ends_in_returns: false }
     }
 
     #[test]
@@ -120,12 +152,14 @@ mod tests {
         for text in ["ada,1815\n", "ada", "鍵\t値と値\r\n", "é;1\r\nü;2\r\n"] {
             let little = utf16(text, u16::to_le_bytes);
             let big = utf16(text, u16::to_be_bytes);
-            assert_eq!(found(&little), (UTF_16LE, 0, false), "{text}");
-            assert_eq!(found(&big), (UTF_16BE, 0, false), "{text}");
-            assert_eq!(found(&[b"\xff\xfe", &*little].concat()).0, UTF_16LE, "{text}");
-            assert_eq!(found(&[b"\xfe\xff", &*big].concat()), (UTF_16BE, 2, false), "{text}");
+            assert_eq!(coding_of(&little), with_newlines(UTF_16LE, 0), "{text}");
+            assert_eq!(coding_of(&big), with_newlines(UTF_16BE, 0), "{text}");
+            // The same texts after the byte-order mark of each order.
+            assert_eq!(coding_of(&[b"\xff\xfe", &*little].concat()).encoding, UTF_16LE, "{text}");
+            assert_eq!(coding_of(&[b"\xfe\xff", &*big].concat()), with_newlines(UTF_16BE, 2), "{text}");
         }
-        assert_eq!(found(b"\xef\xbb\xbfa\n"), (UTF_8, 3, false));
+        // The byte-order mark of UTF-8 has three bytes.
+        assert_eq!(coding_of(b"\xef\xbb\xbfa\n"), with_newlines(UTF_8, 3));
     }
 
     #[test]
@@ -139,15 +173,20 @@ mod tests {
             b"\x00\x00\x00\x01\tvalue\n",
             b"",
         ] {
-            assert_eq!(found(bytes).0, UTF_8, "{}", bytes.escape_ascii());
+            assert_eq!(coding_of(bytes).encoding, UTF_8, "{}", bytes.escape_ascii());
         }
     }
 
     #[test]
     fn line_ends_of_old_macs_are_found() {
-        assert!(found(b"a\rb\r").2 && found(b"a\r").2);
-        assert!(!found(b"a\rb\n").2 && !found(b"a\r\n").2 && !found(b"a").2);
-        assert!(!Coding::find(b"a\r", false, None).unwrap().ends_in_returns, "a newline may follow");
+        for input in ["a\rb\r", "a\r"] {
+            assert!(coding_of(input.as_bytes()).ends_in_returns, "{input:?}");
+        }
+        for input in ["a\rb\n", "a\r\n", "a"] {
+            assert!(!coding_of(input.as_bytes()).ends_in_returns, "{input:?}");
+        }
+        let is_whole = false;
+        assert!(!Coding::find(b"a\r", is_whole, None).unwrap().ends_in_returns, "a newline may follow");
     }
 
     #[test]
