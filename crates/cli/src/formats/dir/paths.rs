@@ -1,4 +1,8 @@
-//! Converts keys to paths inside a directory, and back.
+//! Converts keys to paths inside a directory, and back, for the format `dir`.
+//!
+//! The *tree* is the directory that is imported or exported. The key `a/b.txt` is the file `b.txt` in its
+//! folder `a`, on every system. An import gets the key of each file from `key_of`. An export must `check`
+//! each key, and only then gets its path from `path_of`.
 //!
 //! Invariant: a key that passes [`check`] names one file strictly inside any directory that it is joined to,
 //! and [`key_of`] returns the same key for that file.
@@ -9,8 +13,8 @@ use std::path::{Component, Path};
 /// The longest file name in common file systems, in bytes.
 const NAME_BYTES_MAX: usize = 255;
 
-/// The key of a path relative to the tree: its components, separated by `/`. `None` if the path leaves the
-/// tree.
+/// The key of a path relative to the tree: its components, separated by `/`. `None` if the path is empty, or
+/// has a component other than a name, such as `..`.
 pub(crate) fn key_of(relative: &Path) -> Option<Vec<u8>> {
     let mut key = Vec::new();
     for component in relative.components() {
@@ -22,14 +26,14 @@ pub(crate) fn key_of(relative: &Path) -> Option<Vec<u8>> {
         }
         key.extend_from_slice(name.as_encoded_bytes());
     }
-    (!key.is_empty()).then_some(key)
+    if key.is_empty() { None } else { Some(key) }
 }
 
 /// Checks that `key` is the path of a file inside a directory.
 ///
 /// # Errors
 ///
-/// The reason if it is not, as the end of a sentence about the key.
+/// The reason why the key is no such path. It continues a sentence about the key, as in "is empty".
 pub(crate) fn check(key: &[u8]) -> Result<(), String> {
     if key.is_empty() {
         return Err("is empty".to_owned());
@@ -58,9 +62,10 @@ pub(crate) fn check(key: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// The keys of all directories around the file of `key`, outermost first.
+/// The keys of all directories around the file of `key`, outermost first: `a` and `a/b` for `a/b/c`.
 pub(crate) fn directories(key: &[u8]) -> impl Iterator<Item = &[u8]> {
-    key.iter().enumerate().filter(|(_, byte)| **byte == b'/').map(|(at, _)| &key[..at])
+    let slashes = key.iter().enumerate().filter(|(_, byte)| **byte == b'/');
+    slashes.map(|(index, _)| &key[..index])
 }
 
 /// The path of a checked key, relative to the tree.
@@ -76,22 +81,34 @@ pub(crate) fn path_of(key: &[u8]) -> &Path {
     Path::new(OsStr::new(str::from_utf8(key).expect("`check` lets only text through here")))
 }
 
-/// The rules of Microsoft's "Naming Files, Paths, and Namespaces".
+/// Checks one component of a key by the rules of Microsoft's "Naming Files, Paths, and Namespaces".
 fn check_for_windows(name: &[u8]) -> Result<(), String> {
     let name = str::from_utf8(name).map_err(|_| "is not UTF-8, which paths on Windows require")?;
-    if let Some(reserved) = name.chars().find(|char| *char < ' ' || r#"<>:"\|?*"#.contains(*char)) {
+    // The characters below the space are control characters.
+    let is_reserved = |character: &char| *character < ' ' || r#"<>:"\|?*"#.contains(*character);
+    if let Some(reserved) = name.chars().find(is_reserved) {
         return Err(format!("contains {reserved:?}, which Windows does not allow in a name"));
     }
     if name.ends_with(['.', ' ']) {
         return Err("contains a name that ends in a dot or a space, which Windows would remove".to_owned());
     }
-    let stem = name.split('.').next().unwrap_or(name).trim_end_matches(' ').to_ascii_uppercase();
-    let port = stem.strip_prefix("COM").or_else(|| stem.strip_prefix("LPT"));
-    let is_port = port.is_some_and(|number| matches!(number.parse(), Ok('0'..='9' | '¹' | '²' | '³')));
-    if is_port || ["CON", "PRN", "AUX", "NUL", "CONIN$", "CONOUT$"].contains(&&*stem) {
+    // A device keeps its meaning in any letter case, and with an extension: `con.txt` names the console.
+    let before_extension = name.split('.').next().unwrap_or(name);
+    let stem = before_extension.trim_end_matches(' ').to_ascii_uppercase();
+    if is_windows_device(&stem) {
         return Err(format!("names the device {stem} on Windows"));
     }
     Ok(())
+}
+
+/// Whether Windows reserves `stem`, a name in capitals and without an extension, for a device.
+fn is_windows_device(stem: &str) -> bool {
+    if ["CON", "PRN", "AUX", "NUL", "CONIN$", "CONOUT$"].contains(&stem) {
+        return true;
+    }
+    // A serial or parallel port has exactly one digit, which may be a superscript.
+    let Some(number) = stem.strip_prefix("COM").or_else(|| stem.strip_prefix("LPT")) else { return false };
+    matches!(number.parse::<char>(), Ok('0'..='9' | '¹' | '²' | '³'))
 }
 
 #[cfg(test)]
@@ -105,7 +122,8 @@ mod tests {
         for key in ["..", "../a", "a/../b", "a/..", "/etc/passwd", "//a"] {
             assert!(check(key.as_bytes()).unwrap_err().contains("leave the directory"), "{key}");
         }
-        for key in ["", ".", "./a", "a/.", "a//b", "a/", "a\0b", &"n".repeat(256)] {
+        // These keys stay inside, but name no file.
+        for key in ["", ".", "./a", "a/.", "a//b", "a/", "a\0b", &"n".repeat(NAME_BYTES_MAX + 1)] {
             assert!(check(key.as_bytes()).is_err(), "{key:?}");
         }
     }
@@ -117,6 +135,8 @@ mod tests {
             assert!(check_for_windows(name.as_bytes()).is_err(), "{name:?}");
         }
         assert!(check_for_windows(b"\xff").is_err());
+
+        // These names only resemble the refused ones.
         for name in ["null", "a.con", "COM", "COM10", ".git", "é b"] {
             check_for_windows(name.as_bytes()).unwrap();
         }

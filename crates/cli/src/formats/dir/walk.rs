@@ -1,4 +1,9 @@
-//! Finds the files of a tree, in the order of their names.
+//! Finds the files of a directory tree, in the order of their names, for the import of the format `dir`.
+//!
+//! `Tree` wraps a walk of the crate `ignore`, which applies the `.gitignore` files. It classifies each thing
+//! that the walk finds as a `TreeEntry`, and the import opens the files among them with `open_file`. The walk
+//! does not report what it has ignored, so `count_ignored` and `hides_files` compare walks with different
+//! rules.
 //!
 //! Invariant: links to files and directories are never followed. Only `.gitignore` files inside the tree
 //! count. The store is always left out. Everything that is neither a file nor a directory is reported, and so
@@ -53,31 +58,47 @@ impl Tree {
         Self { root, walk }
     }
 
-    /// Counts the files that only `.gitignore` excludes, up to [`IGNORED_MAX`]. `found` is the number of
-    /// files, links and other things that the first walk has found.
-    pub(crate) fn count_ignored(root: &Path, store: Option<PathBuf>, found: u64) -> u64 {
-        // The first walk has reported unreadable files.
-        let files = walk_of(root, store, Skip::Git).build().flatten();
-        let files = files.filter(|entry| entry.file_type().is_some_and(|kind| !kind.is_dir()));
-        let limit = usize::try_from(found.saturating_add(IGNORED_MAX)).unwrap_or(usize::MAX);
-        (files.take(limit).count() as u64).saturating_sub(found)
+    /// Counts the files that only `.gitignore` excludes, up to [`IGNORED_MAX`]. It walks the tree again
+    /// without these rules, and subtracts `first_walk_count`: the number of files, links and special files
+    /// that the walk of the import has found.
+    pub(crate) fn count_ignored(root: &Path, store: Option<PathBuf>, first_walk_count: u64) -> u64 {
+        // `flatten` drops the errors, because the first walk has reported the unreadable files.
+        let entries = walk_of(root, store, Skip::Git).build().flatten();
+        let files = entries.filter(|entry| entry.file_type().is_some_and(|kind| !kind.is_dir()));
+        let limit = usize::try_from(first_walk_count.saturating_add(IGNORED_MAX)).unwrap_or(usize::MAX);
+        let file_count = files.take(limit).count() as u64;
+        file_count.saturating_sub(first_walk_count)
     }
 
-    /// Whether a walk without `all` skips a file below `root`.
+    /// Whether an import without `--all` would skip a file below `root`. An export warns of that.
     pub(crate) fn hides_files(root: &Path) -> bool {
-        let files = |skip| {
-            let found = walk_of(root, None, skip).build().flatten();
-            found.filter(|entry| entry.file_type().is_some_and(|kind| kind.is_file())).count()
+        let count_files = |skip| {
+            let entries = walk_of(root, None, skip).build().flatten();
+            entries.filter(|entry| entry.file_type().is_some_and(|kind| kind.is_file())).count()
         };
-        files(Skip::GitAndIgnored) < files(Skip::Nothing)
+        count_files(Skip::GitAndIgnored) < count_files(Skip::Nothing)
     }
 
+    /// Converts an error of the walk. An error below the root is only reported, and any other is a failure.
+    fn classify_error(&self, error: ignore::Error) -> Result<TreeEntry> {
+        let text = error.to_string();
+        let is_below_root = error.depth().is_some_and(|depth| depth > 0);
+        if is_below_root {
+            return Ok(TreeEntry::Unreadable(text));
+        }
+        let doing = format!("cannot walk {}", self.root.display());
+        let error = error.into_io_error().unwrap_or_else(|| io::Error::other(text));
+        Err(Failure::Io { doing, error })
+    }
+
+    /// Converts an entry of the walk; `None` if there is nothing to report, as for a plain directory.
     fn classify(&self, entry: &DirEntry) -> Result<Option<TreeEntry>> {
         let path = entry.path().to_owned();
         let Some(kind) = entry.file_type() else {
             return Ok(None);
         };
         if kind.is_dir() {
+            // The walk attaches the problems of a `.gitignore` file to the entry of its directory.
             return Ok(entry.error().map(|problem| TreeEntry::BadIgnoreFile(problem.to_string())));
         }
         if kind.is_symlink() {
@@ -106,6 +127,7 @@ enum Skip {
 /// Configures a walk that skips the directory `store`, and the files that `skip` names.
 fn walk_of(root: &Path, store: Option<PathBuf>, skip: Skip) -> WalkBuilder {
     let mut walk = WalkBuilder::new(root);
+    // Hidden files count as ordinary files, and `.gitignore` applies even outside a Git repository.
     walk.standard_filters(false)
         .git_ignore(skip == Skip::GitAndIgnored)
         .require_git(false)
@@ -113,7 +135,8 @@ fn walk_of(root: &Path, store: Option<PathBuf>, skip: Skip) -> WalkBuilder {
     walk.filter_entry(move |entry| {
         let is_store = Some(entry.path()) == store.as_deref();
         let is_skipped_git = skip != Skip::Nothing && entry.file_name() == ".git";
-        entry.depth() == 0 || !(is_store || is_skipped_git)
+        let is_root = entry.depth() == 0;
+        is_root || !(is_store || is_skipped_git)
     });
     walk
 }
@@ -123,22 +146,12 @@ impl Iterator for Tree {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let found = match self.walk.next()? {
-                Ok(entry) => self.classify(&entry),
-                Err(error) if error.depth().is_some_and(|depth| depth > 0) => {
-                    Ok(Some(TreeEntry::Unreadable(error.to_string())))
-                }
-                Err(error) => {
-                    let text = error.to_string();
-                    let doing = format!("cannot walk {}", self.root.display());
-                    Err(Failure::Io {
-                        doing,
-                        error: error.into_io_error().unwrap_or_else(|| io::Error::other(text)),
-                    })
-                }
+            let entry = match self.walk.next()? {
+                Ok(entry) => entry,
+                Err(error) => return Some(self.classify_error(error)),
             };
-            if let Some(found) = found.transpose() {
-                return Some(found);
+            if let Some(item) = self.classify(&entry).transpose() {
+                return Some(item);
             }
         }
     }
@@ -152,6 +165,7 @@ pub(crate) fn open_file(path: &Path) -> io::Result<File> {
     #[cfg(unix)]
     {
         use std::os::unix::fs::OpenOptionsExt as _;
+        // `NOFOLLOW` refuses a link. Without `NONBLOCK`, opening a pipe would wait for its writer.
         let flags = rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::NONBLOCK;
         options.custom_flags(flags.bits().cast_signed());
     }
@@ -165,6 +179,8 @@ mod tests {
 
     use super::*;
 
+    /// A tree of 13 files. One belongs to the store, and one is in `.git`. The two `.gitignore` files exclude
+    /// three: `noise.log`, `target/out` and `sub/private`. The file `.ignore` must have no effect.
     fn tree() -> tempfile::TempDir {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path();
@@ -190,6 +206,7 @@ mod tests {
         directory
     }
 
+    /// The keys of the files below `root`, whose folder `store` is the store. `all` stands for `--all`.
     fn keys(root: &Path, all: bool) -> Vec<String> {
         let root = root.canonicalize().unwrap();
         Tree::new(root.clone(), Some(root.join("store")), all)
@@ -240,6 +257,7 @@ mod tests {
         fs::write(root.join("noise.log"), "").unwrap();
         let found: Vec<_> =
             Tree::new(root.clone(), Some(root.join("store")), false).map(|found| found.unwrap()).collect();
+        // The walk reports the invalid pattern `[z-a]`, and then finds `.gitignore` and `kept`.
         assert!(
             matches!(&found[0], TreeEntry::BadIgnoreFile(problem) if problem.contains("[z-a]")),
             "{found:?}"
