@@ -1,4 +1,18 @@
-//! Finds the columns of a table that hold the key and the value.
+//! Finds the columns of a table that hold the key and the value, for the import of csv and tsv.
+//!
+//! The reader passes the first row to `Layout::of`. That function decides whether the row is a header, and
+//! then takes the first rule that applies:
+//!
+//! | case | key and value |
+//! | --- | --- |
+//! | `--key`, `--value` or `--row-as-json` is given | as chosen; `chosen_columns` fills in the rest |
+//! | there is no header | the first two columns |
+//! | the header has the names `key` and `value` | those columns |
+//! | the header is that of a data frame | see `frame_columns` |
+//! | any other header | the first two columns |
+//!
+//! A *data frame* is a table of pandas or R. Its first column is an index without a name, as in the header
+//! `,city,size`. `dialect.text` is set unless the user has given `--exact`, and allows such guesses.
 //!
 //! Invariant: the user or a header with `key` and `value` decides. Any other choice among more than two
 //! columns gets a note, and so does every column that is left out.
@@ -8,7 +22,7 @@ use std::collections::HashSet;
 use crate::formats::Dialect;
 use crate::formats::records::Field;
 use crate::formats::rows::shown;
-use crate::formats::table::columns;
+use crate::formats::table;
 
 /// The advice for an input whose keys and values cannot be found.
 pub(crate) const HOW_TO_CHOOSE: &str = "--key COLUMN and --value COLUMN choose the columns, and --row-as-json \
@@ -31,6 +45,11 @@ impl Choice {
     pub(crate) fn is_made(&self) -> bool {
         self.key.is_some() || self.value.is_some() || self.row_as_json
     }
+
+    /// The values of `--key` and `--value`, as far as they were given.
+    fn columns(&self) -> impl Iterator<Item = &String> {
+        self.key.iter().chain(&self.value)
+    }
 }
 
 /// The meaning of each column of a table. Columns are counted from 0 here, and from 1 in messages.
@@ -43,7 +62,8 @@ pub(crate) struct Layout {
     pub(crate) width: usize,
     /// The names in the header; `None` without a header.
     pub(crate) names: Option<Vec<String>>,
-    /// The header has a space after its separator, so every row has one too.
+    /// The header has a space after each separator, as in `key, value`. The reader then removes the leading
+    /// spaces of the fields without quotes in every row.
     pub(crate) is_spaced: bool,
     /// The first column was taken for the row numbers of a data frame, which every row must confirm.
     pub(crate) is_numbered: bool,
@@ -56,7 +76,9 @@ struct Selection {
     key: usize,
     /// `None` if the value is the whole row.
     value: Option<usize>,
+    /// Neither the user nor the header selected the columns.
     is_guessed: bool,
+    /// The first column was taken for the row numbers of a data frame.
     is_numbered: bool,
 }
 
@@ -66,26 +88,20 @@ impl Selection {
 }
 
 impl Layout {
-    /// The layout of a table with the row `first` at its top.
-    ///
-    /// The key and the value are in the columns that the user chose, or else in the columns that a header calls `key` and
-    /// `value`, or else in the first two columns. A data frame with the header `,city,size` has row numbers in its first
-    /// column, so `city` is the key and `size` is the value.
-    pub(crate) fn of(first: &[Field<'_>], dialect: Dialect, choice: &Choice) -> Result<Self, String> {
-        let text = |field: &Field<'_>| String::from_utf8_lossy(field.bytes.trim_ascii()).into_owned();
-        let mut names: Vec<_> = first.iter().map(text).collect();
-        let named_columns = if dialect.text || choice.is_made() {
-            columns(first.iter().copied())
-        } else {
-            first.iter().map(|field| field.bytes).eq([&b"key"[..], b"value"]).then_some([0, 1])
-        };
-        let is_frame = dialect.text && named_columns.is_none() && is_frame_header(first);
-        let mut wanted = [&choice.key, &choice.value].into_iter().flatten();
-        let needs_header = choice.row_as_json || wanted.any(|column| position(column, &names).is_none());
-        let has_header = dialect.header.unwrap_or(named_columns.is_some() || is_frame || needs_header);
+    /// The layout of a table that begins with `first_row`. The error is a message for the user.
+    pub(crate) fn of(first_row: &[Field<'_>], dialect: Dialect, choice: &Choice) -> Result<Self, String> {
+        let name_of = |field: &Field<'_>| String::from_utf8_lossy(field.bytes.trim_ascii()).into_owned();
+        let mut names: Vec<_> = first_row.iter().map(name_of).collect();
 
-        let Selection { key, value, is_guessed, is_numbered } = if choice.is_made() {
-            chosen_columns(choice, &names, has_header)?
+        // `--header` and `--no-header` decide whether the row is a header. Without them, three signs do.
+        let named_columns = columns_called_key_and_value(first_row, dialect, choice);
+        let is_frame = dialect.text && named_columns.is_none() && is_frame_header(first_row);
+        let choice_needs_names =
+            choice.row_as_json || choice.columns().any(|column| column_by_number(column, &names).is_none());
+        let has_header = dialect.header.unwrap_or(named_columns.is_some() || is_frame || choice_needs_names);
+
+        let selection = if choice.is_made() {
+            chosen_columns(choice, &ColumnFinder { names: &names, has_header })?
         } else if !has_header {
             Selection::FIRST_TWO
         } else if let Some([key, value]) = named_columns {
@@ -93,84 +109,127 @@ impl Layout {
         } else if is_frame {
             frame_columns(&names)?
         } else {
-            let has_more_columns = first.iter().skip(2).any(|name| !name.is_blank());
+            let has_more_columns = first_row.iter().skip(2).any(|name| !name.is_blank());
             Selection { is_guessed: has_more_columns, ..Selection::FIRST_TWO }
         };
-
-        let width = if has_header {
-            first.iter().rposition(|name| !name.is_blank()).map_or(0, |last| last + 1)
-        } else if choice.is_made() {
-            first.len()
-        } else {
-            0
-        };
-        let width = width.max(key + 1).max(value.map_or(0, |value| value + 1));
+        let width = table_width(first_row, has_header, choice, &selection);
         names.resize(width, String::new());
-        let is_spaced = dialect.text
-            && has_header
-            && (named_columns.is_some() || choice.is_made() || width > 2)
-            && first.iter().skip(1).all(|name| name.bytes.starts_with(b" "));
+
+        // Spaces in a header of two columns count only if the names or the user have selected the columns.
+        let may_be_spaced = named_columns.is_some() || choice.is_made() || width > 2;
+        let has_spaced_header =
+            has_header && first_row.iter().skip(1).all(|name| name.bytes.starts_with(b" "));
+        let is_spaced = dialect.text && may_be_spaced && has_spaced_header;
+
+        let Selection { key, value, is_guessed, is_numbered } = selection;
         Ok(Self { key, value, width, names: has_header.then_some(names), is_spaced, is_numbered, is_guessed })
     }
 
-    /// The name of each column as a field of a JSON object. A column without a name of its own gets its number.
+    /// The name of each column as a field of a JSON object. An empty or repeated name gets the number of its
+    /// column: the header `a,,a` gives `a`, `column 2` and `a column 3`.
     pub(crate) fn field_names(&self) -> Vec<String> {
-        let mut taken = HashSet::new();
-        let unique = |column: usize| {
+        let mut field_names = Vec::with_capacity(self.width);
+        let mut used_names = HashSet::new();
+        for column in 0..self.width {
             let mut name = self.name(column).to_owned();
-            while name.is_empty() || !taken.insert(name.clone()) {
+            while name.is_empty() || used_names.contains(&name) {
                 name = format!("{name} column {}", column + 1).trim_start().to_owned();
             }
-            name
-        };
-        (0..self.width).map(unique).collect()
+            used_names.insert(name.clone());
+            field_names.push(name);
+        }
+        field_names
     }
 
-    /// The columns that are neither key nor value.
+    /// Lists the columns that are neither key nor value, for a note; `None` if every column is imported.
     pub(crate) fn left_out(&self) -> Option<String> {
         let value = self.value?;
-        let others = (0..self.width).filter(|column| ![self.key, value].contains(column));
-        listed(others.map(|column| label(column, self.name(column))))
+        let unused = (0..self.width).filter(|column| ![self.key, value].contains(column));
+        list_columns(unused.map(|column| label(column, self.name(column))))
     }
 
-    /// A note on a choice that the user may have meant differently.
+    /// A note on a selection that the user may have meant differently.
     pub(crate) fn note(&self, choice: &Choice) -> Option<String> {
         let describe = |column| format!("column {}", label(column, self.name(column)));
-        let value = self.value.map_or("the whole row".to_owned(), describe);
-        let taken = format!("the key is {} and the value is {value}", describe(self.key));
-        let is_one_of =
-            |column, words: &[&str]| words.iter().any(|word| self.name(column).eq_ignore_ascii_case(word));
-        let is_also_a_name = |wanted: &String| {
-            let names = self.names.as_deref().unwrap_or_default();
-            position(wanted, names).is_some_and(|column| names[column] != *wanted && names.contains(wanted))
-        };
+        let value_text = self.value.map_or("the whole row".to_owned(), describe);
+        let selection = format!("the key is {} and the value is {value_text}", describe(self.key));
+
         if !choice.is_made()
             && let Some(value) = self.value
-            && (is_one_of(value, &["key", "id"]) || is_one_of(self.key, &["value", "val"]))
+            && self.seems_swapped(value)
         {
-            let key = self.key + 1;
-            let value = value + 1;
-            Some(format!("{taken}; if they are swapped, use --key {value} --value {key}"))
-        } else if [&choice.key, &choice.value].into_iter().flatten().any(is_also_a_name) {
-            Some(format!(
-                "{taken}: a number selects a column by position, from 1, even if a column has that number \
-                 as its name"
-            ))
-        } else {
-            let header = if self.names.is_some() { "the first row is the header, " } else { "" };
-            self.is_guessed.then(|| format!("{header}{taken}; --key and --value choose others"))
+            let key_number = self.key + 1;
+            let value_number = value + 1;
+            return Some(format!(
+                "{selection}; if they are swapped, use --key {value_number} --value {key_number}"
+            ));
         }
+        if choice.columns().any(|chosen| self.is_ambiguous_number(chosen)) {
+            return Some(format!(
+                "{selection}: a number selects a column by position, from 1, even if a column has that \
+                 number as its name"
+            ));
+        }
+        if self.is_guessed {
+            let header = if self.names.is_some() { "the first row is the header, " } else { "" };
+            return Some(format!("{header}{selection}; --key and --value choose others"));
+        }
+        None
     }
 
+    /// Whether the column of the value has a name that suggests a key, or the other way round.
+    fn seems_swapped(&self, value_column: usize) -> bool {
+        let has_name =
+            |column, names: &[&str]| names.iter().any(|name| self.name(column).eq_ignore_ascii_case(name));
+        has_name(value_column, &["key", "id"]) || has_name(self.key, &["value", "val"])
+    }
+
+    /// Whether `chosen` is the number of one column, and the name of another.
+    fn is_ambiguous_number(&self, chosen: &str) -> bool {
+        let names = self.names.as_deref().unwrap_or_default();
+        let Some(column) = column_by_number(chosen, names) else { return false };
+        names[column] != chosen && names.iter().any(|name| name == chosen)
+    }
+
+    /// The name of `column` in the header; empty without a header.
     fn name(&self, column: usize) -> &str {
         self.names.as_ref().map_or("", |names| &names[column])
     }
 }
 
+/// The columns that `first_row` calls `key` and `value`, in this order.
+fn columns_called_key_and_value(
+    first_row: &[Field<'_>],
+    dialect: Dialect,
+    choice: &Choice,
+) -> Option<[usize; 2]> {
+    if dialect.text || choice.is_made() {
+        // The two names may stand in any columns, and in any letter case.
+        return table::columns(first_row.iter().copied());
+    }
+    // With `--exact`, only the header that `export` writes counts.
+    let is_exported_header = first_row.iter().map(|field| field.bytes).eq([&b"key"[..], b"value"]);
+    is_exported_header.then_some([0, 1])
+}
+
+/// The number of columns of the table. It always includes the selected columns.
+fn table_width(first_row: &[Field<'_>], has_header: bool, choice: &Choice, selection: &Selection) -> usize {
+    let selected_width = selection.key.max(selection.value.unwrap_or(0)) + 1;
+    if has_header {
+        // Blank fields at the end of a header are not columns.
+        let header_width = first_row.iter().rposition(|name| !name.is_blank()).map_or(0, |last| last + 1);
+        selected_width.max(header_width)
+    } else if choice.is_made() {
+        selected_width.max(first_row.len())
+    } else {
+        selected_width
+    }
+}
+
 /// Whether a row is a header as pandas and R write it: a nameless index, then the names.
-pub(crate) fn is_frame_header(first: &[Field<'_>]) -> bool {
-    let [index, names @ ..] = first else { return false };
-    // In a row of two, `""` is the empty key of an entry.
+pub(crate) fn is_frame_header(first_row: &[Field<'_>]) -> bool {
+    let [index, names @ ..] = first_row else { return false };
+    // A row such as `"",x` is an entry with an empty key. So a quoted index needs two names after it.
     let names_min = if index.quoted { 2 } else { 1 };
     index.bytes.is_empty() && names.len() >= names_min && names.iter().all(|name| !name.is_blank())
 }
@@ -178,95 +237,144 @@ pub(crate) fn is_frame_header(first: &[Field<'_>]) -> bool {
 /// Guesses the columns of a data frame, whose first column is its nameless index.
 fn frame_columns(names: &[String]) -> Result<Selection, String> {
     match names.len() {
+        // In `,size`, the index is the key.
         ..=2 => Ok(Selection { is_guessed: true, ..Selection::FIRST_TWO }),
+        // In `,city,size`, the index is taken for row numbers, and `city` is the key.
         3 => Ok(Selection { key: 1, value: Some(2), is_guessed: true, is_numbered: true }),
-        _ => Err(format!("the table has {}; {HOW_TO_CHOOSE}", all_listed(names))),
+        _ => Err(format!("the table has {}; {HOW_TO_CHOOSE}", list_all_columns(names))),
     }
 }
 
 /// Finds the columns that the user chose, and completes a partial choice.
 ///
-/// Without `--key`, the key is in the column called `key`, or else in the first free column, which counts as a guess.
-/// Without `--value`, the value is in the column called `value`, or else in the only free column.
-fn chosen_columns(choice: &Choice, names: &[String], has_header: bool) -> Result<Selection, String> {
-    let find = |option: &str, wanted: &Option<String>| {
-        let found = wanted.as_deref().map(|wanted| find(wanted, names, has_header));
-        found.transpose().map_err(|problem| format!("{option}: {problem}"))
+/// Without `--key`, the key is in the column called `key`, or else in the first free column, which counts as
+/// a guess. Without `--value`, the value is in the column called `value`, or else in the only free column.
+fn chosen_columns(choice: &Choice, finder: &ColumnFinder<'_>) -> Result<Selection, String> {
+    let chosen_key = finder.find_option("--key", choice.key.as_deref())?;
+    let chosen_value = finder.find_option("--value", choice.value.as_deref())?;
+
+    let certain_key = chosen_key.or_else(|| finder.column_called("key", chosen_value));
+    let is_guessed = certain_key.is_none();
+    let key = match certain_key {
+        Some(key) => key,
+        None => finder.free_columns(chosen_value).first().copied().unwrap_or(0),
     };
-    let key = find("--key", &choice.key)?;
-    let value = find("--value", &choice.value)?;
-    let called = |name: &str, taken: Option<usize>| {
-        let found = names.iter().position(|other| other.eq_ignore_ascii_case(name));
-        found.filter(|column| has_header && Some(*column) != taken)
-    };
-    // A nameless column under a header is the index of a data frame.
-    let free = |taken: Option<usize>| {
-        (0..names.len())
-            .filter(move |column| Some(*column) != taken && !(has_header && names[*column].is_empty()))
-    };
-    let key = key.or_else(|| called("key", value));
-    let is_guessed = key.is_none();
-    let key = key.or_else(|| free(value).next()).unwrap_or(0);
     if choice.row_as_json {
         return Ok(Selection { key, value: None, is_guessed, is_numbered: false });
     }
-    let only = || if free(Some(key)).count() == 1 { free(Some(key)).next() } else { None };
-    match value.or_else(|| called("value", Some(key))).or_else(only) {
-        Some(value) => Ok(Selection { key, value: Some(value), is_guessed, is_numbered: false }),
-        None => Err(format!(
-            "the table has {}; choose the value with --value COLUMN, or store the whole row with --row-as-json",
-            all_listed(names)
-        )),
-    }
-}
 
-/// The column with this number, if the table has it.
-fn position(wanted: &str, names: &[String]) -> Option<usize> {
-    wanted.parse::<usize>().ok()?.checked_sub(1).filter(|column| *column < names.len())
-}
-
-/// The column with this number or name. Letter case matters only to break a tie.
-fn find(wanted: &str, names: &[String], has_header: bool) -> Result<usize, String> {
-    if let Some(column) = position(wanted, names) {
-        return Ok(column);
-    }
-    let matching = |fold: fn(&str) -> String| -> Vec<usize> {
-        (0..names.len()).filter(|column| has_header && fold(&names[*column]) == fold(wanted.trim())).collect()
+    let certain_value = chosen_value.or_else(|| finder.column_called("value", Some(key)));
+    let value = if let Some(value) = certain_value {
+        value
+    } else if let [only_column] = finder.free_columns(Some(key))[..] {
+        only_column
+    } else {
+        return Err(format!(
+            "the table has {}; choose the value with --value COLUMN, or store the whole row with \
+             --row-as-json",
+            list_all_columns(finder.names)
+        ));
     };
-    let exact = matching(str::to_owned);
-    let found = if exact.is_empty() { matching(str::to_lowercase) } else { exact };
-    let wanted = shown(wanted.as_bytes());
-    match found[..] {
-        [column] => Ok(column),
-        [one, other, ..] => {
-            Err(format!("the columns {} and {} are both called {wanted}; give a number", one + 1, other + 1))
+    Ok(Selection { key, value: Some(value), is_guessed, is_numbered: false })
+}
+
+/// Looks up columns in the first row of a table.
+struct ColumnFinder<'n> {
+    /// The fields of the first row. They count as names only with `has_header`.
+    names: &'n [String],
+    has_header: bool,
+}
+
+impl ColumnFinder<'_> {
+    /// The column that the user gave as the value of `option`; `None` if the option is absent.
+    fn find_option(&self, option: &str, chosen: Option<&str>) -> Result<Option<usize>, String> {
+        let Some(chosen) = chosen else { return Ok(None) };
+        let column = self.find(chosen).map_err(|problem| format!("{option}: {problem}"))?;
+        Ok(Some(column))
+    }
+
+    /// The column with the number or the name `chosen`. Letter case matters only to break a tie.
+    fn find(&self, chosen: &str) -> Result<usize, String> {
+        if let Some(column) = column_by_number(chosen, self.names) {
+            return Ok(column);
         }
-        [] if has_header => Err(format!(
-            "there is no column {wanted}; the header must be the first row, which has {}, counted from 1",
-            all_listed(names)
-        )),
-        [] => Err(format!(
-            "there is no column {wanted}; without a header, give a number from 1 to {}",
-            names.len()
-        )),
+        let mut found = self.columns_named(|name| name == chosen.trim());
+        if found.is_empty() {
+            let lowercase = chosen.trim().to_lowercase();
+            found = self.columns_named(|name| name.to_lowercase() == lowercase);
+        }
+        let quoted = shown(chosen.as_bytes());
+        match found[..] {
+            [column] => Ok(column),
+            [first, second, ..] => Err(format!(
+                "the columns {} and {} are both called {quoted}; give a number",
+                first + 1,
+                second + 1
+            )),
+            [] if self.has_header => Err(format!(
+                "there is no column {quoted}; the header must be the first row, which has {}, counted from 1",
+                list_all_columns(self.names)
+            )),
+            [] => Err(format!(
+                "there is no column {quoted}; without a header, give a number from 1 to {}",
+                self.names.len()
+            )),
+        }
+    }
+
+    /// The columns whose names pass `is_match`. A table without a header has no such column.
+    fn columns_named(&self, is_match: impl Fn(&str) -> bool) -> Vec<usize> {
+        if !self.has_header {
+            return Vec::new();
+        }
+        (0..self.names.len()).filter(|column| is_match(self.names[*column].as_str())).collect()
+    }
+
+    /// The first column called `wanted_name`, in any letter case. `None` if that is the `used_column`.
+    fn column_called(&self, wanted_name: &str, used_column: Option<usize>) -> Option<usize> {
+        let column = *self.columns_named(|name| name.eq_ignore_ascii_case(wanted_name)).first()?;
+        if Some(column) == used_column { None } else { Some(column) }
+    }
+
+    /// The columns that can still be selected, besides the `used_column`.
+    fn free_columns(&self, used_column: Option<usize>) -> Vec<usize> {
+        let is_free = |column: &usize| {
+            // A nameless column under a header is the index of a data frame.
+            let is_index = self.has_header && self.names[*column].is_empty();
+            Some(*column) != used_column && !is_index
+        };
+        (0..self.names.len()).filter(is_free).collect()
     }
 }
 
-/// A column in a message: its name, or else its number.
+/// The column that `text` selects, if `text` is a number from 1 to the number of columns.
+fn column_by_number(text: &str, names: &[String]) -> Option<usize> {
+    let number: usize = text.parse().ok()?;
+    let column = number.checked_sub(1)?;
+    (column < names.len()).then_some(column)
+}
+
+/// A column in a message: its name in quotes, or else its number.
 fn label(column: usize, name: &str) -> String {
     if name.is_empty() { (column + 1).to_string() } else { shown(name.as_bytes()) }
 }
 
-fn all_listed(names: &[String]) -> String {
-    listed(names.iter().enumerate().map(|(column, name)| label(column, name))).unwrap_or_default()
+fn list_all_columns(names: &[String]) -> String {
+    let labels = names.iter().enumerate().map(|(column, name)| label(column, name));
+    list_columns(labels).unwrap_or_default()
 }
 
-/// "the columns …", or `None` without any.
-pub(crate) fn listed(labels: impl Iterator<Item = String>) -> Option<String> {
+/// Lists columns for a message, as in `the columns "a", "b"`; `None` without any. An ellipsis stands for the
+/// labels after the first `LISTED_MAX`.
+pub(crate) fn list_columns(labels: impl Iterator<Item = String>) -> Option<String> {
     let mut labels: Vec<_> = labels.take(LISTED_MAX + 1).collect();
-    if let Some(beyond) = labels.get_mut(LISTED_MAX) {
-        "…".clone_into(beyond);
+    if labels.is_empty() {
+        return None;
     }
-    let columns = if labels.len() == 1 { "the column" } else { "the columns" };
-    (!labels.is_empty()).then(|| format!("{columns} {}", labels.join(", ")))
+    if labels.len() > LISTED_MAX {
+        labels.truncate(LISTED_MAX);
+        labels.push("…".to_owned());
+    }
+    let noun = if labels.len() == 1 { "the column" } else { "the columns" };
+    Some(format!("{noun} {}", labels.join(", ")))
 }

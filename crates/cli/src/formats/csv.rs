@@ -1,4 +1,16 @@
-//! `csv`: columns, quoted as in RFC 4180. The writer writes two, with the header `key,value`.
+//! `csv`: columns, quoted as in RFC 4180. `import` uses the `Reader`, also for tsv with a header or with
+//! chosen columns. `export` uses the `Writer`, which writes two columns under the header `key,value`.
+//!
+//! `Records` splits the input into *records*, lists of fields. The reader turns each record into a row:
+//!
+//! 1. It skips a first line such as `sep=;`.
+//! 2. From the first record it derives the `Layout`: the columns of the key and the value, and whether that
+//!    record is a header.
+//! 3. It refuses a record that does not fit the table, and skips an empty one.
+//! 4. It decodes the key and the value.
+//!
+//! `dialect.text` is set unless the user has given `--exact`. It means that people or spreadsheets wrote the
+//! input, so fields must be UTF-8, and empty rows and columns are ignored.
 //!
 //! A quoted field can contain line breaks, so a row is identified by the line on which it begins. The writer
 //! refuses bytes that are not UTF-8, which hardly any other program could read, unless `--escaped` converts
@@ -20,6 +32,7 @@ use crate::text::human::count;
 const HEADER: [&str; 2] = ["key", "value"];
 /// The search for a header covers this many rows, because titles can precede it.
 pub(crate) const HEADER_ROWS: u64 = 20;
+// Advice for the messages about quotes in tsv.
 const TO_KEEP_QUOTES: &str = "--exact reads quotes as text";
 const TO_REMOVE_QUOTES: &str = "--format csv --separator tab reads quoted fields";
 
@@ -28,21 +41,25 @@ const TO_REMOVE_QUOTES: &str = "--format csv --separator tab reads quoted fields
 pub(crate) struct Reader<R> {
     records: Records<R>,
     dialect: Dialect,
+    /// The columns that the user chose with `--key`, `--value` or `--row-as-json`.
     choice: Choice,
-    /// Known from the first row on.
+    /// `None` until the first row is read.
     layout: Option<Layout>,
     /// The names of the fields, if rows become JSON.
     field_names: Vec<String>,
-    rows: u64,
+    /// The number of rows so far, including the header.
+    rows_read: u64,
+    /// Recognizes empty rows, and a title above the table.
     table: Table,
     /// The first line that repeats the header.
-    second_header: Option<u64>,
-    /// `None` unless the meaning of quotes is a guess.
+    repeated_header_line: Option<u64>,
+    /// In tsv, quotes may enclose fields or be text. This is the importer's guess, which each record must
+    /// confirm. It is `None` if the meaning of quotes is certain.
     quoting: Option<Quoting>,
     /// The width of the first row, if the guess in `quoting` requires rows of one width.
     first_width: Option<usize>,
     /// The first line on which a field begins with a quote, if `quoting` is a guess.
-    first_quote: Option<u64>,
+    first_quote_line: Option<u64>,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -54,12 +71,12 @@ impl<R: BufRead> Reader<R> {
             choice,
             layout: None,
             field_names: Vec::new(),
-            rows: 0,
+            rows_read: 0,
             table: Table::default(),
-            second_header: None,
+            repeated_header_line: None,
             quoting: None,
             first_width: None,
-            first_quote: None,
+            first_quote_line: None,
         }
     }
 
@@ -68,7 +85,10 @@ impl<R: BufRead> Reader<R> {
         let reader = Self::new(input, Dialect { separator: b'\t', ..dialect }, choice);
         let quoting = (dialect.text && !dialect.escaped).then_some(dialect.quoting);
         let records = match quoting {
-            None | Some(Quoting::Literal) => reader.records.without_quoting(!dialect.text),
+            None | Some(Quoting::Literal) => {
+                let keeps_returns = !dialect.text;
+                reader.records.without_quoting(keeps_returns)
+            }
             Some(Quoting::WithoutTabs | Quoting::WithTabs) => {
                 reader.records.with_quote_advice(TO_KEEP_QUOTES)
             }
@@ -76,25 +96,38 @@ impl<R: BufRead> Reader<R> {
         Self { records, quoting, ..reader }
     }
 
-    /// Reads the next record, and refuses one that contradicts the guess about quotes.
+    /// Reads the next record. Returns false at the end of the input.
     fn advance(&mut self) -> Result<bool, RowError> {
-        let Some(quoting) = self.quoting else { return self.records.advance() };
-        let has_record = self.records.advance()?;
-        if !has_record || self.is_empty_row() {
-            return Ok(has_record);
+        if !self.records.advance()? {
+            return Ok(false);
         }
+        if let Some(quoting) = self.quoting
+            && !self.is_empty_row()
+        {
+            self.check_quoting(quoting)?;
+        }
+        Ok(true)
+    }
+
+    /// Refuses a record that contradicts the guess about quotes. Also notes the first line with a quote.
+    fn check_quoting(&mut self, quoting: Quoting) -> Result<(), RowError> {
         let line = self.records.line();
         let width = self.records.width();
         let begins_with_quote =
             |field: Field<'_>| field.quoted || field.bytes.trim_ascii_start().starts_with(b"\"");
         if self.records.fields().any(begins_with_quote) {
-            self.first_quote.get_or_insert(line);
+            self.first_quote_line.get_or_insert(line);
         }
         let fits = match quoting {
+            // A tab between quotes may mean that two unrelated quotes have swallowed a column.
             Quoting::WithoutTabs => {
                 !self.records.fields().any(|field| field.quoted && field.bytes.contains(&b'\t'))
             }
-            Quoting::Literal | Quoting::WithTabs => *self.first_width.get_or_insert(width) == width,
+            // These guesses hold only if all rows are as wide as the first.
+            Quoting::Literal | Quoting::WithTabs => {
+                let first_width = *self.first_width.get_or_insert(width);
+                width == first_width
+            }
         };
         if !fits {
             let what = format!(
@@ -103,41 +136,115 @@ impl<R: BufRead> Reader<R> {
             );
             return Err(RowError::Malformed { line, what });
         }
-        Ok(true)
+        Ok(())
+    }
+
+    /// Whether the current record of a text input is skipped without counting as a row.
+    fn is_outside_table(&self) -> bool {
+        if self.records.line() == 1 && is_separator_declaration(&self.records) {
+            return true;
+        }
+        // Without chosen columns, `self.table` must see the empty rows, to recognize a title above them.
+        self.choice.is_made() && self.is_empty_row()
+    }
+
+    /// Derives the layout from the current record, which is the first row.
+    fn set_layout(&mut self) -> Result<(), String> {
+        let first_row: Vec<_> = self.records.fields().collect();
+        let layout = Layout::of(&first_row, self.dialect, &self.choice)?;
+        if self.choice.row_as_json {
+            self.field_names = layout.field_names();
+        }
+        self.layout = Some(layout);
+        Ok(())
+    }
+
+    /// Checks the current record, and returns its entry; `None` for the header and for an empty row.
+    fn checked_row(&mut self) -> Result<Option<Row>, RowError> {
+        let line = self.records.line();
+        let malformed = |what| RowError::Malformed { line, what };
+        self.rows_read += 1;
+        if self.layout.is_none() {
+            self.set_layout().map_err(malformed)?;
+        }
+        let Some(layout) = &self.layout else { return Ok(None) };
+        let is_header = self.rows_read == 1 && layout.names.is_some();
+        if is_header {
+            return Ok(None);
+        }
+
+        self.check_no_late_header(layout).map_err(malformed)?;
+        self.check_width(layout).map_err(malformed)?;
+        self.check_row_number(layout).map_err(malformed)?;
+        let key = self.records.field(layout.key);
+        if self.dialect.text {
+            if self.choice.is_made() {
+                if key.is_blank() {
+                    return Err(malformed(NO_KEY.to_owned()));
+                }
+            } else if let Some(value_column) = layout.value {
+                // `takes` is false for an empty row. It refuses a value without a key, or below a title.
+                let is_entry = self.table.takes(key, self.records.field(value_column), line)?;
+                if !is_entry {
+                    return Ok(None);
+                }
+            }
+        }
+
+        if self.repeated_header_line.is_none() && self.repeats_header(layout) {
+            self.repeated_header_line = Some(line);
+        }
+        self.decode_row(layout).map(Some).map_err(malformed)
     }
 
     /// Refuses a record with too many or too few columns.
     fn check_width(&self, layout: &Layout) -> Result<(), String> {
         let width = self.records.width();
-        let extra =
+        // Text may have blank fields after the last column of the table.
+        let extra_column =
             (layout.width..width).find(|&index| !self.dialect.text || !self.records.field(index).is_blank());
-        let needed = match (self.choice.is_made(), layout.value) {
-            (false, _) => HEADER.len(),
-            (true, Some(value)) => layout.key.max(value) + 1,
-            (true, None) => layout.width,
+        let width_min = if !self.choice.is_made() {
+            HEADER.len()
+        } else if let Some(value_column) = layout.value {
+            layout.key.max(value_column) + 1
+        } else {
+            // The value is the whole row.
+            layout.width
         };
-        if extra.is_none() && (width >= needed || self.is_empty_row()) {
+        let is_wide_enough = width >= width_min || self.is_empty_row();
+        if extra_column.is_none() && is_wide_enough {
             return Ok(());
         }
+        Err(self.wrong_width_message(layout, extra_column))
+    }
+
+    /// The message for a record that has `extra_column` beyond the table, or else too few columns.
+    fn wrong_width_message(&self, layout: &Layout, extra_column: Option<usize>) -> String {
+        let width = self.records.width();
         let mut text = match layout.width {
             2 => format!("a row needs two columns, key and value; this one has {width}"),
             columns => format!("the table has {columns} columns, but this row has {width}"),
         };
-        match extra.map(|index| (index, shown(self.records.field(index).bytes))) {
-            None => text.push_str(&format!(": {}", shown(self.records.field(0).bytes))),
-            Some((2, field)) => text.push_str(&format!(", the third is {field}")),
-            Some((index, field)) => text.push_str(&format!(", column {} is {field}", index + 1)),
+        let Some(index) = extra_column else {
+            return format!("{text}: {}", shown(self.records.field(0).bytes));
+        };
+        let field = shown(self.records.field(index).bytes);
+        match index + 1 {
+            3 => text.push_str(&format!(", the third is {field}")),
+            number => text.push_str(&format!(", column {number} is {field}")),
         }
-        if extra.is_some() && layout.names.is_none() && !self.choice.is_made() {
+        if layout.names.is_none() && !self.choice.is_made() {
             text.push_str(&format!("; {HOW_TO_CHOOSE}"));
         }
-        Err(text)
+        text
     }
 
-    /// Refuses a header below other rows, which cannot belong to its table.
-    fn check_no_header(&self, layout: &Layout) -> Result<(), String> {
-        let is_open = self.dialect.text && self.dialect.header.is_none() && layout.names.is_none();
-        if is_open && self.rows <= HEADER_ROWS && columns(self.records.fields()).is_some() {
+    /// Refuses a header below other rows, because those rows cannot belong to its table.
+    fn check_no_late_header(&self, layout: &Layout) -> Result<(), String> {
+        // Neither an option nor the first row has settled whether the table has a header.
+        let may_find_header = self.dialect.text && self.dialect.header.is_none() && layout.names.is_none();
+        // `columns` finds the fields `key` and `value`.
+        if may_find_header && self.rows_read <= HEADER_ROWS && columns(self.records.fields()).is_some() {
             return Err(
                 "this row names the columns, so the lines above it are not part of the table; remove them, \
                  or use --no-header to import every row as an entry"
@@ -148,11 +255,14 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Refuses a first column that was taken for row numbers and holds something else.
-    fn check_number(&self, layout: &Layout) -> Result<(), String> {
-        let first = self.records.field(0).bytes.trim_ascii();
-        let is_number = || !first.is_empty() && first.iter().all(u8::is_ascii_digit);
-        if layout.is_numbered && !is_number() && !self.is_empty_row() {
-            let first = shown(first);
+    fn check_row_number(&self, layout: &Layout) -> Result<(), String> {
+        if !layout.is_numbered || self.is_empty_row() {
+            return Ok(());
+        }
+        let first_field = self.records.field(0).bytes.trim_ascii();
+        let is_number = !first_field.is_empty() && first_field.iter().all(u8::is_ascii_digit);
+        if !is_number {
+            let first = shown(first_field);
             return Err(format!(
                 "the table has three columns, and {first} in the first is not a row number; {HOW_TO_CHOOSE}"
             ));
@@ -160,6 +270,7 @@ impl<R: BufRead> Reader<R> {
         Ok(())
     }
 
+    /// Whether all fields of the current record are blank. With `--exact`, no row counts as empty.
     fn is_empty_row(&self) -> bool {
         self.dialect.text && self.records.fields().all(|field| field.is_blank())
     }
@@ -171,72 +282,51 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// The entry of the current record.
-    fn row(&self, layout: &Layout) -> Result<Row, String> {
-        let plain = |what: &str, field: Field<'_>| {
-            let is_spaced = layout.is_spaced && !field.quoted;
-            self.dialect.decode(what, if is_spaced { field.bytes.trim_ascii_start() } else { field.bytes })
-        };
-        let member = |(name, field): (&String, Field<'_>)| {
-            let text = String::from_utf8(plain(name, field)?);
-            let text =
-                text.map_err(|_| format!("{} is not UTF-8, which JSON requires", shown(field.bytes)))?;
-            Ok(format!("{}:{}", Value::from(&**name), Value::from(text)))
-        };
+    fn decode_row(&self, layout: &Layout) -> Result<Row, String> {
         let value = match layout.value {
-            Some(column) => plain("value", self.records.field(column))?,
-            None => {
-                let members = self.field_names.iter().zip(self.records.fields()).map(member);
-                format!("{{{}}}", members.collect::<Result<Vec<_>, String>>()?.join(",")).into_bytes()
-            }
+            Some(column) => self.decode_field(layout, "value", self.records.field(column))?,
+            None => self.record_as_json(layout)?,
         };
-        Ok(Row::new(plain("key", self.records.field(layout.key))?, value, self.records.line()))
+        let key = self.decode_field(layout, "key", self.records.field(layout.key))?;
+        Ok(Row::new(key, value, self.records.line()))
+    }
+
+    /// The bytes that `field` stands for. An error calls the field `what`.
+    fn decode_field(&self, layout: &Layout, what: &str, field: Field<'_>) -> Result<Vec<u8>, String> {
+        // In a table with a space after each separator, that space is not part of the field.
+        let bytes =
+            if layout.is_spaced && !field.quoted { field.bytes.trim_ascii_start() } else { field.bytes };
+        self.dialect.decode(what, bytes)
+    }
+
+    /// The current record as a JSON object, with a string for each column.
+    fn record_as_json(&self, layout: &Layout) -> Result<Vec<u8>, String> {
+        let mut members = Vec::new();
+        for (name, field) in self.field_names.iter().zip(self.records.fields()) {
+            let bytes = self.decode_field(layout, name, field)?;
+            let text = String::from_utf8(bytes)
+                .map_err(|_| format!("{} is not UTF-8, which JSON requires", shown(field.bytes)))?;
+            members.push(format!("{}:{}", Value::from(name.as_str()), Value::from(text)));
+        }
+        Ok(format!("{{{}}}", members.join(",")).into_bytes())
     }
 }
 
 impl<R: BufRead> ReadRows for Reader<R> {
     fn next_row(&mut self) -> Result<Option<Row>, RowError> {
         while self.advance()? {
-            let line = self.records.line();
-            let malformed = |what| RowError::Malformed { line, what };
             if self.dialect.text {
-                self.records.fields().try_for_each(|field| check_text(field.bytes, line))?;
-                let is_declaration = line == 1 && self.records.width() <= 2 && is_declaration(&self.records);
-                if is_declaration || self.choice.is_made() && self.is_empty_row() {
+                let line = self.records.line();
+                for field in self.records.fields() {
+                    check_text(field.bytes, line)?;
+                }
+                if self.is_outside_table() {
                     continue;
                 }
             }
-            self.rows += 1;
-            if self.layout.is_none() {
-                let first: Vec<_> = self.records.fields().collect();
-                let layout = Layout::of(&first, self.dialect, &self.choice).map_err(malformed)?;
-                self.field_names = if self.choice.row_as_json { layout.field_names() } else { Vec::new() };
-                self.layout = Some(layout);
+            if let Some(row) = self.checked_row()? {
+                return Ok(Some(row));
             }
-            let Some(layout) = &self.layout else { continue };
-            let is_header = self.rows == 1 && layout.names.is_some();
-            if is_header {
-                continue;
-            }
-            self.check_no_header(layout).map_err(malformed)?;
-            self.check_width(layout).map_err(malformed)?;
-            self.check_number(layout).map_err(malformed)?;
-            let key = self.records.field(layout.key);
-            if self.dialect.text && self.choice.is_made() && key.is_blank() {
-                return Err(malformed(NO_KEY.to_owned()));
-            }
-            if self.dialect.text
-                && !self.choice.is_made()
-                && let Some(value) = layout.value
-            {
-                let is_entry = self.table.takes(key, self.records.field(value), line)?;
-                if !is_entry {
-                    continue;
-                }
-            }
-            if self.second_header.is_none() && self.repeats_header(layout) {
-                self.second_header = Some(line);
-            }
-            return self.row(layout).map(Some).map_err(malformed);
         }
         Ok(None)
     }
@@ -246,16 +336,24 @@ impl<R: BufRead> ReadRows for Reader<R> {
     }
 
     fn notes(&self) -> Vec<String> {
-        let second = |line| format!("line {} repeats the header and was imported as an entry", count(line));
-        let choice = self.layout.as_ref().and_then(|layout| layout.note(&self.choice));
-        let quotes = self.first_quote.map(count).map(|line| match self.quoting {
-            Some(Quoting::Literal) => format!(
-                "quotes were kept as text, first on line {line}, because all lines have the same number of tabs; \
-                 {TO_REMOVE_QUOTES}"
-            ),
-            _ => format!("quotes around fields were removed, first on line {line}; {TO_KEEP_QUOTES}"),
-        });
-        choice.into_iter().chain(self.second_header.map(second)).chain(quotes).collect()
+        let mut notes = Vec::new();
+        if let Some(layout) = &self.layout {
+            notes.extend(layout.note(&self.choice));
+        }
+        if let Some(line) = self.repeated_header_line {
+            notes.push(format!("line {} repeats the header and was imported as an entry", count(line)));
+        }
+        if let Some(line) = self.first_quote_line {
+            let line = count(line);
+            notes.push(match self.quoting {
+                Some(Quoting::Literal) => format!(
+                    "quotes were kept as text, first on line {line}, because all lines have the same number \
+                     of tabs; {TO_REMOVE_QUOTES}"
+                ),
+                _ => format!("quotes around fields were removed, first on line {line}; {TO_KEEP_QUOTES}"),
+            });
+        }
+        notes
     }
 
     fn has_header(&self) -> bool {
@@ -263,11 +361,17 @@ impl<R: BufRead> ReadRows for Reader<R> {
     }
 }
 
-/// Whether a record is a line such as `sep=;`, which was used to find the separator.
-fn is_declaration<R: BufRead>(records: &Records<R>) -> bool {
-    let first = records.field(0).bytes;
-    declared(first).is_some()
-        || records.width() == 2 && first.eq_ignore_ascii_case(b"sep=") && records.field(1).is_blank()
+/// Whether the current record is a line such as `sep=;`, with which some programs tell Excel the separator.
+fn is_separator_declaration<R: BufRead>(records: &Records<R>) -> bool {
+    if records.width() > 2 {
+        return false;
+    }
+    let first_field = records.field(0).bytes;
+    if declared(first_field).is_some() {
+        return true;
+    }
+    // The separator that the line declares has split it into `sep=` and a blank field.
+    records.width() == 2 && first_field.eq_ignore_ascii_case(b"sep=") && records.field(1).is_blank()
 }
 
 /// Writes records of two fields.
@@ -304,17 +408,19 @@ impl WriteRows for Writer {
     }
 }
 
+/// Writes a key and a value as one line, with quotes where a reader needs them.
 fn write_record(out: &mut dyn Write, fields: [&str; 2]) -> io::Result<()> {
-    for (field, end) in fields.into_iter().zip([b",", b"\n"]) {
-        // Quotes a field of spaces: it would look empty, and a row of two such fields would look like an
-        // empty row.
+    for (field, terminator) in fields.into_iter().zip([b",", b"\n"]) {
+        // Without quotes, a row of two blank fields would look like an empty row.
         let is_blank = field.trim_ascii().is_empty();
-        if is_blank || field.contains([',', '"', '\n', '\r']) || field.starts_with([' ', '\u{feff}']) {
+        // A reader may remove a leading space, or take U+FEFF for a byte-order mark.
+        let has_fragile_start = field.starts_with([' ', '\u{feff}']);
+        if is_blank || has_fragile_start || field.contains([',', '"', '\n', '\r']) {
             write!(out, "\"{}\"", field.replace('"', "\"\""))?;
         } else {
             out.write_all(field.as_bytes())?;
         }
-        out.write_all(end)?;
+        out.write_all(terminator)?;
     }
     Ok(())
 }
@@ -327,7 +433,7 @@ mod tests {
     use crate::formats::{Dialect, Format};
 
     const ESCAPED: Dialect = Dialect { escaped: true, ..Dialect::EXACT };
-    const PLAIN: Dialect = Dialect { header: Some(false), ..Dialect::EXACT };
+    const NO_HEADER: Dialect = Dialect { header: Some(false), ..Dialect::EXACT };
     const TEXT: Dialect = Dialect { text: true, ..Dialect::EXACT };
 
     fn texts(rows: &[(Vec<u8>, Vec<u8>)]) -> Vec<(&str, &str)> {
@@ -340,8 +446,9 @@ mod tests {
     fn a_header_is_recognized_by_default() {
         let text = b"key,value\na,b\n";
         assert_eq!(texts(&read_all(Format::Csv, Dialect::EXACT, text)), [("a", "b")]);
-        assert_eq!(texts(&read_all(Format::Csv, PLAIN, text)), [("key", "value"), ("a", "b")]);
-        let always = Dialect { header: Some(true), ..PLAIN };
+        assert_eq!(texts(&read_all(Format::Csv, NO_HEADER, text)), [("key", "value"), ("a", "b")]);
+        // Other names count as a header only with `--header`.
+        let always = Dialect { header: Some(true), ..NO_HEADER };
         assert_eq!(texts(&read_all(Format::Csv, always, b"id,name\na,b\n")), [("a", "b")]);
         assert_eq!(texts(&read_all(Format::Csv, Dialect::EXACT, b"id,name\n")), [("id", "name")]);
     }
@@ -349,10 +456,14 @@ mod tests {
     #[test]
     fn quoted_fields_hold_anything_and_lines_are_counted_through_them() {
         let text = b"\"a \"\"x\"\", y\",\"1\n2\r\n3\"\r\nb,c\nonly one\n";
-        let (line, what) = malformed(Format::Csv, PLAIN, text);
+
+        // The first row spans lines 1 to 3, so the row with only one field is on line 5.
+        let (line, what) = malformed(Format::Csv, NO_HEADER, text);
         assert_eq!(line, 5, "{what}");
         assert!(what.contains("has 1"), "{what}");
-        let rows = read_all(Format::Csv, PLAIN, &text[..text.len() - 9]);
+
+        let valid_text = text.strip_suffix(b"only one\n").unwrap();
+        let rows = read_all(Format::Csv, NO_HEADER, valid_text);
         assert_eq!(texts(&rows), [("a \"x\", y", "1\n2\r\n3"), ("b", "c")]);
     }
 
@@ -374,6 +485,7 @@ mod tests {
 
     #[test]
     fn rows_that_are_not_entries_are_refused_by_line() {
+        // Each case has an input, the line that is refused, and a part of the message.
         for (text, line, problem) in [
             ("# Exported: today\nkey,value\n", 1, "this one has 1: \"# Exported: today\""),
             ("Report,\n,\nkey,value\na,1\n", 3, "names the columns"),
@@ -395,14 +507,14 @@ mod tests {
     #[test]
     fn bytes_that_are_not_text_need_escapes() {
         let pairs = [(&b"k"[..], &b"\xff"[..])];
-        assert!(write_all(Format::Csv, PLAIN, &pairs).unwrap_err().contains("value is not UTF-8"));
+        assert!(write_all(Format::Csv, NO_HEADER, &pairs).unwrap_err().contains("value is not UTF-8"));
         assert_eq!(write_all(Format::Csv, ESCAPED, &pairs).unwrap(), b"key,value\nk,\\xff\n");
     }
 
     proptest! {
         #[test]
         fn text_comes_back(rows in prop::collection::vec(any::<(String, String)>(), 0..12)) {
-            for dialect in [PLAIN, Dialect::EXACT, ESCAPED, TEXT] {
+            for dialect in [NO_HEADER, Dialect::EXACT, ESCAPED, TEXT] {
                 let text = write_all(Format::Csv, dialect, &rows).unwrap();
                 let read = read_all(Format::Csv, dialect, &text);
                 let expected: Vec<_> = rows.iter().map(|(key, value)| (&key[..], &value[..])).collect();
@@ -412,8 +524,8 @@ mod tests {
 
         #[test]
         fn fields_made_of_the_special_characters_come_back(rows in prop::collection::vec(("[,\"\r\n a\u{feff}]{0,4}", "[,\"\r\n a]{0,4}"), 0..8)) {
-            let text = write_all(Format::Csv, PLAIN, &rows).unwrap();
-            let read = read_all(Format::Csv, PLAIN, &text);
+            let text = write_all(Format::Csv, NO_HEADER, &rows).unwrap();
+            let read = read_all(Format::Csv, NO_HEADER, &text);
             let expected: Vec<_> = rows.iter().map(|(key, value)| (&key[..], &value[..])).collect();
             prop_assert_eq!(texts(&read), expected);
         }

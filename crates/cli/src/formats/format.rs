@@ -1,4 +1,8 @@
-//! The names of the formats, and the file extensions that select them.
+//! The formats of `import` and `export`: their names, and the file extensions that select them.
+//!
+//! Without `--format`, the extension of the path decides. The command reads and writes gzip itself, so
+//! `rows.csv.gz` is csv. `other_compression` recognizes the compressors that the command lacks, so that a
+//! verb can refuse a path such as `rows.csv.xz`.
 
 use std::path::Path;
 
@@ -25,7 +29,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The format that the extension of `path` selects, or the one before `.gz`.
+    /// The format that the extension of `path` selects. A final `.gz` is ignored.
     pub(crate) fn of_extension(path: &Path) -> Option<Self> {
         let path = if crate::gzip::is_named(path) { Path::new(path.file_stem()?) } else { path };
         let extension = path.extension()?.to_str()?.to_ascii_lowercase();
@@ -58,18 +62,20 @@ impl Format {
     }
 }
 
-/// The extension of `path`, if it promises a compressor or an archive other than plain gzip.
+/// The extension of `path`, if it stands for a compressor or an archive other than plain gzip.
 pub(crate) fn other_compression(path: &Path) -> Option<&'static str> {
     const EXTENSIONS: [&str; 16] = [
         "7z", "br", "bz2", "lz", "lz4", "lzma", "lzo", "rar", "snappy", "sz", "tgz", "xz", "Z", "zip", "zst",
         "zstd",
     ];
     let extension = path.extension()?;
-    let found = EXTENSIONS.into_iter().find(|other| extension.eq_ignore_ascii_case(other))?;
-    // These also end the names of directories, such as `shop.com.br`.
-    let is_ambiguous = matches!(found, "br" | "lz" | "sz" | "Z");
-    let names_rows = Format::of_extension(Path::new(path.file_stem()?)).is_some();
-    (names_rows || !is_ambiguous).then_some(found)
+    let compressor = EXTENSIONS.into_iter().find(|known| extension.eq_ignore_ascii_case(known))?;
+    // These short extensions also end the names of directories, such as `shop.com.br`. So they count only
+    // after the extension of a format, as in `rows.csv.br`.
+    let is_ambiguous = matches!(compressor, "br" | "lz" | "sz" | "Z");
+    let stem = Path::new(path.file_stem()?);
+    let follows_format = Format::of_extension(stem).is_some();
+    if is_ambiguous && !follows_format { None } else { Some(compressor) }
 }
 
 #[cfg(test)]
@@ -97,7 +103,8 @@ mod tests {
     #[test]
     fn names_are_the_ones_that_the_command_line_takes() {
         for format in Format::value_variants() {
-            assert_eq!(Format::from_str(format.name(), false), Ok(*format));
+            let ignore_case = false;
+            assert_eq!(Format::from_str(format.name(), ignore_case), Ok(*format));
         }
     }
 }

@@ -1,10 +1,21 @@
-//! `jsonl`: one object per line. `json`: the same objects in one array. Fields are `key` and `value`, or
-//! `key_base64` and `value_base64` for bytes that are not UTF-8, `expires_ns` for a deadline, and `namespace`.
-//! An object with `namespace` alone stands for an empty namespace.
+//! The formats `jsonl`, with one object per line, and `json`, with the same objects in one array. `import`
+//! uses the `Reader`, and `export` the `Writer`. These are the only row formats that can hold every entry:
 //!
-//! These are the only row formats that can hold every entry. The reader accepts both forms in either format,
-//! and field names in any letter case. It refuses other fields, because their contents would be lost, unless
-//! the user chose the fields. If a field occurs twice, the last one counts, with a note.
+//! ```text
+//! {"key":"tea","value":"3"}
+//! {"key_base64":"/w==","value_base64":"/g=="}      bytes that are not UTF-8
+//! {"namespace":"shop","key":"tea","value":"3","expires_ns":7}
+//! {"namespace":"empty"}                            a namespace without entries
+//! ```
+//!
+//! The reader accepts lines and arrays in either format. It takes one object at a time, parses it into its
+//! *members*, a map from names to unparsed JSON, and lets `RowBuilder` convert them to an entry. An object
+//! whose members are all objects is a *data frame* of pandas, `{COLUMN: {ROW: FIELD}}`. The reader turns it
+//! into one object for each row, and reads those next.
+//!
+//! Field names may have any letter case. The reader refuses other fields, because their contents would be
+//! lost, unless the user chose the fields with `--key`, `--value` or `--row-as-json`. If a field occurs
+//! twice, the last one counts, with a note.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, BufRead, Write};
@@ -15,7 +26,7 @@ use pentad_keyspace::Expiry;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::formats::columns::{HOW_TO_CHOOSE, LISTED_MAX, listed};
+use crate::formats::columns::{HOW_TO_CHOOSE, LISTED_MAX, list_columns};
 use crate::formats::members::{Members, Nulls, bytes_of, parse};
 use crate::formats::objects::{Objects, commas, compact};
 use crate::formats::rows::{check_text, shown};
@@ -30,11 +41,11 @@ pub(crate) const FIELDS: [&str; 6] =
 /// The longest name of a namespace that a store accepts, in bytes.
 const NAMESPACE_BYTES_MAX: usize = 255;
 
-/// Reads objects.
+/// Reads an entry from each object.
 #[derive(Debug)]
 pub(crate) struct Reader<R> {
     objects: Objects<R>,
-    fields: Fields,
+    builder: RowBuilder,
     /// The last object that was read as a data frame.
     frame: Option<Frame>,
 }
@@ -47,33 +58,45 @@ struct Frame {
     remaining_rows: std::vec::IntoIter<Vec<u8>>,
 }
 
-/// Converts the fields of objects to entries.
+impl Frame {
+    /// The next row as the text of an object, with the line of the frame.
+    fn next_object(&mut self) -> Option<(u64, Vec<u8>)> {
+        let text = self.remaining_rows.next()?;
+        Some((self.line, text))
+    }
+}
+
+/// Converts the members of objects to entries, and collects the facts for the notes of the import.
 #[derive(Debug, Default)]
-struct Fields {
+struct RowBuilder {
+    /// The fields that the user chose as key and value.
     choice: Choice,
-    takes_namespaces: bool,
+    /// Whether a row may name its namespace. It may not if the import goes into `--namespace`.
+    allows_namespaces: bool,
     /// The names of the first fields that the user did not choose.
     left_out: BTreeSet<String>,
+    /// Counts the values that were `null`.
     nulls: Nulls,
     /// The first line with two fields of one name.
-    repeated_field: Option<u64>,
+    repeated_field_line: Option<u64>,
+    /// The namespaces that an object has named without an entry.
     empty_namespaces: BTreeSet<String>,
 }
 
 impl<R: BufRead> Reader<R> {
     /// Reads the rows of `input`.
     pub(crate) fn new(input: R, dialect: Dialect, choice: Choice) -> Self {
-        let fields = Fields { choice, takes_namespaces: dialect.namespaces, ..Fields::default() };
-        Self { objects: Objects::new(input), fields, frame: None }
+        let builder = RowBuilder { choice, allows_namespaces: dialect.namespaces, ..RowBuilder::default() };
+        Self { objects: Objects::new(input), builder, frame: None }
     }
 }
 
 impl<R: BufRead> ReadRows for Reader<R> {
     fn next_row(&mut self) -> Result<Option<Row>, RowError> {
         loop {
-            let of_frame =
-                self.frame.as_mut().and_then(|frame| Some((frame.line, frame.remaining_rows.next()?)));
-            let (line, text) = match &of_frame {
+            // The remaining rows of a data frame come before the next object of the input.
+            let frame_row = self.frame.as_mut().and_then(Frame::next_object);
+            let (line, text) = match &frame_row {
                 Some((line, text)) => (*line, &text[..]),
                 None => match self.objects.next_object()? {
                     Some(object) => object,
@@ -83,75 +106,73 @@ impl<R: BufRead> ReadRows for Reader<R> {
             check_text(text, line)?;
             let malformed = |what| RowError::Malformed { line, what };
             let members = parse(text, line).map_err(malformed)?;
-            // The map keeps one member for each name, so more commas than gaps between members reveal a repeated name.
-            if commas(text) >= members.len().max(1) {
-                self.fields.repeated_field.get_or_insert(line);
+            // The map keeps one member for each name. So a name was repeated if the text has more commas
+            // between members than the map needs.
+            let expected_commas = members.len().saturating_sub(1);
+            if commas(text) > expected_commas {
+                self.builder.repeated_field_line.get_or_insert(line);
             }
-            if of_frame.is_none() && is_frame(&members) {
+            if frame_row.is_none() && is_frame(&members) {
                 self.frame = Some(Frame { line, remaining_rows: rows_of_frame(&members)?.into_iter() });
-            } else if let Some(row) = self.fields.row(members, text, line).map_err(malformed)? {
+            } else if let Some(row) = self.builder.row(members, text, line).map_err(malformed)? {
                 return Ok(Some(row));
             }
         }
     }
 
     fn left_out(&self) -> Option<String> {
-        listed(self.fields.left_out.iter().cloned())
+        list_columns(self.builder.left_out.iter().cloned())
     }
 
     fn notes(&self) -> Vec<String> {
-        let frame = "each field was read as a column of a data frame, and each of its members as a row";
-        let repeated = |line| format!("line {} has a duplicate field; the last one was used", count(line));
         let mut notes = Vec::new();
         if self.frame.is_some() {
-            notes.push(frame.to_owned());
+            let note = "each field was read as a column of a data frame, and each of its members as a row";
+            notes.push(note.to_owned());
         }
-        notes.extend(self.fields.repeated_field.map(repeated));
-        notes.extend(self.fields.nulls.note());
+        if let Some(line) = self.builder.repeated_field_line {
+            notes.push(format!("line {} has a duplicate field; the last one was used", count(line)));
+        }
+        notes.extend(self.builder.nulls.note());
         notes
     }
 
     fn empty_namespaces(&self) -> BTreeSet<String> {
-        self.fields.empty_namespaces.clone()
+        self.builder.empty_namespaces.clone()
     }
 }
 
-impl Fields {
-    /// The entry of the object with these members and this source; `None` for an empty namespace.
+impl RowBuilder {
+    /// The entry of an object, or `None` if the object only names a namespace. `text` is the whole object.
+    ///
+    /// Each step removes its field from `members`, so the unused fields remain at the end.
     fn row(&mut self, mut members: Members<'_>, text: &[u8], line: u64) -> Result<Option<Row>, String> {
-        // In the rows of other programs, a field `namespace` is a column like any other.
-        let namespace = if self.choice.is_made() { None } else { take(&mut members, "namespace") };
-        let namespace = namespace.map(|name| self.namespace(name)).transpose()?;
+        let namespace = self.take_namespace(&mut members)?;
         if members.is_empty()
             && let Some(name) = namespace
         {
             self.empty_namespaces.insert(name);
             return Ok(None);
         }
+
         let key_name = self.choice.key.as_deref().unwrap_or("key");
         let value_name = self.choice.value.as_deref().unwrap_or("value");
-        let (key, json) = take_bytes(&mut members, key_name)?;
-        if json.get().starts_with(['{', '[', 'n']) {
+        let (key, key_json) = take_bytes(&mut members, key_name)?;
+        // These characters begin an object, an array and `null`.
+        if key_json.get().starts_with(['{', '[', 'n']) {
             return Err(format!("{key_name:?} must be a string or a number"));
         }
         let value = if self.choice.row_as_json {
             compact(text)
+        } else if key_name == value_name {
+            // One field is both the key and the value, and it has left `members` already.
+            key.clone()
         } else {
-            let (value, json) = if key_name == value_name {
-                (key.clone(), json)
-            } else {
-                take_bytes(&mut members, value_name)?
-            };
-            self.nulls.see(json, line);
+            let (value, value_json) = take_bytes(&mut members, value_name)?;
+            self.nulls.see(value_json, line);
             value
         };
-        let expiry = match take(&mut members, "expires_ns").map(RawValue::get) {
-            None | Some("null") => Expiry::Never,
-            Some(time) => Expiry::At(
-                time.parse()
-                    .map_err(|_| "\"expires_ns\" must be a whole number of nanoseconds since 1970")?,
-            ),
-        };
+        let expiry = take_expiry(&mut members)?;
         if !self.choice.row_as_json {
             self.leave_out(&members)?;
         }
@@ -167,6 +188,7 @@ impl Fields {
                     shown(name.as_bytes())
                 ));
             }
+            // The note lists `LISTED_MAX` names. One more name makes it end with an ellipsis.
             if self.left_out.len() <= LISTED_MAX {
                 self.left_out.insert(shown(name.as_bytes()));
             }
@@ -174,28 +196,49 @@ impl Fields {
         Ok(())
     }
 
-    fn namespace(&self, name: &RawValue) -> Result<String, String> {
-        if !self.takes_namespaces {
+    /// Removes the field `namespace`, and returns the name in it.
+    fn take_namespace(&self, members: &mut Members<'_>) -> Result<Option<String>, String> {
+        // If the user chose fields, the rows come from another program, and `namespace` is an ordinary
+        // column.
+        if self.choice.is_made() {
+            return Ok(None);
+        }
+        let Some(json) = take(members, "namespace") else { return Ok(None) };
+        if !self.allows_namespaces {
             return Err(
                 "this row names its own namespace, so it cannot be imported into --namespace".to_owned()
             );
         }
-        match serde_json::from_str::<String>(name.get()) {
-            Ok(name) if (1..=NAMESPACE_BYTES_MAX).contains(&name.len()) => Ok(name),
+        match serde_json::from_str::<String>(json.get()) {
+            Ok(name) if (1..=NAMESPACE_BYTES_MAX).contains(&name.len()) => Ok(Some(name)),
             _ => Err(format!("\"namespace\" must be a string of 1 to {NAMESPACE_BYTES_MAX} bytes")),
         }
     }
 }
 
-/// Takes the field with this name, in any letter case.
+/// Removes the field `name`, and returns its JSON. Without an exact match, letter case and spaces around the
+/// name are ignored.
 fn take<'t>(members: &mut Members<'t>, name: &str) -> Option<&'t RawValue> {
-    members.remove(name).or_else(|| {
-        let other = members.keys().find(|other| other.trim().eq_ignore_ascii_case(name))?.clone();
-        members.remove(&other)
-    })
+    if let Some(json) = members.remove(name) {
+        return Some(json);
+    }
+    let similar_name = members.keys().find(|candidate| candidate.trim().eq_ignore_ascii_case(name))?.clone();
+    members.remove(&similar_name)
 }
 
-/// Takes the field `name`, which may be base64. Returns its bytes and its JSON.
+/// Removes the field `expires_ns`, and returns the deadline in it.
+fn take_expiry(members: &mut Members<'_>) -> Result<Expiry, String> {
+    match take(members, "expires_ns").map(RawValue::get) {
+        None | Some("null") => Ok(Expiry::Never),
+        Some(time) => match time.parse() {
+            Ok(deadline) => Ok(Expiry::At(deadline)),
+            Err(_) => Err("\"expires_ns\" must be a whole number of nanoseconds since 1970".to_owned()),
+        },
+    }
+}
+
+/// Removes the field `name` or `name_base64`; the object must have exactly one of them. Returns the bytes to
+/// store, and the JSON of the field.
 fn take_bytes<'t>(members: &mut Members<'t>, name: &str) -> Result<(Vec<u8>, &'t RawValue), String> {
     let encoded_name = format!("{name}_base64");
     match (take(members, name), take(members, &encoded_name)) {
@@ -207,9 +250,9 @@ fn take_bytes<'t>(members: &mut Members<'t>, name: &str) -> Result<(Vec<u8>, &'t
         (None, Some(_)) => Err(format!("{encoded_name:?} must be a string")),
         (Some(_), Some(_)) => Err(format!("there are both {name:?} and {encoded_name:?}")),
         (None, None) => {
-            let others = listed(members.keys().map(|other| shown(other.as_bytes())));
-            let others = others.map(|others| format!(", but {others}")).unwrap_or_default();
-            Err(format!("there is neither {name:?} nor {encoded_name:?}{others}; {HOW_TO_CHOOSE}"))
+            let present = list_columns(members.keys().map(|member| shown(member.as_bytes())));
+            let but_present = present.map(|list| format!(", but {list}")).unwrap_or_default();
+            Err(format!("there is neither {name:?} nor {encoded_name:?}{but_present}; {HOW_TO_CHOOSE}"))
         }
     }
 }
@@ -220,64 +263,78 @@ fn is_frame(members: &Members<'_>) -> bool {
     !members.is_empty() && members.values().all(|column| column.get().starts_with('{'))
 }
 
-/// Converts `{COLUMN: {ROW: FIELD}}` to an object for each row, in the order of the rows.
+/// Converts a data frame to an object for each row, in the order in which the rows first appear.
+///
+/// `{"a": {"0": 1, "1": 2}, "b": {"0": 3, "1": 4}}` has the row labels `0` and `1`. It becomes
+/// `{"a":1,"b":3}` and `{"a":2,"b":4}`.
 fn rows_of_frame(columns: &Members<'_>) -> Result<Vec<Vec<u8>>, RowError> {
+    // Each row is a list of members, as texts such as `"a":1`.
     let mut rows: Vec<Vec<String>> = Vec::new();
-    let mut positions = HashMap::new();
-    for (name, column) in columns {
-        let mut fields = Objects::of_members(column.get().as_bytes());
-        while let Some((line, field)) = fields.next_object()? {
-            for (label, json) in parse(field, line).map_err(|what| RowError::Malformed { line, what })? {
-                let position = *positions.entry(label).or_insert(rows.len());
-                rows.resize(rows.len().max(position + 1), Vec::new());
-                rows[position].push(format!("{}:{json}", Value::from(&**name)));
+    let mut row_index_by_label = HashMap::new();
+    for (column_name, column) in columns {
+        // `cells` returns each member of the column as an object of its own. That keeps the order of the
+        // input, which a map of all members would lose.
+        let mut cells = Objects::of_members(column.get().as_bytes());
+        while let Some((line, cell)) = cells.next_object()? {
+            let members = parse(cell, line).map_err(|what| RowError::Malformed { line, what })?;
+            for (label, json) in members {
+                let row_index = *row_index_by_label.entry(label).or_insert(rows.len());
+                if row_index == rows.len() {
+                    rows.push(Vec::new());
+                }
+                rows[row_index].push(format!("{}:{json}", Value::from(column_name.as_str())));
             }
         }
     }
-    Ok(rows.into_iter().map(|fields| format!("{{{}}}", fields.join(",")).into_bytes()).collect())
+    Ok(rows.into_iter().map(|members| format!("{{{}}}", members.join(",")).into_bytes()).collect())
 }
 
-/// Writes objects.
+/// Writes an object for each entry.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    /// The separator in front of the next object; `None` outside an array.
-    before: Option<&'static [u8]>,
+    /// Whether the objects form an array, as in `json`.
+    is_array: bool,
+    /// Whether an object has been written, so that the next object of an array needs a comma before it.
+    has_objects: bool,
 }
 
 impl Writer {
     /// Writes one object per line.
     pub(crate) fn lines() -> Self {
-        Self { before: None }
+        Self { is_array: false, has_objects: false }
     }
 
     /// Writes one array, with one object per line.
     pub(crate) fn array() -> Self {
-        Self { before: Some(b"") }
+        Self { is_array: true, has_objects: false }
     }
 
+    /// Writes one object. Without an `entry`, it stands for an empty namespace.
     fn write_object(
         &mut self,
         namespace: Option<&str>,
         entry: Option<Entry<'_>>,
         out: &mut dyn Write,
     ) -> io::Result<()> {
-        if let Some(before) = &mut self.before {
-            out.write_all(std::mem::replace(before, b",\n"))?;
+        if self.is_array && self.has_objects {
+            out.write_all(b",\n")?;
         }
+        self.has_objects = true;
         out.write_all(b"{")?;
         if let Some(name) = namespace {
-            write!(out, "\"namespace\":{}{}", Value::from(name), if entry.is_some() { "," } else { "" })?;
+            let comma = if entry.is_some() { "," } else { "" };
+            write!(out, "\"namespace\":{}{comma}", Value::from(name))?;
         }
         if let Some(entry) = entry {
             write_fields(out, entry.key, Some(entry.value), entry.deadline)?;
         }
-        out.write_all(if self.before.is_some() { b"}" } else { b"}\n" })
+        out.write_all(if self.is_array { b"}" } else { b"}\n" })
     }
 }
 
 impl WriteRows for Writer {
     fn begin(&mut self, out: &mut dyn Write) -> io::Result<()> {
-        if self.before.is_some() { out.write_all(b"[") } else { Ok(()) }
+        if self.is_array { out.write_all(b"[") } else { Ok(()) }
     }
 
     fn write_row(&mut self, entry: Entry<'_>, out: &mut dyn Write) -> Result<(), WriteError> {
@@ -289,7 +346,7 @@ impl WriteRows for Writer {
     }
 
     fn end(&mut self, out: &mut dyn Write) -> io::Result<()> {
-        if self.before.is_some() { out.write_all(b"]\n") } else { Ok(()) }
+        if self.is_array { out.write_all(b"]\n") } else { Ok(()) }
     }
 }
 
@@ -307,6 +364,7 @@ mod tests {
             {"value": "\u00e9\n", "key": "k"}
 
             {"key_base64": "/w==", "value": "", "expires_ns": 7}"#;
+        // The text begins with a line break, so its objects are on lines 2 and 4. `/w==` is the byte 0xff.
         let mut rows = Reader::new(&text[..], Dialect::EXACT, Choice::default());
         let first = rows.next_row().unwrap().unwrap();
         assert_eq!((&first.key[..], &first.value[..], first.line), (&b"k"[..], "é\n".as_bytes(), 2));
@@ -352,6 +410,7 @@ mod tests {
             ("{\"key_base64\": \"?\", \"value\": \"v\"}", "not base64"),
             ("{\"key\": \"k\", \"value\": \"v\", \"expires_ns\": -1}", "expires_ns"),
         ] {
+            // A valid row comes first, so the error must name line 2.
             let lines = format!("{{\"key\": \"fine\", \"value\": \"\"}}\n{text}\n");
             let (line, what) = malformed(Format::Jsonl, Dialect::EXACT, lines.as_bytes());
             assert_eq!(line, 2);
