@@ -1,8 +1,16 @@
-//! The verbs and options of the command line. The long texts of `--help` are in `help`.
+//! The verbs and options of the command line, as types for clap.
 //!
-//! Global options can appear before or after the verb. Verbs read keys only through [`Global::bytes`], so
-//! `\xNN` means the same in every key, and values only through [`Global::value`], which keeps them as they
-//! were typed.
+//! `command::main` prepares a command in three steps, and then runs its `Verb`:
+//!
+//! 1. `Arguments::parse_or_exit` parses the line. Global options can appear before or after the verb.
+//! 2. `Arguments::find_store` falls back on `PENTAD_STORE` if no option names a store.
+//! 3. `Arguments::check_encryption_key` refuses a key that the verb would not use.
+//!
+//! The doc comments on clap's types and fields are the text of `--help`. The long texts are constants in the
+//! child modules, which also have the arguments of the larger verbs.
+//!
+//! Verbs read keys only through [`Global::bytes`], so `\xNN` means the same in every key. They read values
+//! only through [`Global::value`], which usually keeps them as they were typed.
 
 mod alignment;
 mod backup;
@@ -87,7 +95,8 @@ pub(crate) struct Global {
     #[arg(long, value_name = "NAME", global = true)]
     namespace: Option<String>,
     /// How long to wait while another process has the store open, as in 30s or 5m; 0 does not wait
-    #[arg(id = "lock_timeout", long = "wait", value_name = "TIME", global = true, value_parser = wait_time, default_value = "10s")]
+    #[arg(id = "lock_timeout", long = "wait", value_name = "TIME", global = true)]
+    #[arg(value_parser = parse_wait_time, default_value = "10s")]
     lock_timeout: Duration,
     /// Compress values with LZ4 from now on; the store records this
     #[arg(long, global = true, conflicts_with = "endpoints")]
@@ -193,7 +202,7 @@ pub(crate) enum Verb {
     #[command(after_help = KEY_AFTER_HELP)]
     Key(KeyArgs),
     /// Serve a store, a bucket, or a node of a cluster
-    #[command(after_help = SERVE_AFTER_HELP, arg = no_lock_timeout())]
+    #[command(after_help = SERVE_AFTER_HELP, arg = hidden_lock_timeout())]
     Serve(ServeArgs),
     /// Show the state of a cluster, and change its members
     #[command(after_help = CLUSTER_AFTER_HELP)]
@@ -229,11 +238,11 @@ pub(crate) struct Reading {
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct AsOf {
     /// Read the store as of this commit, which must be in `log`
-    #[arg(long, value_name = "SEQ", conflicts_with = "damaged", value_parser = commit)]
+    #[arg(long, value_name = "SEQ", conflicts_with = "damaged", value_parser = parse_sequence)]
     pub(crate) at: Option<u64>,
 }
 
-fn commit(text: &str) -> std::result::Result<u64, &'static str> {
+fn parse_sequence(text: &str) -> std::result::Result<u64, &'static str> {
     text.parse().map_err(|_| "expected the sequence of a commit; `pentad log` shows each with its time")
 }
 
@@ -241,7 +250,7 @@ fn commit(text: &str) -> std::result::Result<u64, &'static str> {
 #[derive(Args, Debug)]
 pub(crate) struct Selection {
     /// Read the store as of this commit, which must be in `log`
-    #[arg(long, value_name = "SEQ", value_parser = commit)]
+    #[arg(long, value_name = "SEQ", value_parser = parse_sequence)]
     pub(crate) at: Option<u64>,
     /// Only keys with this prefix
     #[arg(long, value_name = "P")]
@@ -255,6 +264,7 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
+    /// The keys that all given options allow. An empty prefix counts as no prefix.
     pub(crate) fn range(&self, global: &Global) -> Result<KeyRange> {
         let prefix = global.key("prefix", self.prefix.as_deref())?.filter(|prefix| !prefix.is_empty());
         let from = global.key("--from-key", self.from_key.as_deref())?;
@@ -346,30 +356,39 @@ pub(crate) struct LogArgs {
     pub(crate) from: Option<u64>,
 }
 
-/// A time, or 0.
-fn wait_time(text: &str) -> std::result::Result<Duration, String> {
-    if text == "0" { Ok(Duration::ZERO) } else { entries::time(text) }
+/// Parses the value of `--wait`: a duration with a unit, or a bare 0.
+fn parse_wait_time(text: &str) -> std::result::Result<Duration, String> {
+    if text == "0" { Ok(Duration::ZERO) } else { entries::parse_duration(text) }
 }
 
-/// Stands in for the global option --wait in `serve`, where --wait has another meaning: clap leaves an option out of a verb that has one
-/// of the same id.
-fn no_lock_timeout() -> clap::Arg {
-    clap::Arg::new("lock_timeout").long("wait-for-store").hide(true).value_parser(wait_time)
+/// Keeps the global option `--wait` out of `serve`, which has a `--wait` of its own with another meaning.
+/// clap does not add a global option to a verb that already has an option with the same id. So `serve` gets
+/// this hidden option, which has the id of the global one.
+fn hidden_lock_timeout() -> clap::Arg {
+    clap::Arg::new("lock_timeout").long("wait-for-store").hide(true).value_parser(parse_wait_time)
+}
+
+impl Verb {
+    /// Whether the verb takes its store from `--store` or `--endpoints`.
+    fn needs_store(&self) -> bool {
+        !matches!(
+            self,
+            Self::Copy(_)
+                | Self::Backups(_)
+                | Self::Key(_)
+                | Self::Config(_)
+                | Self::Completions(_)
+                | Self::Certs(_)
+        )
+    }
 }
 
 impl Arguments {
-    /// Takes the store from `PENTAD_STORE`, if the verb works on one and no option names it.
+    /// Takes the store from `PENTAD_STORE` among the environment's `variables`, if the verb needs a store and
+    /// no option names one. If the store is a `pentad://` URL, its nodes become the endpoints.
     pub(crate) fn find_store(&mut self, variables: &[(OsString, OsString)]) -> Result<()> {
-        let needs_store = !matches!(
-            self.verb,
-            Verb::Copy(_)
-                | Verb::Backups(_)
-                | Verb::Key(_)
-                | Verb::Config(_)
-                | Verb::Completions(_)
-                | Verb::Certs(_)
-        );
-        if needs_store && self.global.store.is_none() && self.global.endpoints.is_empty() {
+        let is_store_named = self.global.store.is_some() || !self.global.endpoints.is_empty();
+        if self.verb.needs_store() && !is_store_named {
             self.global.store = crate::settings::default_store(variables)?.map(PathBuf::from);
             // A benchmark would shut out the writer of a bucket, or push the older commits out of a cluster.
             if self.global.store.is_some() && matches!(self.verb, Verb::Bench(_)) {
@@ -383,16 +402,16 @@ impl Arguments {
 }
 
 impl Global {
-    /// The store's directory.
+    /// The store's directory, for a verb that works on its files.
     ///
     /// # Errors
     ///
-    /// [`Failure::Usage`] when it was not named.
+    /// [`Failure::Usage`] if no store was named, or if the store is a cluster or a bucket.
     pub(crate) fn store(&self) -> Result<&Path> {
         if let Some(store) = &self.store
             && !matches!(Address::resolve(store)?, Address::Directory(_))
         {
-            // The rest of a URL can hold a secret.
+            // The message shows only the scheme, because the rest of a URL can hold a secret.
             let scheme = store.to_string_lossy().split(':').next().unwrap_or_default().to_owned();
             return Err(Failure::Usage(format!(
                 "this command works on the files of a store, so --store must name a directory, not a \
@@ -407,20 +426,20 @@ impl Global {
         })
     }
 
-    /// The place that `--store` or `--endpoints` names.
+    /// The directory, the cluster or the bucket that `--store` or `--endpoints` names.
     ///
     /// # Errors
     ///
-    /// [`Failure::Usage`] when none was named, or an option does not apply to it.
+    /// [`Failure::Usage`] if no store was named, or if an option does not apply to that kind of store.
     pub(crate) fn address(&self) -> Result<Address> {
         let address = match (self.endpoints(), &self.store) {
             (Some(endpoints), _) => Address::Cluster(endpoints.to_vec()),
             (None, Some(store)) => Address::resolve(store)?,
+            // `store` fails here, with the message that no store was given.
             (None, None) => Address::Directory(self.store()?.into()),
         };
-        if !matches!(address, Address::Directory(_))
-            && (self.compression().is_some() || self.index_memory_bytes.is_some())
-        {
+        let has_directory_options = self.compression().is_some() || self.index_memory_bytes.is_some();
+        if has_directory_options && !matches!(address, Address::Directory(_)) {
             let text = "--compress and --index-memory-bytes apply to a directory; for a cluster, give them to `serve`";
             return Err(Failure::Usage(text.to_owned()));
         }
@@ -435,7 +454,7 @@ impl Global {
         Ok(if let Address::Bucket(url) = self.address()? { Some(url) } else { None })
     }
 
-    /// The options for opening a store.
+    /// The options of the engine, for opening a directory.
     pub(crate) fn options(&self) -> Options {
         let mut options = Options::new()
             .join_shared(true)
@@ -450,9 +469,15 @@ impl Global {
         options
     }
 
-    /// `None` keeps the recorded setting.
+    /// The compression that the user asked for. `None` keeps the setting that the store has recorded.
     pub(crate) fn compression(&self) -> Option<Compression> {
-        if self.compress { Some(Compression::Lz4) } else { self.no_compress.then_some(Compression::None) }
+        if self.compress {
+            Some(Compression::Lz4)
+        } else if self.no_compress {
+            Some(Compression::None)
+        } else {
+            None
+        }
     }
 
     /// Decodes a key argument into bytes. `what` names the argument in the error message.
@@ -470,7 +495,8 @@ impl Global {
             Failure::Usage(format!("{what} {:?}: {problem}; --raw turns escapes off", shown()))
         })?;
         if let Some(escape) = needless_escape(bytes) {
-            // The output never shows such an escape, so it may be part of a path.
+            // The command never prints a letter or a digit as an escape. So the user has not copied this
+            // escape from its output, and the backslash may belong to a path.
             warn(&format!(
                 "{escape} in {what} {} was read as one character; --raw turns escapes off",
                 shown()
@@ -479,12 +505,13 @@ impl Global {
         Ok(key)
     }
 
-    /// As [`Global::bytes`], for an option that may be absent.
+    /// Decodes the key in an option that may be absent; see [`Global::bytes`].
     pub(crate) fn key(&self, what: &str, argument: Option<&OsStr>) -> Result<Option<Bytes>> {
         argument.map(|argument| self.bytes(what, argument).map(Bytes::from)).transpose()
     }
 
-    /// Decodes a value argument, with a note on standard error if it is ambiguous.
+    /// Decodes a value argument. With `--raw` it stays as typed, and with `escaped` its escapes are read.
+    /// Otherwise `typed::read` guesses, and an ambiguous value gets a note on standard error.
     ///
     /// # Errors
     ///
@@ -536,6 +563,8 @@ mod tests {
         assert_eq!(parse(&["pentad", "get", "k"]).global.lock_timeout, Duration::from_secs(10));
         assert_eq!(parse(&["pentad", "get", "k", "--wait", "0"]).global.lock_timeout, Duration::ZERO);
         assert_eq!(parse(&["pentad", "--wait", "1m", "stats"]).global.lock_timeout, Duration::from_secs(60));
+
+        // In `serve`, `--wait` is a flag of its own.
         let Verb::Serve(serve) = parse(&["pentad", "serve", "--insecure", "--wait"]).verb else { panic!() };
         assert!(serve.wait);
     }
@@ -556,6 +585,7 @@ mod tests {
         let key = OsStr::new("a\\x00");
         assert_eq!(parse(&["pentad", "stats"]).bytes("key", key).unwrap(), b"a\0");
         assert_eq!(parse(&["pentad", "stats", "--raw"]).bytes("key", key).unwrap(), b"a\\x00");
+        // A backslash that begins no escape is an error.
         assert!(parse(&["pentad", "stats"]).bytes("key", OsStr::new("a\\")).is_err());
     }
 }

@@ -1,7 +1,10 @@
-//! The errors of a command, classified by who must react and how.
+//! `Failure`: the error of every verb, classified by who must react and how.
 //!
-//! `exit.rs` assigns each kind an exit code. A message gives an operator the failure, its location and, if
-//! known, the next step.
+//! A verb returns a `Failure`, and `exit::report` prints it and chooses the exit code by its variant. The
+//! message gives an operator the failure, its location and, if known, the next step.
+//!
+//! The command writes most messages itself. Errors of the libraries arrive as `Store` or `Remote`, and the
+//! functions at the end of this file append a *hint* to their messages: the next step on the command line.
 
 use std::io;
 use std::path::Path;
@@ -32,7 +35,7 @@ pub(crate) enum Failure {
     #[error("{0}")]
     Unmet(String),
     /// The store returned an error, in any backend.
-    #[error("{}{}", .0, hint(.0))]
+    #[error("{}{}", .0, store_hint(.0))]
     Store(#[from] Error),
     /// A node of the cluster refused the request, or no node answered.
     #[error("{}{}", .0, remote_hint(.0))]
@@ -74,12 +77,13 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// An operating system error during the action `doing` on a file.
+    /// An error of the operating system. `doing` is a verb, as in the message "cannot read data.tsv".
     pub(crate) fn io(doing: &str, path: &Path, error: io::Error) -> Self {
         Self::Io { doing: format!("cannot {doing} {}", path.display()), error }
     }
 
-    /// An error while reading the value of a key. `key` is formatted for display.
+    /// An error while reading the value of a key. `key` is already formatted for display. `InvalidData` means
+    /// that the value is damaged.
     pub(crate) fn value(key: &str, error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::InvalidData {
             Self::Damage(format!("cannot read the value of {key}: {error}"))
@@ -100,8 +104,11 @@ impl Failure {
 
     /// Whether a store, a namespace or a key does not exist.
     pub(crate) fn is_missing(&self) -> bool {
-        matches!(self, Self::Absent(_))
-            || matches!(self, Self::Store(e) if e.kind() == ErrorKind::StoreNotFound)
+        match self {
+            Self::Absent(_) => true,
+            Self::Store(error) => error.kind() == ErrorKind::StoreNotFound,
+            _ => false,
+        }
     }
 
     /// Whether the token lacks a right.
@@ -114,8 +121,10 @@ impl Failure {
         match self {
             Self::Remote(failure) => failure.outcome_unknown,
             Self::Store(error) => {
-                // The next open determines which writes reached the disk.
-                error.is_outcome_unknown() || engine_kind(error) == Some(pentad_engine::ErrorKind::Poisoned)
+                // After a failed write or sync, the engine is poisoned. Only the next open determines which
+                // writes have reached the disk.
+                let is_poisoned = engine_kind(error) == Some(pentad_engine::ErrorKind::Poisoned);
+                error.is_outcome_unknown() || is_poisoned
             }
             Self::Partial { cause, .. } => cause.is_outcome_unknown(),
             _ => false,
@@ -152,12 +161,14 @@ pub(crate) fn with_creation_hint(error: pentad_engine::Error) -> Failure {
     }
 }
 
+/// The kind of the engine's error behind `error`; `None` if `error` has another cause.
 fn engine_kind(error: &Error) -> Option<pentad_engine::ErrorKind> {
     error.cause().map(pentad_engine::Error::kind)
 }
 
-/// The next step, for errors that are common on the command line.
-fn hint(error: &Error) -> &'static str {
+/// The next step after an error of the store, or an empty text if there is no advice. A hint continues the
+/// message of the error, so it begins with a semicolon.
+fn store_hint(error: &Error) -> &'static str {
     use pentad_engine::ErrorKind;
     match engine_kind(error) {
         Some(ErrorKind::Locked) if cfg!(windows) => {
@@ -166,9 +177,11 @@ fn hint(error: &Error) -> &'static str {
         Some(ErrorKind::Locked) => {
             "; otherwise one process can write to a store at a time; --wait TIME waits longer for the other one"
         }
+        // Some messages about damage already give this advice.
         Some(ErrorKind::Damaged) if !error.to_string().contains("`pentad repair`") => {
             "; `pentad verify` lists what is damaged, `pentad repair` copies the rest into a new store"
         }
+        // The message says that another process got the commit and has not answered.
         Some(ErrorKind::Poisoned) if error.to_string().contains("the outcome is unknown") => {
             "; the write may still take place when that process resumes"
         }
@@ -176,15 +189,21 @@ fn hint(error: &Error) -> &'static str {
             "; run the command again: recovery determines which writes reached the disk"
         }
         Some(ErrorKind::DiskFull) => "; free some space and run the command again",
-        _ => error.cause().map_or("", remote_hint),
+        // The cause may instead be the failure of a node.
+        _ => error.cause::<pentad_client::Failure>().map_or("", remote_hint),
     }
 }
 
 /// The next step after the error of a node, or an empty text if there is no advice.
 fn remote_hint(failure: &pentad_client::Failure) -> &'static str {
+    if failure.required_action.is_some() {
+        // The failure has its own advice.
+        return "";
+    }
+    if failure.outcome_unknown {
+        return "; check the current state before you repeat the command";
+    }
     match failure.kind() {
-        _ if failure.required_action.is_some() => "",
-        _ if failure.outcome_unknown => "; check the current state before you repeat the command",
         FailureKind::Unavailable | FailureKind::TimedOut => {
             "; check that a majority of the nodes is running and reachable from here"
         }

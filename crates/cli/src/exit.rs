@@ -1,7 +1,7 @@
-//! Exit codes, and the message of a failure.
+//! Ends a command: `report` prints the failure of the verb, if any, and chooses the exit code.
 //!
 //! Invariant: every failure is reported once, on standard error, in lines that begin with `pentad: `. A
-//! closed pipe is not a failure and is not reported.
+//! closed pipe on standard output, as in `pentad scan | head`, is not a failure and is not reported.
 
 use std::process::ExitCode;
 
@@ -23,19 +23,21 @@ const INTERRUPTED: u8 = 130;
 
 /// Reports a failure, if there is one, and returns the exit code.
 pub(crate) fn report(result: Result<()>) -> ExitCode {
-    let has_reader = crate::log::flush();
+    // The queued lines of the log come first. If they cannot be written in time, nobody reads standard error,
+    // and printing the failure would block for ever.
+    let is_stderr_read = crate::log::flush();
     match result {
         Ok(()) | Err(Failure::ClosedPipe) => ExitCode::SUCCESS,
         Err(failure) => {
-            if has_reader {
+            if is_stderr_read {
                 warn(&failure.to_string());
             }
-            ExitCode::from(code(&failure))
+            ExitCode::from(exit_code(&failure))
         }
     }
 }
 
-fn code(failure: &Failure) -> u8 {
+fn exit_code(failure: &Failure) -> u8 {
     match failure {
         Failure::Absent(_) | Failure::Unmet(_) => ABSENT,
         Failure::Usage(_) | Failure::Input(_) | Failure::Refused(_) => USAGE,
@@ -49,11 +51,10 @@ fn code(failure: &Failure) -> u8 {
         | Failure::Damage(_)
         | Failure::Incomplete(_) => STORE,
         Failure::Interrupted => INTERRUPTED,
-        Failure::Partial { cause, .. } => match **cause {
-            // An import has failed if nobody reads its acknowledgements.
-            Failure::ClosedPipe => STORE,
-            ref cause => code(cause),
-        },
+        // A closed pipe is a failure if it has stopped the work halfway, as when nobody reads the
+        // acknowledgements of an import.
+        Failure::Partial { cause, .. } if matches!(**cause, Failure::ClosedPipe) => STORE,
+        Failure::Partial { cause, .. } => exit_code(cause),
         Failure::ClosedPipe => 0,
     }
 }
@@ -66,17 +67,17 @@ mod tests {
     fn a_partial_failure_exits_like_its_cause() {
         let partial =
             |cause| Failure::Partial { cause: Box::new(cause), state: "3 entries are in".to_owned() };
-        assert_eq!(code(&partial(Failure::Input("line 4".to_owned()))), USAGE);
-        assert_eq!(code(&partial(Failure::Interrupted)), INTERRUPTED);
-        assert_eq!(code(&partial(Failure::ClosedPipe)), STORE);
+        assert_eq!(exit_code(&partial(Failure::Input("line 4".to_owned()))), USAGE);
+        assert_eq!(exit_code(&partial(Failure::Interrupted)), INTERRUPTED);
+        assert_eq!(exit_code(&partial(Failure::ClosedPipe)), STORE);
     }
 
     #[test]
     fn the_documented_codes_are_the_ones_given() {
-        assert_eq!(code(&Failure::Absent(String::new())), 1);
-        assert_eq!(code(&Failure::Unmet(String::new())), 1);
-        assert_eq!(code(&Failure::Usage(String::new())), 2);
-        assert_eq!(code(&Failure::Refused(String::new())), 2);
-        assert_eq!(code(&Failure::Damage(String::new())), 3);
+        assert_eq!(exit_code(&Failure::Absent(String::new())), 1);
+        assert_eq!(exit_code(&Failure::Unmet(String::new())), 1);
+        assert_eq!(exit_code(&Failure::Usage(String::new())), 2);
+        assert_eq!(exit_code(&Failure::Refused(String::new())), 2);
+        assert_eq!(exit_code(&Failure::Damage(String::new())), 3);
     }
 }
