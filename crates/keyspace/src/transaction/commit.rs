@@ -128,6 +128,8 @@ impl Transaction {
             return self.checked(Err(Error::new(ErrorKind::InvalidInput, text)));
         }
         self.parts.extend(other.parts);
+        self.has_renewals |= other.has_renewals;
+        self.long_key = self.long_key.take().or(other.long_key);
         Ok(())
     }
 
