@@ -85,6 +85,7 @@ impl Store {
         Ok(self.run(self.job_of(batch)))
     }
 
+    #[cfg_attr(optimized, inline(always))]
     fn run(&self, job: Job) -> Result<Outcome> {
         self.writable()?.run(job)
     }
@@ -105,6 +106,7 @@ impl Store {
         self.job_of(batch)
     }
 
+    #[cfg_attr(optimized, inline(always))]
     fn job_of(&self, mut batch: Box<Batch>) -> Job {
         batch.keyspace = self.keyspace;
         batch.contents.prepare_full_keys(self.keyspace);

@@ -259,6 +259,7 @@ impl<'a> FrameWriter<'a> {
         }
     }
 
+    #[cfg_attr(optimized, inline(always))]
     fn hash_queued_parts(&mut self, hasher: &mut crc32fast::Hasher) {
         for part in &self.unhashed {
             self.hash_buffer.extend_from_slice(&self.buffer[part.clone()]);

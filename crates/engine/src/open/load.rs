@@ -332,6 +332,7 @@ pub(super) fn load(
         compression: Default::default(),
         size: Default::default(),
         retention: Mutex::new(Retention::All),
+        is_retention_automatic: false.into(),
         history_bytes: None,
         clock_offset: Mutex::default(),
         expiry_seen: AtomicBool::new(false),

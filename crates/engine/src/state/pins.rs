@@ -19,6 +19,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::PoisonError;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::env::Trigger;
 use crate::env::sync::{Mutex, MutexGuard};
@@ -41,6 +42,8 @@ struct PinCount {
 #[derive(Debug)]
 pub(crate) struct Pins {
     state: Mutex<PinState>,
+    /// Whether `state` has a history. Every commit asks, and this copy saves it the lock.
+    has_history: AtomicBool,
     /// Fires when the oldest pinned view is released, because that may free garbage.
     pub(crate) oldest_released: Trigger,
 }
@@ -132,7 +135,7 @@ impl Pins {
             before_history: None,
             base: None,
         });
-        Self { state, oldest_released: Trigger::default() }
+        Self { state, has_history: AtomicBool::new(false), oldest_released: Trigger::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, PinState> {
@@ -212,6 +215,7 @@ impl Pins {
         if begin >= state.begin {
             state.begin = begin;
             state.before_history = Some(before);
+            self.has_history.store(true, Ordering::Relaxed);
             // The base stays only if the history begins right after it.
             state.base = state.base.filter(|base| base.sequence == before.sequence);
         }
@@ -228,6 +232,7 @@ impl Pins {
         let Some(View { sequence, tail, .. }) = present_view() else { return };
         state.begin = state.begin.max(sequence.next());
         state.before_history = None;
+        self.has_history.store(false, Ordering::Relaxed);
         state.base =
             Some(Base { sequence, tail, retention_watermark_max: retention_watermark.max(sequence) });
     }
@@ -290,6 +295,11 @@ impl Pins {
     pub(crate) fn oldest(&self) -> Option<(Sequence, Timestamp)> {
         let state = self.lock();
         state.views.first_key_value().map(|((sequence, ..), pins)| (*sequence, pins.since))
+    }
+
+    /// Whether there is a history. Takes no lock.
+    pub(crate) fn has_history(&self) -> bool {
+        self.has_history.load(Ordering::Relaxed)
     }
 
     /// The commit just before the history; `None` while there is no history.

@@ -21,6 +21,7 @@
 pub(crate) mod watch_window;
 
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 
 use super::store_state::StoreState;
 use crate::error::Result;
@@ -49,6 +50,13 @@ pub(crate) const SHORT_DIVISOR: u64 = 64;
 impl StoreState {
     pub(super) fn current_retention(&self) -> Retention {
         *self.retention.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces the retention in force.
+    pub(crate) fn set_current_retention(&self, retention: Retention) {
+        let mut current = self.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        *current = retention;
+        self.is_retention_automatic.store(retention == Retention::Automatic, Ordering::Relaxed);
     }
 
     /// Whether a segment is nearly empty. Such segments pile up if the process is killed often, because each
@@ -87,13 +95,14 @@ impl StoreState {
     /// and before a compaction. Every commit applies the retention if the retention is not automatic, if the
     /// history has a set limit, if linked segments can grow while the log hardly does, or if a history has
     /// yet to begin.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn is_retention_due(&self, before: LogOffset, tail: LogOffset) -> bool {
         let has_crossed_boundary = before.0 / CHECK_BYTES != tail.0 / CHECK_BYTES;
         has_crossed_boundary
             || self.history_bytes.is_some()
             || self.log.feature_flags.is_enabled(Feature::LinkedSegments)
-            || !matches!(self.current_retention(), Retention::Automatic)
-            || self.pins.history().is_none()
+            || !self.is_retention_automatic.load(Ordering::Relaxed)
+            || !self.pins.has_history()
     }
 
     /// Moves the retention watermark as the retention says, and then the beginning of the history. If a

@@ -135,6 +135,7 @@ impl Wakeups {
     }
 
     /// Notifies the watches of a commit or an expiry. Costs one atomic operation if none waits.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn notify(&self) {
         // A read-modify-write instead of a load, so that it has a place in the modification order of
         // `waiting`: either it sees the waiter, or the waiter sees the published commit.

@@ -178,6 +178,7 @@ impl Committer {
     }
 
     /// Subtracts the collected bytes from the live bytes of their segments.
+    #[cfg_attr(optimized, inline(always))]
     fn count_dead_bytes(&self, dead: DeadBytes) {
         if dead.by_slot.is_empty() {
             return;

@@ -456,6 +456,7 @@ impl<J, R> Queue<J, R> {
 
     /// Notifies the next leader, unless the queue has a leader. Threads are notified at once. Wakers are only
     /// added to `wakers`, because the caller must call them without the lock.
+    #[cfg_attr(optimized, inline(always))]
     fn notify_next_leader(&self, state: &mut State<J, R>, wakers: &mut Vec<Waker>) {
         if state.is_led {
             return;

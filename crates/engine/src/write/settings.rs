@@ -235,7 +235,7 @@ impl Committer {
     pub(crate) fn set_retention(&self, retention: Retention) -> Result<()> {
         let state = &self.state;
         state.lifecycle.check_writable()?;
-        *state.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
+        state.set_current_retention(retention);
         state.apply_retention(state.published.tail());
         self.run(Job::Prune(state.batches.oldest_or_next())).map(drop)
     }

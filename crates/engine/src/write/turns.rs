@@ -125,7 +125,7 @@ fn is_fence(condition: &Condition) -> bool {
 }
 
 /// Blocks until a write may pass, or a signal ends the wait.
-#[inline]
+#[cfg_attr(optimized, inline(always))]
 pub(crate) fn wait_for_turns(ticket: &Ticket, options: &Options) -> Result<()> {
     if ticket.wait_unless(options.is_interrupted) {
         return Ok(());

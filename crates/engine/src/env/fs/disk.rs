@@ -306,6 +306,7 @@ impl dyn File + '_ {
     }
 
     /// Writes all of `buffer` at `offset`, despite short writes and interruptions.
+    #[inline]
     pub fn write_all_at(&self, mut buffer: &[u8], mut offset: u64) -> io::Result<()> {
         while !buffer.is_empty() {
             let count = uninterrupted(|| self.write_at(buffer, offset))?;

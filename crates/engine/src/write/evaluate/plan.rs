@@ -98,6 +98,7 @@ impl<'g> Plan<'g> {
     }
 
     /// Compresses the values. `bytes` keeps their original lengths, so all replicas refuse the same commits.
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn compress(&mut self, compression: Compression) {
         if compression == Compression::None {
             return;
