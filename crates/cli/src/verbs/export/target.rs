@@ -1,8 +1,11 @@
-//! The output file of an export of rows.
+//! `Target`: the output of an export of rows, which is a file or standard output.
 //!
-//! Invariant: a regular file gets its name only when it is complete. Until then the rows are in a partial
-//! file beside it, which is removed if the export fails. Standard output, devices and FIFOs are written to
-//! directly.
+//! The export opens a target, writes its rows to [`Target::stream`], and then calls `Target::complete`. If
+//! the export fails, it drops the target instead.
+//!
+//! Invariant: a regular file gets its name only when it is complete. Until then the rows are in a *partial
+//! file* beside it, `.NAME.PID.partial`, which is removed if the export fails. Standard output, devices and
+//! FIFOs are written to directly.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, ErrorKind, Write};
@@ -22,18 +25,20 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// An output of rows.
 pub(crate) struct Target {
     stream: BufWriter<Box<dyn Sink>>,
-    /// The name in messages; `None` for standard output.
-    name: Option<PathBuf>,
+    /// The path that the user named; `None` for standard output.
+    path: Option<PathBuf>,
+    /// The partial file, until it is renamed to `path`. `None` if the rows go directly to the output.
     partial: Option<PathBuf>,
 }
 
 impl Target {
-    /// Standard output.
+    /// Writes to standard output.
     pub(crate) fn standard() -> Self {
-        Self { stream: buffered(io::stdout().lock()), name: None, partial: None }
+        Self { stream: buffered(io::stdout().lock()), path: None, partial: None }
     }
 
-    /// The file at `path`, in gzip if its name says so. An existing file is replaced only with `force`.
+    /// Writes to the file at `path`, in gzip if its name says so. An existing regular file is replaced only
+    /// with `force`.
     pub(crate) fn file(path: &Path, force: bool) -> Result<Self> {
         let refused =
             |why: &str| Err(Failure::Refused(format!("cannot export to {}: {why}", path.display())));
@@ -41,30 +46,27 @@ impl Target {
             Ok(metadata) if metadata.is_dir() => {
                 return refused("it is a directory; use --format dir for one");
             }
-            Ok(metadata) if metadata.is_file() && !force => {
+            Ok(metadata) if !metadata.is_file() => return Self::device_or_fifo(path),
+            Ok(_regular_file) if force => {}
+            Ok(_regular_file) => {
                 return refused("it already exists; name another file, or --force to replace it");
             }
-            Ok(metadata) if !metadata.is_file() => {
-                let file = File::options()
-                    .write(true)
-                    .open(path)
-                    .map_err(|error| Failure::io("open", path, error))?;
-                return Ok(Self {
-                    stream: file_stream(path, file),
-                    name: Some(path.to_owned()),
-                    partial: None,
-                });
-            }
-            Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(Failure::io("inspect", path, error)),
         }
-        let Some(name) = path.file_name() else {
+        let Some(file_name) = path.file_name() else {
             return refused("it does not name a file");
         };
-        let partial = path.with_file_name(format!(".{}.{}.partial", name.display(), process::id()));
+        let partial = path.with_file_name(format!(".{}.{}.partial", file_name.display(), process::id()));
         let file = File::create_new(&partial).map_err(|error| Failure::io("create", &partial, error))?;
-        Ok(Self { stream: file_stream(path, file), name: Some(path.to_owned()), partial: Some(partial) })
+        Ok(Self { stream: file_stream(path, file), path: Some(path.to_owned()), partial: Some(partial) })
+    }
+
+    /// Opens `path` itself, because a rename would replace the device or the FIFO with a regular file.
+    fn device_or_fifo(path: &Path) -> Result<Self> {
+        let file =
+            File::options().write(true).open(path).map_err(|error| Failure::io("open", path, error))?;
+        Ok(Self { stream: file_stream(path, file), path: Some(path.to_owned()), partial: None })
     }
 
     /// The stream for the rows.
@@ -72,35 +74,34 @@ impl Target {
         &mut self.stream
     }
 
-    /// The failure for an error of [`Target::stream`].
+    /// Converts an error of [`Target::stream`] into a failure that names the output.
     pub(crate) fn failure(&self, error: io::Error) -> Failure {
-        match &self.name {
+        match &self.path {
             None => output::failure(error),
             Some(_) if error.kind() == ErrorKind::BrokenPipe => Failure::ClosedPipe,
-            Some(name) => Failure::io("write", name, error),
+            Some(path) => Failure::io("write", path, error),
         }
     }
 
-    /// Gives the complete file its name.
+    /// Writes the buffered rows and any gzip trailer, and then gives a partial file its final name.
     pub(crate) fn complete(mut self) -> Result<()> {
-        if let Err(error) = self.stream.flush().and_then(|()| self.stream.get_mut().end()) {
-            return Err(self.failure(error));
-        }
-        if let (Some(partial), Some(name)) = (&self.partial, &self.name) {
-            RealDisk.rename(partial, name).map_err(|error| Failure::io("write", name, error))?;
+        self.stream.flush().map_err(|error| self.failure(error))?;
+        self.stream.get_mut().write_trailer().map_err(|error| self.failure(error))?;
+        if let (Some(partial), Some(path)) = (&self.partial, &self.path) {
+            RealDisk.rename(partial, path).map_err(|error| Failure::io("write", path, error))?;
+            // `drop` has nothing left to remove.
             self.partial = None;
         }
         Ok(())
     }
 
-    /// Describes the state of the output after a failure that followed `entries` entries.
+    /// Describes what the user is left with if the export fails after `entries` entries. This call changes
+    /// nothing: `drop` removes the partial file.
     pub(crate) fn abandon(&self, entries: u64) -> String {
-        match (&self.partial, &self.name) {
-            (Some(_), Some(name)) => format!("{} was not written", name.display()),
-            (_, Some(name)) => {
-                format!("the output in {} is truncated after {entries} entries", name.display())
-            }
-            (_, None) => format!("the output is truncated after {entries} entries"),
+        match &self.path {
+            Some(path) if self.partial.is_some() => format!("{} was not written", path.display()),
+            Some(path) => format!("the output in {} is truncated after {entries} entries", path.display()),
+            None => format!("the output is truncated after {entries} entries"),
         }
     }
 }
@@ -115,9 +116,9 @@ impl Drop for Target {
     }
 }
 
-/// A stream that may need a trailer.
+/// A stream that may need a trailer after the last row. Only gzip has one.
 trait Sink: Write {
-    fn end(&mut self) -> io::Result<()> {
+    fn write_trailer(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
@@ -127,11 +128,12 @@ impl Sink for File {}
 impl Sink for io::StdoutLock<'_> {}
 
 impl Sink for GzEncoder<File> {
-    fn end(&mut self) -> io::Result<()> {
+    fn write_trailer(&mut self) -> io::Result<()> {
         self.try_finish()
     }
 }
 
+/// Wraps `file` in a buffer, and in a compressor if the final `path` has the name of a gzip file.
 fn file_stream(path: &Path, file: File) -> BufWriter<Box<dyn Sink>> {
     if gzip::is_named(path) { buffered(GzEncoder::new(file, Compression::default())) } else { buffered(file) }
 }
@@ -144,22 +146,27 @@ fn buffered(stream: impl Sink + 'static) -> BufWriter<Box<dyn Sink>> {
 mod tests {
     use super::*;
 
+    const FORCE: bool = true;
+    const NO_FORCE: bool = false;
+
     #[test]
     fn a_file_appears_when_it_is_complete() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("out.tsv");
-        let mut target = Target::file(&path, false).unwrap();
+        let mut target = Target::file(&path, NO_FORCE).unwrap();
         target.stream().write_all(b"row").unwrap();
         assert!(!path.exists());
+
         target.complete().unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"row");
+        // No partial file is left beside the output.
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
     #[test]
     fn an_abandoned_file_leaves_nothing() {
         let directory = tempfile::tempdir().unwrap();
-        let mut target = Target::file(&directory.path().join("out.tsv"), false).unwrap();
+        let mut target = Target::file(&directory.path().join("out.tsv"), NO_FORCE).unwrap();
         target.stream().write_all(b"row").unwrap();
         drop(target);
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
@@ -170,10 +177,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("out.tsv");
         fs::write(&path, "old").unwrap();
-        assert!(matches!(Target::file(&path, false), Err(Failure::Refused(_))));
-        drop(Target::file(&path, true).unwrap());
+        assert!(matches!(Target::file(&path, NO_FORCE), Err(Failure::Refused(_))));
+
+        // Even with force, an export that does not complete keeps the old file.
+        drop(Target::file(&path, FORCE).unwrap());
         assert_eq!(fs::read(&path).unwrap(), b"old");
-        Target::file(&path, true).unwrap().complete().unwrap();
+
+        Target::file(&path, FORCE).unwrap().complete().unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"");
     }
 }
