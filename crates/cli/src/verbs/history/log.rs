@@ -1,8 +1,10 @@
-//! `log`: lists the retained commits, oldest first, including those that changed nothing in the selected
-//! keyspace.
+//! `log`: lists the commits that the store still retains, oldest first.
+//!
+//! Each commit becomes one line of text, or one JSON object with `--json`. The list includes the commits that
+//! changed nothing in the selected keyspace.
 
 use pentad_engine::Timestamp;
-use pentad_keyspace::{Blocking, Commit, wait};
+use pentad_keyspace::{Blocking, Change, Commit, wait};
 use serde_json::{Map, Value, json};
 
 use crate::args::{Global, LogArgs};
@@ -17,25 +19,34 @@ use crate::text::time::rfc3339;
 /// How many keys a line shows; further ones are only counted.
 const KEYS_SHOWN: usize = 3;
 
-/// Lists commits.
+/// Lists the commits from `--from` on, or all retained commits.
 pub(crate) fn run(global: &Global, arguments: &LogArgs) -> Result<()> {
     session::open(global, Access::Read, |place| {
         let Some(oldest) = place.extent()?.oldest_commit else {
+            // The store retains no commit.
             return Ok(());
         };
         let from = arguments.from.unwrap_or(oldest);
+        // No commit has the sequence 0, so `--from 0` asks for whatever is retained.
         if from < oldest && from > 0 {
             warn(&format!("commits before {oldest} are no longer retained"));
         }
         let mut output = Output::new();
         for commit in Blocking(wait(place.commits(from.max(oldest)))?) {
-            if global.json { output.json(&object(&commit?)) } else { output.line(&line(&commit?)) }?;
+            let commit = commit?;
+            if global.json {
+                output.json(&commit_object(&commit))?;
+            } else {
+                output.line(&commit_line(&commit))?;
+            }
         }
         output.finish()
     })
 }
 
-fn line(commit: &Commit) -> String {
+/// Formats the sequence, the time, the number of changes and the first keys, with tabs between these four.
+/// A `+` before a key marks a put, and a `-` marks a delete.
+fn commit_line(commit: &Commit) -> String {
     let changes = counted(commit.changes.len() as u64, "change", "changes");
     let mut line = format!("{}\t{}\t{changes}", commit.sequence, rfc3339(Timestamp(commit.time)));
     for (index, change) in commit.changes.iter().take(KEYS_SHOWN).enumerate() {
@@ -49,29 +60,29 @@ fn line(commit: &Commit) -> String {
     line
 }
 
-fn object(commit: &Commit) -> Value {
-    let changes: Vec<_> = commit
-        .changes
-        .iter()
-        .map(|change| {
-            let mut object = Map::new();
-            insert_bytes(&mut object, "key", &change.key);
-            match &change.value {
-                Some(value) => {
-                    object.insert("op".to_owned(), "put".into());
-                    object.insert("bytes".to_owned(), value.len().into());
-                }
-                None => {
-                    object.insert("op".to_owned(), "delete".into());
-                }
-            }
-            Value::from(object)
-        })
-        .collect();
+/// Formats a commit as JSON, with all its changes.
+fn commit_object(commit: &Commit) -> Value {
+    let changes: Vec<_> = commit.changes.iter().map(change_object).collect();
     json!({
         "sequence": commit.sequence,
         "time": rfc3339(Timestamp(commit.time)),
         "time_ns": commit.time,
         "changes": changes,
     })
+}
+
+/// Formats a change as JSON. A put shows the length of its value, not the value itself.
+fn change_object(change: &Change) -> Value {
+    let mut object = Map::new();
+    insert_bytes(&mut object, "key", &change.key);
+    match &change.value {
+        Some(value) => {
+            object.insert("op".to_owned(), "put".into());
+            object.insert("bytes".to_owned(), value.len().into());
+        }
+        None => {
+            object.insert("op".to_owned(), "delete".into());
+        }
+    }
+    Value::from(object)
 }

@@ -1,9 +1,17 @@
 //! `undo`: restores the entries that one commit has deleted.
 //!
-//! The batch log names the deleted keys, and the view before the commit has their values. [`changes`] reads that log,
-//! and [`restorer`] writes the entries.
+//! The values come from `before`, a view of the store just before that commit. The undo has two steps:
 //!
-//! Invariant: a key that any later commit has written stays as it is. So a repeated undo changes nothing twice.
+//! 1. It finds the namespaces in which the commit may have deleted keys. The main keyspace counts as the
+//!    namespace with the empty name.
+//! 2. It finds the deleted keys of each namespace, and passes them to a `Restorer`, which writes their
+//!    entries again as new commits.
+//!
+//! If a namespace has survived since the commit, the batch log (the retained commits) lists its deleted keys.
+//! The log lists no keys of a namespace that was dropped, by the commit or later. There the undo compares
+//! `before` with `after`, the view just after the commit.
+//!
+//! Invariant: a key that any later commit has written stays as it is. So an undo can safely be repeated.
 
 mod changes;
 mod restorer;
@@ -30,13 +38,37 @@ use crate::verbs::copy::names_of;
 
 /// The undo of one commit.
 struct Undo<'a> {
-    /// The main keyspace.
+    /// The main keyspace, through which the undo opens the namespaces.
     root: &'a Place,
+    /// The sequence of the commit to undo. It is at least 1.
     commit: u64,
+    /// With `--prefix`, only the keys with this prefix are restored.
     prefix: Option<Bytes>,
     progress: Progress,
 }
 
+/// A namespace that has existed without a break since before the commit.
+struct SurvivingNamespace<'n> {
+    name: &'n str,
+    before: Arc<dyn View>,
+}
+
+/// A namespace that the commit or a later one has dropped. A new namespace may have taken its name since.
+struct DroppedNamespace<'n> {
+    name: &'n str,
+    before: Arc<dyn View>,
+    /// `None` if the commit has left no entry in the range of the undo.
+    after: Option<Arc<dyn View>>,
+}
+
+/// What to do about a namespace that does not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfMissing {
+    Fail,
+    Create,
+}
+
+/// Restores the entries, and prints their number. Fails if the commit has deleted nothing.
 pub(crate) fn run(global: &Global, arguments: &UndoArgs) -> Result<()> {
     if global.bucket()?.is_some() {
         return Err(Failure::Usage(
@@ -46,20 +78,24 @@ pub(crate) fn run(global: &Global, arguments: &UndoArgs) -> Result<()> {
     let commit = arguments.commit;
     let prefix = global.key("--prefix", arguments.prefix.as_deref())?;
     interrupt::watch()?;
+    // The session opens the main keyspace even with `--namespace`, because that namespace may be gone.
+    // `admit_shared` lets other writers join the store during a long undo.
     let session =
         Session { namespace: None, options: global.options().admit_shared(), ..Session::of(global)? };
     let mut counts = Counts::default();
-    let undone = session.open(Access::Write, |root| {
+    let undo_result = session.open(Access::Write, |root| {
         let undo = Undo { root, commit, prefix, progress: Progress::new("restoring", None) };
+        // A store with a size bound may evict other entries to make room, and the user is warned of that.
         let evictions = Evictions::of(root);
-        let restored = undo.restore_all(global.namespace(), &mut counts);
+        let restore_result = undo.restore_all(global.namespace(), &mut counts);
         undo.progress.clear();
         evictions.report(root);
-        let synced = wait(root.sync());
-        restored.and(synced.map_err(Failure::from))
+        // The restorer does not sync its entries. This sync covers them, also after a failure.
+        let sync_result = wait(root.sync());
+        restore_result.and(sync_result.map_err(Failure::from))
     });
     let restored = counted(counts.restored, "entry", "entries");
-    match undone {
+    match undo_result {
         Err(failure) if counts.restored > 0 => Err(failure.after(format!(
             "{restored} came back; the same command restores the rest while the store retains commit {commit}"
         ))),
@@ -68,12 +104,14 @@ pub(crate) fn run(global: &Global, arguments: &UndoArgs) -> Result<()> {
         }
         Err(failure) => Err(failure),
         Ok(()) if counts == Counts::default() => Err(Failure::Absent(format!(
-            "commit {commit} has deleted no key here; if it concerns a namespace that is gone, add --namespace NAME"
+            "commit {commit} has deleted no key here; if it concerns a namespace that is gone, add \
+             --namespace NAME"
         ))),
         Ok(()) => report(global, commit, counts),
     }
 }
 
+/// Prints the counts, and warns of each kind of key that was left out.
 fn report(global: &Global, commit: u64, counts: Counts) -> Result<()> {
     let Counts { restored, written_since, expired, leased, retyped, .. } = counts;
     let mut output = Output::new();
@@ -106,101 +144,172 @@ fn report(global: &Global, commit: u64, counts: Counts) -> Result<()> {
 }
 
 impl Undo<'_> {
-    /// Restores the entries that the commit has deleted. Without a `namespace` or a prefix, it searches all namespaces.
+    /// Restores the entries that the commit has deleted. Without a `namespace` or a prefix, it searches all
+    /// namespaces.
     fn restore_all(&self, namespace: Option<&str>, counts: &mut Counts) -> Result<()> {
+        // A token that is limited to one namespace cannot read the main keyspace, as the general case below
+        // does. So a named namespace that has survived is restored through its own views.
         if let Some(name) = namespace
-            && let Some(before) = self.view_in_same_namespace(name)?
+            && let Some(before) = self.view_before_if_survived(name)?
         {
-            // A token for this namespace cannot read the main keyspace. The view shows that the commit exists.
-            wait(self.place(name, false)?.view(At::Commit(self.commit)))?;
-            return self.restore_logged(name, before, counts);
+            // Opening this view only checks that the commit exists.
+            wait(self.open_namespace(name, IfMissing::Fail)?.view(At::Commit(self.commit)))?;
+            return self.restore_surviving(SurvivingNamespace { name, before }, counts);
         }
-        let mut names = BTreeSet::from([namespace.unwrap_or_default().to_owned()]);
-        // These views keep their entries while the undo writes.
-        let after = wait(self.root.view(At::Commit(self.commit)))?;
-        let before = wait(self.root.view(At::Commit(self.commit - 1)))?;
-        if namespace.is_none() && self.prefix.is_none() {
-            names.extend(names_of(self.root, true)?);
-            if let Some(store) = &self.root.store {
-                names.extend(store.namespaces_dropped_by(Sequence(self.commit))?);
-            }
-        }
-        // The writes of the undo may push the commit out of the batch log, so the search comes first.
-        // The namespaces in `logged` still exist, so the log lists their deleted keys. The namespaces in `dropped` were
-        // dropped by the commit or since.
-        let mut logged = Vec::new();
+
+        // These two views keep their entries readable while the undo writes.
+        let root_after = wait(self.root.view(At::Commit(self.commit)))?;
+        let root_before = wait(self.root.view(At::Commit(self.commit - 1)))?;
+        let names = self.names_to_search(namespace)?;
+
+        // The writes of the undo may push the commit out of the batch log, so all namespaces are searched
+        // before the first write.
+        let mut surviving = Vec::new();
         let mut dropped = Vec::new();
         for name in &names {
-            let Some(before) = wait(before.namespace(name))? else { continue };
-            if self.view_in_same_namespace(name)?.is_none() {
-                // A view shows a namespace that was created later as empty, as after the first run of this undo.
-                let after = match wait(after.namespace(name))? {
-                    Some(after) if self.has_entries(&*after)? => Some(after),
-                    _ => None,
-                };
-                dropped.push((name, before, after));
+            // A namespace that did not exist before the commit had nothing to delete.
+            let Some(before) = wait(root_before.namespace(name))? else { continue };
+            let has_survived = self.view_before_if_survived(name)?.is_some();
+            if !has_survived {
+                let after = self.view_with_entries(&*root_after, name)?;
+                dropped.push(DroppedNamespace { name, before, after });
             } else if names.len() == 1 || self.has_deletes_in(name)? {
-                logged.push((name, before));
+                // A single namespace is not searched in advance, because its restore reads the commit anyway.
+                surviving.push(SurvivingNamespace { name, before });
             }
         }
-        for (name, before) in logged {
-            self.restore_logged(name, before, counts)?;
+
+        for namespace in surviving {
+            self.restore_surviving(namespace, counts)?;
         }
-        for (name, before, after) in dropped {
-            self.restore_missing(name, before, after, counts)?;
+        for namespace in dropped {
+            self.restore_dropped(namespace, counts)?;
         }
         Ok(())
     }
 
+    /// The named `namespace` or the main keyspace, and all other namespaces if no option limits the undo.
+    fn names_to_search(&self, namespace: Option<&str>) -> Result<BTreeSet<String>> {
+        let mut names = BTreeSet::from([namespace.unwrap_or_default().to_owned()]);
+        let is_whole_store = namespace.is_none() && self.prefix.is_none();
+        if is_whole_store {
+            names.extend(names_of(self.root, is_whole_store)?);
+            // Only a store in a local directory can list the namespaces that a commit has dropped.
+            if let Some(store) = &self.root.store {
+                names.extend(store.namespaces_dropped_by(Sequence(self.commit))?);
+            }
+        }
+        Ok(names)
+    }
+
+    /// The view of the namespace before the commit. `None` if that commit or a later one has dropped it.
+    fn view_before_if_survived(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
+        let create = false;
+        let Some(namespace) = wait(self.root.namespace(name, create))? else { return Ok(None) };
+        match wait(namespace.view(At::Commit(self.commit - 1))) {
+            Ok(view) => Ok(Some(view)),
+            // A new namespace has taken the name since.
+            Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The namespace `name` in `root_view`, if it has entries in the range of the undo.
+    ///
+    /// An empty namespace counts as missing, because a view shows a namespace that was created later as
+    /// empty. An earlier run of this undo creates such a namespace.
+    fn view_with_entries(&self, root_view: &dyn View, name: &str) -> Result<Option<Arc<dyn View>>> {
+        match wait(root_view.namespace(name))? {
+            Some(view) if self.has_entries(&*view)? => Ok(Some(view)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether `view` has an entry in the range of the undo.
     fn has_entries(&self, view: &dyn View) -> Result<bool> {
         let first_row =
             Blocking(view.scan(Scan { limit: 1, ..Scan::keys(self.range()) })).next().transpose()?;
         if first_row.is_some() {
             return Ok(true);
         }
+        // A scan misses the entries that are stored by hash only. They have no key, so no prefix covers them.
         if self.range() != KeyRange::ALL {
             return Ok(false);
         }
-        // A scan does not find the entries without a key.
-        let newest = Blocking(view.newest_first(Values::None, 1)).next().transpose()?;
-        Ok(newest.is_some())
+        let newest_entry = Blocking(view.newest_first(Values::None, 1)).next().transpose()?;
+        Ok(newest_entry.is_some())
     }
 
+    /// Whether the batch log lists a key that the commit has deleted in the namespace `name`.
     fn has_deletes_in(&self, name: &str) -> Result<bool> {
+        let place = self.open_namespace(name, IfMissing::Fail)?;
         let mut has_deletes = false;
-        each_commit(
-            &self.place(name, false)?,
-            self.prefix.as_ref(),
-            self.commit..=self.commit,
-            &mut |changes| {
-                has_deletes |= changes.iter().any(|change| change.value.is_none());
-                Ok(())
-            },
-        )?;
+        each_commit(&place, self.prefix.as_ref(), self.commit..=self.commit, &mut |changes| {
+            has_deletes |= changes.iter().any(|change| change.value.is_none());
+            Ok(())
+        })?;
         Ok(has_deletes)
     }
 
-    /// The view before the commit, unless that commit or a later one has dropped the namespace.
-    fn view_in_same_namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
-        let Some(namespace) = wait(self.root.namespace(name, false))? else { return Ok(None) };
-        match wait(namespace.view(At::Commit(self.commit - 1))) {
-            Ok(view) => Ok(Some(view)),
-            Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(None),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    fn place(&self, name: &str, create: bool) -> Result<Place> {
+    /// Opens the present namespace `name`, limited to the range of the undo.
+    fn open_namespace(&self, name: &str, if_missing: IfMissing) -> Result<Place> {
+        let create = if_missing == IfMissing::Create;
         let place = if name.is_empty() { self.root.clone() } else { self.root.part(name, create)? };
         Ok(place.limited_to(self.range()))
     }
 
+    /// The keys that the undo may restore.
     fn range(&self) -> KeyRange {
-        self.prefix.as_ref().filter(|prefix| !prefix.is_empty()).map_or(KeyRange::ALL, KeyRange::prefix)
+        match &self.prefix {
+            Some(prefix) if !prefix.is_empty() => KeyRange::prefix(prefix),
+            _ => KeyRange::ALL,
+        }
     }
 
-    /// The restorer in `slot`. It is created at its first use, because that reads all later commits.
-    fn restorer_in<'s, 'r>(
+    /// Restores the keys that the batch log lists as deleted by the commit.
+    fn restore_surviving(&self, namespace: SurvivingNamespace<'_>, counts: &mut Counts) -> Result<()> {
+        let SurvivingNamespace { name, before } = namespace;
+        let place = self.open_namespace(name, IfMissing::Fail)?;
+        let mut restorer = None;
+        each_commit(&place, self.prefix.as_ref(), self.commit..=self.commit, &mut |changes| {
+            let deletes = changes.into_iter().filter(|change| change.value.is_none());
+            let mut keys = Vec::from_iter(deletes.map(|change| change.key));
+            keys.sort_unstable();
+            keys.dedup();
+            for chunk in keys.chunks(CHUNK_KEYS) {
+                self.get_or_create_restorer(&mut restorer, &place, &*before)?.restore(chunk, counts)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Creates the namespace again, and restores the keys that `before` has and `after` lacks.
+    fn restore_dropped(&self, namespace: DroppedNamespace<'_>, counts: &mut Counts) -> Result<()> {
+        let DroppedNamespace { name, before, after } = namespace;
+        let place = self.open_namespace(name, IfMissing::Create)?;
+        let mut restorer = None;
+        if after.is_none() {
+            // Nothing was left after the commit, so the entries that are stored by hash only went too.
+            counts.namespaces += 1;
+            self.get_or_create_restorer(&mut restorer, &place, &*before)?.restore_prehashed(counts)?;
+        }
+        let mut rows = Blocking(before.scan(Scan::keys(self.range()))).peekable();
+        while rows.peek().is_some() {
+            let next_keys = rows.by_ref().take(CHUNK_KEYS).map(|row| Ok(row?.key));
+            let mut chunk = next_keys.collect::<Result<Vec<_>>>()?;
+            if let Some(after) = &after {
+                remove_keys_present_in(&**after, &mut chunk)?;
+            }
+            if !chunk.is_empty() {
+                self.get_or_create_restorer(&mut restorer, &place, &*before)?.restore(&chunk, counts)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The restorer in `slot`, which is created at its first use. Creating a restorer reads all later
+    /// commits, and a namespace in which the commit has deleted nothing needs none.
+    fn get_or_create_restorer<'s, 'r>(
         &'r self,
         slot: &'s mut Option<Restorer<'r>>,
         place: &'r Place,
@@ -211,55 +320,15 @@ impl Undo<'_> {
             None => Ok(slot.insert(Restorer::new(self, place, before)?)),
         }
     }
+}
 
-    /// Restores the keys that the batch log lists as deleted.
-    fn restore_logged(&self, name: &str, before: Arc<dyn View>, counts: &mut Counts) -> Result<()> {
-        let place = self.place(name, false)?;
-        let mut restorer = None;
-        each_commit(&place, self.prefix.as_ref(), self.commit..=self.commit, &mut |changes| {
-            let deleted = changes.into_iter().filter(|change| change.value.is_none());
-            let mut keys = Vec::from_iter(deleted.map(|change| change.key));
-            keys.sort_unstable();
-            keys.dedup();
-            for keys in keys.chunks(CHUNK_KEYS) {
-                self.restorer_in(&mut restorer, &place, &*before)?.restore(keys, counts)?;
-            }
-            Ok(())
-        })
-    }
-
-    /// Restores the keys of a dropped namespace that `before` has and `after` lacks. The log lists no keys of such a
-    /// namespace.
-    fn restore_missing(
-        &self,
-        name: &str,
-        before: Arc<dyn View>,
-        after: Option<Arc<dyn View>>,
-        counts: &mut Counts,
-    ) -> Result<()> {
-        let place = self.place(name, true)?;
-        // Most commits have not touched a namespace that was dropped later.
-        let mut restorer = None;
-        if after.is_none() {
-            counts.namespaces += 1;
-            self.restorer_in(&mut restorer, &place, &*before)?.restore_prehashed(counts)?;
-        }
-        let mut rows = Blocking(before.scan(Scan::keys(self.range()))).peekable();
-        while rows.peek().is_some() {
-            let keys = rows.by_ref().take(CHUNK_KEYS).map(|row| Ok(row?.key));
-            let mut keys = keys.collect::<Result<Vec<_>>>()?;
-            if let Some(after) = &after {
-                let mut kept = BTreeSet::new();
-                each_row(&**after, &keys, Values::None, &mut |row| {
-                    kept.insert(row.key);
-                    Ok(())
-                })?;
-                keys.retain(|key| !kept.contains(key));
-            }
-            if !keys.is_empty() {
-                self.restorer_in(&mut restorer, &place, &*before)?.restore(&keys, counts)?;
-            }
-        }
+/// Removes from the ascending `keys` all keys that exist in `view`.
+fn remove_keys_present_in(view: &dyn View, keys: &mut Vec<Bytes>) -> Result<()> {
+    let mut present_keys = BTreeSet::new();
+    each_row(view, keys.as_slice(), Values::None, &mut |row| {
+        present_keys.insert(row.key);
         Ok(())
-    }
+    })?;
+    keys.retain(|key| !present_keys.contains(key));
+    Ok(())
 }

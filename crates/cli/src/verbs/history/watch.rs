@@ -1,13 +1,17 @@
-//! `watch`: prints changes, commit by commit.
+//! `watch`: prints the changes to one key, to a prefix or to all keys, commit by commit.
 //!
-//! Invariant: a commit is printed once, and only with changes to watched keys. The stream continues until the
-//! limit, or forever. Only in a directory without a writer does it end with the last commit.
+//! The watch begins at `--from`, or else at the oldest retained commit, and then waits for new commits. It
+//! prints one line for each change, or one JSON object for each commit with `--json`.
+//!
+//! Invariant: a commit is printed once, and only with its changes to watched keys. The watch continues until
+//! it has printed `--limit` commits, or forever. Only in a directory without a writer does it end with the
+//! last commit.
 
 use std::io::{self, Write};
 
 use futures_util::{FutureExt, StreamExt};
 use pentad_engine::Timestamp;
-use pentad_keyspace::{Blocking, Change, Commit, Event, WatchFilter, WatchRequest, wait};
+use pentad_keyspace::{Change, Commit, Event, WatchFilter, WatchRequest, wait};
 
 use crate::args::{Global, WatchArgs};
 use crate::error::Result;
@@ -17,57 +21,63 @@ use crate::text::escape::write_escaped;
 use crate::text::json::write_field;
 use crate::text::time::rfc3339;
 
-/// Prints the commits.
+/// Opens the watch, and prints its commits.
 pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
     let key = global.key("--key", arguments.key.as_deref())?.map(WatchFilter::Key);
     let prefix = global.key("--prefix", arguments.prefix.as_deref())?.map(WatchFilter::Prefix);
     let filter = key.or(prefix).unwrap_or_default();
-    let previous = arguments.previous;
-    session::open(global, if previous { Access::History } else { Access::Read }, |place| {
-        place.needs(!previous || place.capabilities().history, "--previous")?;
+    // `--previous` also prints the value that each key had before the commit. That needs the older versions.
+    let with_previous = arguments.previous;
+    let access = if with_previous { Access::History } else { Access::Read };
+    session::open(global, access, |place| {
+        if with_previous {
+            place.needs(place.capabilities().history, "--previous")?;
+        }
         let from = arguments.from.or(place.extent()?.oldest_commit);
-        let mut events =
-            Blocking(wait(place.watch(WatchRequest { filter, from, previous, skip_lost: false }))?);
-        let mut left = arguments.limit.unwrap_or(u64::MAX);
+        let request = WatchRequest { filter, from, previous: with_previous, skip_lost: false };
+        let mut events = wait(place.watch(request))?;
+        let mut commits_left = arguments.limit.unwrap_or(u64::MAX);
         let mut output = Output::new();
-        while left > 0 {
-            let event = match events.0.next().now_or_never() {
-                Some(event) => event,
-                // The next commit may take long to arrive.
+        while commits_left > 0 {
+            let event = match events.next().now_or_never() {
+                Some(ready_event) => ready_event,
+                // The next commit may take long to arrive, so the buffered lines go out before the wait.
                 None => {
                     output.flush()?;
-                    events.next()
+                    wait(events.next())
                 }
             };
             let Some(event) = event else { break };
             let commit = match event? {
                 Event::Commit(commit) => commit,
-                // An expiry is not a commit, and lost commits are an error.
+                // Only commits are printed. Without `skip_lost`, lost commits arrive as an error instead.
                 Event::Expired { .. } | Event::Lost(_) | Event::Progress(_) => continue,
             };
             if global.json {
-                output.with(|out| write_object(out, &commit, previous))?;
+                output.with(|out| write_object(out, &commit, with_previous))?;
             } else {
                 for change in &commit.changes {
-                    output.with(|out| write_line(out, commit.sequence, change, previous))?;
+                    output.with(|out| write_line(out, commit.sequence, change, with_previous))?;
                 }
             }
-            left -= 1;
+            commits_left -= 1;
         }
         output.finish()
     })
 }
 
-/// `sequence, put, key, value` or `sequence, delete, key`, and `was` with the previous value, separated by
-/// tabs.
+/// Writes a change as `SEQUENCE put KEY VALUE` or `SEQUENCE delete KEY`, with tabs between the fields. With
+/// `with_previous`, `was PREVIOUS` follows if the key had a value.
 fn write_line(out: &mut dyn Write, sequence: u64, change: &Change, with_previous: bool) -> io::Result<()> {
-    write!(out, "{sequence}\t{}", operation(change))?;
-    let previous = if with_previous { change.previous.as_ref() } else { None };
-    for (label, bytes) in [("\t", Some(&change.key)), ("\t", change.value.as_ref()), ("\twas\t", previous)] {
-        if let Some(bytes) = bytes {
-            out.write_all(label.as_bytes())?;
-            write_escaped(out, bytes)?;
-        }
+    write!(out, "{sequence}\t{}\t", operation(change))?;
+    write_escaped(out, &change.key)?;
+    if let Some(value) = &change.value {
+        out.write_all(b"\t")?;
+        write_escaped(out, value)?;
+    }
+    if with_previous && let Some(previous) = &change.previous {
+        out.write_all(b"\twas\t")?;
+        write_escaped(out, previous)?;
     }
     writeln!(out)
 }
@@ -76,29 +86,40 @@ fn operation(change: &Change) -> &'static str {
     if change.value.is_some() { "put" } else { "delete" }
 }
 
-/// Writes the fields one by one, so that no value is copied.
+/// Writes a commit as one line of JSON. It writes the fields one by one, so that no value is copied:
+///
+/// ```text
+/// {"changes":[{"key":"a","op":"put","value":"1"}],"sequence":7,"time":"…","time_ns":…}
+/// ```
 fn write_object(out: &mut dyn Write, commit: &Commit, with_previous: bool) -> io::Result<()> {
     let Commit { sequence, time, changes } = commit;
     out.write_all(br#"{"changes":["#)?;
-    for (at, change) in changes.iter().enumerate() {
-        out.write_all(if at == 0 { b"{" } else { b",{" })?;
-        if let Some(deadline) = change.deadline {
-            write!(out, r#""expires_ns":{deadline},"#)?;
-        }
-        write_field(out, "key", &change.key)?;
-        write!(out, r#","op":"{}""#, operation(change))?;
-        if with_previous {
+    for (index, change) in changes.iter().enumerate() {
+        if index > 0 {
             out.write_all(b",")?;
-            match &change.previous {
-                Some(previous) => write_field(out, "previous", previous)?,
-                None => out.write_all(br#""previous":null"#)?,
-            }
         }
-        if let Some(value) = &change.value {
-            out.write_all(b",")?;
-            write_field(out, "value", value)?;
-        }
-        out.write_all(b"}")?;
+        write_change_object(out, change, with_previous)?;
     }
     writeln!(out, r#"],"sequence":{sequence},"time":"{}","time_ns":{time}}}"#, rfc3339(Timestamp(*time)))
+}
+
+fn write_change_object(out: &mut dyn Write, change: &Change, with_previous: bool) -> io::Result<()> {
+    out.write_all(b"{")?;
+    if let Some(deadline) = change.deadline {
+        write!(out, r#""expires_ns":{deadline},"#)?;
+    }
+    write_field(out, "key", &change.key)?;
+    write!(out, r#","op":"{}""#, operation(change))?;
+    if with_previous {
+        out.write_all(b",")?;
+        match &change.previous {
+            Some(previous) => write_field(out, "previous", previous)?,
+            None => out.write_all(br#""previous":null"#)?,
+        }
+    }
+    if let Some(value) = &change.value {
+        out.write_all(b",")?;
+        write_field(out, "value", value)?;
+    }
+    out.write_all(b"}")
 }
