@@ -1,7 +1,13 @@
-//! Imports a simd-r-drive container.
+//! Imports a *container*: the data file of simd-r-drive, another key-value store.
 //!
-//! Invariant: a value is stored only if it passes its checksum. An older value never replaces a damaged newer
-//! one.
+//! A container stores each value under the hash of its key, and has no keys. The user can list the keys in
+//! the file of `--keys`. An entry is *named* if that file has a key with its hash. Other entries are imported
+//! under their hash.
+//!
+//! The import calls `Container::check` before it opens the store, and `Container::feed` afterwards.
+//!
+//! Invariant: a value is stored only if it passes its checksum. If the newest value of a key is damaged, no
+//! older value takes its place.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,22 +19,27 @@ use crate::interrupt;
 use crate::loader::{Loader, Position};
 use crate::progress::Progress;
 use crate::text::human::counted;
-use crate::verbs::import::feed::{Skipped, check_lengths, note};
+use crate::verbs::import::feed::{Skipped, check_key_length, note_skipped};
 use crate::verbs::import::report::Examples;
 
-/// A container and the results of its examination.
+/// A container to import. `names` and `contents` are empty until `Container::check` has run.
 #[derive(Debug)]
 pub(crate) struct Container {
+    /// The path of `file`.
     name: PathBuf,
     file: File,
+    /// The length of `file` in bytes.
     length: u64,
+    /// The file of `--keys`, with one key on each line.
     keys: Option<PathBuf>,
+    /// The keys from that file, by their hashes.
     names: Names,
+    /// The position of the newest value of each hash, and the damaged regions.
     contents: Contents,
 }
 
 impl Container {
-    /// An unexamined file of the given length. `keys` is the file with the keys.
+    /// Wraps an open container without reading it.
     pub(crate) fn new(name: PathBuf, file: File, length: u64, keys: Option<PathBuf>) -> Self {
         Self { name, file, length, keys, names: Names::default(), contents: Contents::default() }
     }
@@ -42,7 +53,8 @@ impl Container {
         self.contents.stored.iter().map(|stored| stored.length).sum()
     }
 
-    /// Reads the keys, and all of the container. `raw` says that the keys are not escaped.
+    /// Reads the file of keys, and verifies all checksums of the container. `raw` says that the keys are not
+    /// escaped.
     pub(crate) fn check(&mut self, raw: bool) -> Result<()> {
         if let Some(path) = &self.keys {
             let text = fs::read(path).map_err(|error| Failure::io("read", path, error))?;
@@ -60,7 +72,8 @@ impl Container {
         Ok(())
     }
 
-    /// Passes every entry to the loader, in write order.
+    /// Passes every intact entry to the loader, which commits it, in the order of the container. Each key is
+    /// also offered to the `examples` of the final report.
     pub(crate) fn feed(
         &self,
         loader: &mut Loader<'_>,
@@ -69,28 +82,31 @@ impl Container {
     ) -> Result<Skipped> {
         let Self { names, contents, .. } = self;
         let is_named = |hash| names.get(hash).is_some();
-        let named = contents.stored.iter().filter(|stored| is_named(stored.hash)).count();
-        let unnamed = (contents.stored.len() - named) as u64;
+        let named_intact = contents.stored.iter().filter(|stored| is_named(stored.hash)).count();
+        let unnamed = (contents.stored.len() - named_intact) as u64;
         let mut skipped = Skipped { unnamed, ..Skipped::default() };
         for fault in contents.faults(|hash| names.shown(hash)) {
-            note(progress, &mut skipped.damaged, "damaged region", &fault);
+            note_skipped(progress, &mut skipped.damaged, "damaged region", &fault);
         }
+
         loader.begin();
         for stored in &contents.stored {
             interrupt::check()?;
             let key = names.get(stored.hash);
             if let Some(key) = key {
-                check_lengths(key.len(), 0).map_err(Failure::Input)?;
+                check_key_length(key).map_err(Failure::Input)?;
                 examples.offer(key);
             }
+            // Staging reads the value, and uploads it to the store if it is long.
             let staged = loader.stage(&mut stored.open(&self.file), progress)?;
-            let staged = staged.or_fail(|error| input::failure(&self.name, error))?;
-            loader.add_hashed(stored.hash, key, staged, Position::Byte(stored.offset + stored.length))?;
+            let value = staged.or_fail(|error| input::failure(&self.name, error))?;
+            loader.add_hashed(stored.hash, key, value, Position::Byte(stored.offset + stored.length))?;
         }
-        let unused =
-            names.len() - named - contents.damaged.iter().filter(|(hash, _)| is_named(*hash)).count();
-        if unused > 0 {
-            let keys = counted(unused as u64, "key", "keys");
+
+        let named_damaged = contents.damaged.iter().filter(|(hash, _offset)| is_named(*hash)).count();
+        let unused_keys = names.len() - named_intact - named_damaged;
+        if unused_keys > 0 {
+            let keys = counted(unused_keys as u64, "key", "keys");
             progress.note(&format!("the container has no value for {keys} from the --keys file"));
         }
         Ok(skipped)

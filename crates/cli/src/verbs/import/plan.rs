@@ -1,8 +1,20 @@
-//! Decides how to read the rows of an input, before anything is stored.
+//! Decides how to read the rows of an import, before anything is stored.
 //!
-//! Invariant: a file is first read to its end, so a refused row leaves the store unchanged. Of a pipe, only
-//! the beginning is examined. If a later row is refused, the rows before it are in the store, and the message
-//! says so.
+//! The user's `RowOptions` leave some questions open: the encoding, the separator, whether there is a
+//! header, and what quotes mean. A `Plan` answers them, and is found in up to three steps:
+//!
+//! 1. The first `START_BYTES` of the input suggest a first plan.
+//! 2. A dry run reads all rows by that plan, and stores nothing.
+//! 3. If the dry run shows that the plan does not fit, other plans get a dry run: one with another meaning of
+//!    quotes, one without the guessed header, and one for binary data.
+//!
+//! A pipe cannot be read twice, so it keeps the first plan, unless step 1 has seen all of it.
+//!
+//! Tsv has two readings. With *raw tabs*, the first tab of a line ends the key, and the rest is the value.
+//! With a header or with chosen columns, tsv is a *table* of any width, and is read like csv.
+//!
+//! Invariant: a file is first read to its end, so a refused row leaves the store unchanged. If a later row of
+//! a pipe is refused, the rows before it are in the store, and the message says so.
 
 use std::io::{self, BufRead, Read as _};
 use std::path::Path;
@@ -18,7 +30,7 @@ use crate::formats::{
 use crate::input;
 use crate::interrupt;
 use crate::text::human::count;
-use crate::verbs::import::feed::{check_lengths, malformed};
+use crate::verbs::import::feed::{check_row_lengths, row_failure};
 use crate::verbs::import::file::RowFile;
 use crate::verbs::import::remarks::Remarks;
 
@@ -29,84 +41,87 @@ pub(crate) const START_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(crate) struct RowOptions {
     pub(crate) format: Format,
+    /// The variations of the format, such as escapes and a header. `dialect.text` is off with `--exact`,
+    /// which takes all bytes unchanged.
     pub(crate) dialect: Dialect,
+    /// The columns that the user has chosen for the key and the value, if any.
     pub(crate) choice: Choice,
+    /// `None` if the separator of csv is to be guessed.
     pub(crate) separator: Option<u8>,
+    /// `None` if the user has not named the encoding.
     pub(crate) encoding: Option<&'static Encoding>,
 }
 
-/// How to read the rows.
+/// How to read the rows: the user's options, completed by guesses.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     format: Format,
     dialect: Dialect,
     choice: Choice,
+    /// The encoding and the line ends of the input. `Coding::EXACT` converts nothing.
     coding: Coding,
-    /// The user said whether there is a header.
+    /// Whether the user has said that there is a header, or that there is none.
     is_header_settled: bool,
-    /// A note to print after the import.
+    /// A note on a guess of this plan, to print after the import.
     pub(crate) note: Option<String>,
 }
 
-/// The result of reading all rows by one plan.
+/// The findings of a dry run that has read all rows.
 #[derive(Default)]
 struct Survey {
     rows: u64,
-    /// Some rows have the quotes of a spreadsheet.
-    has_enclosed: bool,
+    /// Whether a row has quotes around a field, as a spreadsheet writes them.
+    has_spreadsheet_quotes: bool,
 }
 
 impl RowOptions {
-    /// Reads `file` to its end, and decides how to read it again.
+    /// Reads `file` to its end, and decides how to read it again. `name` names the input in messages.
     pub(super) fn plan_file(&self, name: &Path, file: &RowFile<'_>) -> Result<Plan> {
         let reopen = || file.contents();
         let mut start = Vec::new();
         let read = reopen().take(START_BYTES as u64).read_to_end(&mut start);
         read.map_err(|error| input::failure(name, error))?;
-        self.checked_plan(name, &start, start.len() < START_BYTES, &reopen)
+        let is_whole = start.len() < START_BYTES;
+        let first_plan = self.first_plan(name, &start, is_whole)?;
+        self.check_or_replace(first_plan, name, &reopen)
     }
 
     /// Decides how to read an input that begins with `start`. `is_whole` says whether `start` is the whole
     /// input.
     pub(crate) fn plan_stream(&self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
-        if is_whole {
-            self.checked_plan(name, start, true, &|| start)
-        } else {
-            self.first_plan(name, start, false)
-        }
+        let first_plan = self.first_plan(name, start, is_whole)?;
+        if is_whole { self.check_or_replace(first_plan, name, &|| start) } else { Ok(first_plan) }
     }
 
-    /// The plan that the beginning suggests.
+    /// Guesses a plan from `start`, the beginning of the input.
     fn first_plan(&self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
         let Self { format, mut dialect, .. } = *self;
-        let refused = |what: String| Failure::Input(format!("cannot import {}: {what}", name.display()));
-        let mut coding = Coding::EXACT;
-        if dialect.text {
-            coding = Coding::find(start, is_whole, self.encoding).map_err(refused)?;
-        }
-        let text = || {
-            let mut text = Vec::new();
-            // An error here means a character cut at the end, or a wrong encoding. It shows again when the
-            // rows are read.
-            let _cut = Decoded::new(start, coding).read_to_end(&mut text);
-            text
-        };
         let choice = self.choice.clone();
+        let refused = |what: String| Failure::Input(format!("cannot import {}: {what}", name.display()));
+
+        let coding = if dialect.text {
+            Coding::find(start, is_whole, self.encoding).map_err(refused)?
+        } else {
+            Coding::EXACT
+        };
         if let Some(separator) = self.separator {
             dialect.separator = separator;
         } else if dialect.text && format == Format::Csv {
-            dialect.separator = separator(&text(), is_whole, choice.is_made()).map_err(refused)?;
+            dialect.separator =
+                separator(&decode(start, coding), is_whole, choice.is_made()).map_err(refused)?;
         }
-        dialect.members = format == Format::Json && !choice.is_made() && is_object_of_entries(&text());
+
+        // A JSON input may be one object, whose members are the entries.
+        let may_be_one_object = format == Format::Json && !choice.is_made();
+        dialect.members = may_be_one_object && is_object_of_entries(&decode(start, coding));
         let note =
             dialect.members.then(|| "the input is one object, so each member became an entry".to_owned());
         let mut plan =
             Plan { format, dialect, choice, coding, is_header_settled: dialect.header.is_some(), note };
-        if plan.has_raw_tabs()
-            && plan.guesses_quotes()
-            && !plan.is_header_settled
-            && begins_with_header(&text(), is_whole)
-        {
+
+        // A guessed header turns tsv with raw tabs into a table.
+        let may_guess_header = plan.has_raw_tabs() && plan.is_plain_text_tsv() && !plan.is_header_settled;
+        if may_guess_header && begins_with_header(&decode(start, coding), is_whole) {
             plan.dialect.header = Some(true);
             plan.note =
                 Some("left out the column names in the first row; --no-header imports them".to_owned());
@@ -114,51 +129,44 @@ impl RowOptions {
         Ok(plan)
     }
 
-    /// Finds a plan that can read all rows. `reopen` returns the input from its first byte.
-    ///
-    /// It tries the first plan, and then the plans that its errors suggest: another meaning of quotes, no header, and binary
-    /// data.
-    fn checked_plan<R: BufRead>(
-        &self,
-        name: &Path,
-        start: &[u8],
-        is_whole: bool,
-        reopen: &dyn Fn() -> R,
-    ) -> Result<Plan> {
-        let plan = self.first_plan(name, start, is_whole)?;
-        let checked = plan.check(reopen());
-        if let Some(better) = plan.with_other_quoting(&checked, reopen) {
-            return Ok(better);
+    /// Gives the first `plan` a dry run. Returns that plan, or another plan that fits the input better.
+    /// `reopen` returns the input from its first byte.
+    fn check_or_replace<R: BufRead>(&self, plan: Plan, name: &Path, reopen: &dyn Fn() -> R) -> Result<Plan> {
+        let dry_run = plan.dry_run(reopen());
+        if let Some(requoted_plan) = plan.with_other_quoting(&dry_run, reopen) {
+            return Ok(requoted_plan);
         }
-        // Below a header that was only guessed, the rows may still be keys and values with tabs.
-        if plan.dialect.header != self.dialect.header
-            && let Err(RowError::Malformed { line, what }) = &checked
-        {
+        let Err(error) = dry_run else { return Ok(plan) };
+
+        // If the header was only guessed, the input may have raw tabs after all.
+        let is_header_guessed = plan.dialect.header != self.dialect.header;
+        if is_header_guessed && let RowError::Malformed { line, what } = &error {
             let note = format!(
                 "line {} does not fit a table ({what}), so the first tab ended each key",
                 count(*line)
             );
-            let raw = Plan { dialect: self.dialect, note: Some(note), ..plan.clone() };
-            if raw.check(reopen()).is_ok() {
-                return Ok(raw);
+            let raw_tabs_plan = Plan { dialect: self.dialect, note: Some(note), ..plan.clone() };
+            if raw_tabs_plan.dry_run(reopen()).is_ok() {
+                return Ok(raw_tabs_plan);
             }
         }
-        match checked.err() {
-            None => Ok(plan),
-            Some(RowError::NotText { line, .. })
-                if self.may_be_bytes() && has_control_bytes(reopen(), name)? =>
-            {
-                let dialect = Dialect { header: self.dialect.header, ..plan.dialect };
-                let exact = Plan { dialect, ..plan }.exact(line);
-                exact.check(reopen()).map_err(|error| failure(name, error))?;
-                Ok(exact)
-            }
-            Some(error) => Err(failure(name, error)),
+
+        // Bytes that are not UTF-8 may be text in another encoding. Control bytes show that they are binary.
+        if let RowError::NotText { line, .. } = &error
+            && self.may_be_binary()
+            && has_control_bytes(reopen(), name)?
+        {
+            let without_guessed_header = Dialect { header: self.dialect.header, ..plan.dialect };
+            let binary_plan = Plan { dialect: without_guessed_header, ..plan }.for_binary_data(*line);
+            binary_plan.dry_run(reopen()).map_err(|error| row_failure(name, error))?;
+            return Ok(binary_plan);
         }
+        Err(row_failure(name, error))
     }
 
-    /// Whether the rows may contain bytes that are not text.
-    fn may_be_bytes(&self) -> bool {
+    /// Whether the rows may contain bytes that are not text. JSON is text, and so is an input whose encoding
+    /// the user has named.
+    fn may_be_binary(&self) -> bool {
         self.encoding.is_none() && !matches!(self.format, Format::Jsonl | Format::Json)
     }
 }
@@ -170,10 +178,10 @@ impl Plan {
             .ok_or_else(|| Failure::Usage(format!("{} has no rows", self.format.name())))
     }
 
-    /// Collects remarks on the rows.
+    /// Creates the collector of notes on the rows that this plan reads.
     pub(crate) fn remarks(&self) -> Remarks {
-        let format =
-            if self.format == Format::Tsv && !self.has_raw_tabs() { Format::Csv } else { self.format };
+        let is_read_like_csv = self.format == Format::Tsv && !self.has_raw_tabs();
+        let format = if is_read_like_csv { Format::Csv } else { self.format };
         Remarks::new(format, self.dialect, &self.choice, self.is_header_settled)
     }
 
@@ -182,62 +190,57 @@ impl Plan {
         self.format == Format::Tsv && !self.choice.is_made() && self.dialect.header != Some(true)
     }
 
-    /// Whether quotes may either enclose fields or be text.
-    fn guesses_quotes(&self) -> bool {
+    /// Whether the rows are tsv, without `--exact` and `--escaped`. Quotes may then either enclose fields or
+    /// be text.
+    fn is_plain_text_tsv(&self) -> bool {
         self.format == Format::Tsv && self.dialect.text && !self.dialect.escaped
     }
 
-    /// A plan whose meaning of quotes fits the input better. `checked` is the result of this plan.
+    /// Looks for a plan whose meaning of quotes fits the input better. `dry_run` is the result of this plan.
     fn with_other_quoting<R: BufRead>(
         &self,
-        checked: &Result<Survey, RowError>,
+        dry_run: &Result<Survey, RowError>,
         reopen: &dyn Fn() -> R,
     ) -> Option<Self> {
-        if !self.guesses_quotes() {
+        if !self.is_plain_text_tsv() {
             return None;
         }
-        let rows_min = match (checked, self.has_raw_tabs()) {
-            (Err(RowError::Malformed { .. }), false) => {
-                let with = |quoting| Self { dialect: Dialect { quoting, ..self.dialect }, ..self.clone() };
-                let mut candidates = [Quoting::Literal, Quoting::WithTabs].into_iter().map(with);
-                return candidates.find(|plan| plan.check(reopen()).is_ok());
+        match dry_run {
+            Err(RowError::Malformed { .. }) if !self.has_raw_tabs() => self.table_with_other_quoting(reopen),
+            // A line without a tab may continue a quoted field, so any number of rows will do.
+            Err(RowError::Malformed { .. }) => self.with_spreadsheet_quotes(0, reopen),
+            // Every line is a valid row, so quotes must not join lines: the number of rows must not fall.
+            Ok(survey) if self.has_raw_tabs() && survey.has_spreadsheet_quotes => {
+                self.with_spreadsheet_quotes(survey.rows, reopen)
             }
-            (Err(RowError::Malformed { .. }), true) => 0,
-            // Every line is a valid row, so quotes must not join lines.
-            (Ok(Survey { rows, has_enclosed: true }), true) => *rows,
-            _ => return None,
-        };
-        let enclosed = self.enclosed();
-        let fits = enclosed.check(reopen()).is_ok_and(|survey| survey.rows >= rows_min);
-        fits.then_some(enclosed)
-    }
-
-    /// Reads all rows without storing them.
-    fn check<R: BufRead>(&self, input: R) -> Result<Survey, RowError> {
-        let mut rows =
-            self.reader(input).map_err(|failure| RowError::Io(io::Error::other(failure.to_string())))?;
-        let mut survey = Survey::default();
-        while let Some(row) = rows.next_row()? {
-            if interrupt::requested() {
-                return Err(RowError::Io(io::Error::other("interrupted")));
-            }
-            check_lengths(row.key.len(), row.value.len())
-                .map_err(|what| RowError::Malformed { line: row.line, what })?;
-            survey.rows += 1;
-            survey.has_enclosed |= is_enclosed(&row.key, &row.value);
+            _ => None,
         }
-        Ok(survey)
     }
 
-    /// The plan for tab-separated fields that a spreadsheet has quoted.
-    fn enclosed(&self) -> Self {
+    /// For a table that has failed its dry run: tries quotes as plain text, and then quotes that may enclose
+    /// tabs. Returns the first plan that reads all rows.
+    fn table_with_other_quoting<R: BufRead>(&self, reopen: &dyn Fn() -> R) -> Option<Self> {
+        for quoting in [Quoting::Literal, Quoting::WithTabs] {
+            let plan = Self { dialect: Dialect { quoting, ..self.dialect }, ..self.clone() };
+            if plan.dry_run(reopen()).is_ok() {
+                return Some(plan);
+            }
+        }
+        None
+    }
+
+    /// For raw tabs: tries the input as csv with tabs as separators, which removes a spreadsheet's quotes.
+    /// Returns that plan if it reads the whole input, and finds at least `rows_min` rows.
+    fn with_spreadsheet_quotes<R: BufRead>(&self, rows_min: u64, reopen: &dyn Fn() -> R) -> Option<Self> {
         let dialect = Dialect { separator: b'\t', header: Some(false), ..self.dialect };
         let note = "quotes around fields were removed, because spreadsheets add them; --exact keeps them";
-        Self { format: Format::Csv, dialect, note: Some(note.to_owned()), ..self.clone() }
+        let plan = Self { format: Format::Csv, dialect, note: Some(note.to_owned()), ..self.clone() };
+        let fits = plan.dry_run(reopen()).is_ok_and(|survey| survey.rows >= rows_min);
+        fits.then_some(plan)
     }
 
-    /// The plan for binary rows, the first of which is on `line`.
-    fn exact(&self, line: u64) -> Self {
+    /// The plan that takes all bytes unchanged, for an input whose first binary row is on `line`.
+    fn for_binary_data(&self, line: u64) -> Self {
         let dialect = Dialect { text: false, ..self.dialect };
         let note = format!(
             "the input contains binary data, first on line {}, so all of it was read as with --exact",
@@ -245,10 +248,28 @@ impl Plan {
         );
         Self { dialect, coding: Coding::EXACT, note: Some(note), ..self.clone() }
     }
+
+    /// Reads and checks all rows without storing them.
+    fn dry_run<R: BufRead>(&self, input: R) -> Result<Survey, RowError> {
+        let mut rows =
+            self.reader(input).map_err(|failure| RowError::Io(io::Error::other(failure.to_string())))?;
+        let mut survey = Survey::default();
+        while let Some(row) = rows.next_row()? {
+            if interrupt::requested() {
+                return Err(RowError::Io(io::Error::other("interrupted")));
+            }
+            check_row_lengths(&row).map_err(|what| RowError::Malformed { line: row.line, what })?;
+            survey.rows += 1;
+            survey.has_spreadsheet_quotes |= is_enclosed(&row.key, &row.value);
+        }
+        Ok(survey)
+    }
 }
 
-/// Whether an import of text with the options `read` finds the rows that were written with `written`. `start`
-/// is the beginning of the output, and its first `rows_bytes` bytes are complete rows.
+/// For the warnings of `export`: whether an import without `--exact` would find the exported entries.
+///
+/// The export has used the dialect `written`, and the import would begin its guesses with the dialect `read`.
+/// `start` is the beginning of the export, and its first `rows_bytes` bytes are complete rows.
 pub(crate) fn reads_as_written(
     format: Format,
     written: Dialect,
@@ -256,24 +277,35 @@ pub(crate) fn reads_as_written(
     start: &[u8],
     rows_bytes: usize,
 ) -> bool {
-    let choice = Choice::default();
-    let entries = |dialect| {
-        let mut rows = reader(format, dialect, &choice, &start[..rows_bytes])?;
-        let entries = std::iter::from_fn(|| rows.next_row().transpose());
-        entries.map(|row| row.ok().map(|row| (row.key, row.value))).collect::<Option<Vec<_>>>()
-    };
     let dialect = Dialect { text: true, ..read };
     let options = RowOptions { format, dialect, choice: Choice::default(), separator: None, encoding: None };
-    options
-        .first_plan(Path::new(""), start, start.len() < START_BYTES)
-        .is_ok_and(|plan| plan.coding == Coding::EXACT && entries(plan.dialect) == entries(written))
+    let is_whole = start.len() < START_BYTES;
+    let Ok(plan) = options.first_plan(Path::new(""), start, is_whole) else { return false };
+    // A conversion of the encoding or of the line ends would change the bytes.
+    if plan.coding != Coding::EXACT {
+        return false;
+    }
+    let complete_rows = &start[..rows_bytes];
+    entries_in(complete_rows, format, plan.dialect) == entries_in(complete_rows, format, written)
 }
 
-pub(super) fn failure(name: &Path, error: RowError) -> Failure {
-    match error {
-        RowError::Io(error) => input::failure(name, error),
-        RowError::Malformed { line, what } | RowError::NotText { line, what } => malformed(name, line, &what),
+/// Reads the key and the value of each row in `input`. `None` if a row cannot be read.
+fn entries_in(input: &[u8], format: Format, dialect: Dialect) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
+    let mut rows = reader(format, dialect, &Choice::default(), input)?;
+    let mut entries = Vec::new();
+    while let Some(row) = rows.next_row().ok()? {
+        entries.push((row.key, row.value));
     }
+    Some(entries)
+}
+
+/// Converts the beginning of an input to UTF-8, as far as that is possible.
+fn decode(start: &[u8], coding: Coding) -> Vec<u8> {
+    let mut text = Vec::new();
+    // An error here means a character cut at the end, or a wrong encoding. A wrong encoding fails again when
+    // the rows are read.
+    let _cut = Decoded::new(start, coding).read_to_end(&mut text);
+    text
 }
 
 /// Whether the input has control characters that do not occur in text.
@@ -283,6 +315,7 @@ fn has_control_bytes(mut input: impl BufRead, name: &Path) -> Result<bool> {
         if chunk.is_empty() {
             return Ok(false);
         }
+        // These are all bytes below the space, except white space (0x09 to 0x0d) and escape (0x1b).
         if chunk.iter().any(|byte| matches!(byte, 0..=8 | 0x0e..=0x1a | 0x1c..=0x1f)) {
             return Ok(true);
         }

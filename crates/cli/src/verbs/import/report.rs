@@ -1,4 +1,8 @@
 //! The final report of an import: its result, and commands to try next.
+//!
+//! During the import, `Examples` picks a few of the imported keys. Afterwards `lines` formats the report
+//! for people, with three example commands that use those keys. With `--json`, `object` formats the counts
+//! for programs instead.
 
 use std::time::Duration;
 
@@ -10,82 +14,111 @@ use crate::text::human;
 use crate::text::json::insert_bytes;
 use crate::verbs::import::feed::Skipped;
 
-/// The target of the import, as named on the command line.
+/// A longer key is not taken for the name of a readme file.
+const README_KEY_BYTES_MAX: usize = 16;
+
+/// The store that got the entries, as the user named it on the command line.
 #[derive(Clone, Debug)]
 pub(crate) struct Destination {
+    /// `--store` or `--endpoints`.
     pub(crate) option: &'static str,
+    /// The value of that option.
     pub(crate) name: String,
-    /// The option that names its encryption key.
+    /// The option that names the encryption key of the store, with its value.
     pub(crate) key_option: Option<String>,
+}
+
+impl Destination {
+    /// The options with which another command reaches this store, quoted for a shell.
+    fn shell_options(&self) -> String {
+        let mut options = vec![format!("{} {}", self.option, shell_word(&self.name))];
+        options.extend(self.key_option.clone());
+        options.join(" ")
+    }
 }
 
 /// Keys of this import to use in example commands.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Examples {
+    /// The first key.
     first: Option<Vec<u8>>,
-    /// A readme, which people look for first.
+    /// The key of a readme file, which people look for first.
     readme: Option<Vec<u8>>,
-    /// A key of several parts, whose first part is a useful prefix.
-    parts: Option<Vec<u8>>,
-    /// The table that got the rows.
+    /// A key of several parts, such as `crates/cli`, whose first part is a useful prefix.
+    with_prefix: Option<Vec<u8>>,
+    /// The typed table that got the rows.
     pub(super) table: Option<String>,
 }
 
 impl Examples {
-    /// Considers a key for the examples.
+    /// Considers an imported key for the examples.
     pub(crate) fn offer(&mut self, key: &[u8]) {
         if self.first.is_none() {
             self.first = Some(key.to_vec());
         }
-        if self.readme.is_none() && key.len() <= 16 && key.to_ascii_lowercase().starts_with(b"readme") {
+        if self.readme.is_none() && is_readme(key) {
             self.readme = Some(key.to_vec());
         }
-        let hidden = |key: &Vec<u8>| key.starts_with(b".");
-        if self.parts.as_ref().is_none_or(hidden) && prefix_length(key).is_some() {
-            self.parts = Some(key.to_vec());
+        // A hidden directory such as `.cargo/` is a poor example, so a later key replaces it.
+        let needs_prefix = self.with_prefix.as_ref().is_none_or(|chosen| chosen.starts_with(b"."));
+        if needs_prefix && prefix_length(key).is_some() {
+            self.with_prefix = Some(key.to_vec());
         }
     }
 
-    /// Three example commands for the target. `program` is the name by which this command was called.
-    fn commands(&self, program: &str, place: &str) -> [String; 3] {
+    /// Three example commands. `program` is the name by which this command was called, and `store_options`
+    /// name the store.
+    fn commands(&self, program: &str, store_options: &str) -> [String; 3] {
+        self.verbs().map(|verb| format!("{program} {store_options} {verb}"))
+    }
+
+    /// The verbs of the example commands, with their arguments.
+    fn verbs(&self) -> [String; 3] {
         if let Some(table) = &self.table {
             let scan = format!("scan {} --limit 10", shell_option("--table", table.as_ref()));
-            return [&scan, "tables", "stats"].map(|verb| format!("{program} {place} {verb}"));
+            return [scan, "tables".to_owned(), "stats".to_owned()];
         }
         let Some(first) = &self.first else {
-            return ["put hello world", "get hello", "stats"].map(|verb| format!("{program} {place} {verb}"));
+            // The import has offered no key, so the examples begin by storing one.
+            return ["put hello world", "get hello", "stats"].map(str::to_owned);
         };
-        let key = shell_key(self.readme.as_ref().unwrap_or(first));
-        let scan = match &self.parts {
+        let get = format!("get {}", shell_key(self.readme.as_ref().unwrap_or(first)));
+        let scan = match &self.with_prefix {
             Some(key) => {
                 let prefix = &key[..prefix_length(key).unwrap_or(key.len())];
                 format!("scan --keys --prefix {}", shell_key(prefix))
             }
             None => format!("scan --from {} --limit 10", shell_key(first)),
         };
-        [format!("get {key}"), scan, "stats".to_owned()].map(|verb| format!("{program} {place} {verb}"))
+        [get, scan, "stats".to_owned()]
     }
 }
 
-/// The length of the first part of a key, up to and including a `/` or `:`.
-fn prefix_length(key: &[u8]) -> Option<usize> {
-    let at = key.iter().position(|byte| b"/:".contains(byte))?;
-    (at > 0 && at + 1 < key.len()).then_some(at + 1)
+fn is_readme(key: &[u8]) -> bool {
+    key.len() <= README_KEY_BYTES_MAX && key.to_ascii_lowercase().starts_with(b"readme")
 }
 
-/// The report for people, as lines.
+/// The length of the first part of a key, up to and including its first `/` or `:`. `None` if the key has no
+/// such separator, or if that separator is its first or last byte.
+fn prefix_length(key: &[u8]) -> Option<usize> {
+    let separator_at = key.iter().position(|byte| b"/:".contains(byte))?;
+    let length = separator_at + 1;
+    (separator_at > 0 && length < key.len()).then_some(length)
+}
+
+/// The report for people, as lines. `time` is the duration of the import.
 pub(crate) fn lines(
     loaded: &Loaded,
     skipped: Skipped,
     time: Duration,
-    place: &Destination,
+    destination: &Destination,
     examples: &Examples,
 ) -> Vec<String> {
     let mut lines = vec![format!(
         "imported {} ({}) into {} in {}: {} entries/s, {}/s",
         human::counted(loaded.entries, "entry", "entries"),
         human::bytes(loaded.bytes),
-        place.name,
+        destination.name,
         human::duration(time),
         human::count(human::per_second(loaded.entries, time)),
         human::bytes(human::per_second(loaded.bytes, time)),
@@ -107,15 +140,14 @@ pub(crate) fn lines(
     }
     lines.push(String::new());
     lines.push("try next:".to_owned());
-    let mut options = vec![format!("{} {}", place.option, shell_word(&place.name))];
-    options.extend(place.key_option.clone());
-    let place = options.join(" ");
-    lines.extend(examples.commands(&program(), &place).map(|command| format!("  {command}")));
+    for command in examples.commands(&program(), &destination.shell_options()) {
+        lines.push(format!("  {command}"));
+    }
     lines
 }
 
 /// The report for programs.
-pub(crate) fn object(loaded: &Loaded, skipped: Skipped, time: Duration, place: &Destination) -> Value {
+pub(crate) fn object(loaded: &Loaded, skipped: Skipped, time: Duration, destination: &Destination) -> Value {
     let mut object = Map::new();
     object.insert("imported".to_owned(), loaded.entries.into());
     object.insert("bytes".to_owned(), loaded.bytes.into());
@@ -128,7 +160,7 @@ pub(crate) fn object(loaded: &Loaded, skipped: Skipped, time: Duration, place: &
     object.insert("unreadable".to_owned(), skipped.unreadable.into());
     object.insert("damaged".to_owned(), skipped.damaged.into());
     object.insert("unnamed".to_owned(), skipped.unnamed.into());
-    insert_bytes(&mut object, "store", place.name.as_bytes());
+    insert_bytes(&mut object, "store", destination.name.as_bytes());
     object.into()
 }
 
@@ -136,6 +168,7 @@ pub(crate) fn object(loaded: &Loaded, skipped: Skipped, time: Duration, place: &
 mod tests {
     use super::*;
 
+    /// The example commands after an import of `keys` into the store `s`.
     fn commands(keys: &[&str]) -> [String; 3] {
         let mut examples = Examples::default();
         for key in keys {

@@ -1,9 +1,19 @@
-//! The steps of an import: examine the source, open the store, load, sync, close, report.
+//! `import`: the steps of an import, in order.
+//!
+//! 1. `Source::find` classifies the input. It is a directory tree, *rows* (csv, JSON and the like) in a
+//!    file or a pipe, or a *container*, which is the data file of simd-r-drive.
+//! 2. `check_source` reads a file of rows or a container to its end. For rows this yields a `Plan`, which
+//!    says how to parse them.
+//! 3. The store is opened. `load` feeds the entries to a `Loader`, which commits and syncs them.
+//! 4. The store is closed, and `conclude` prints the report.
+//!
+//! If the input is the URL of another store, `from_store` copies its entries instead.
 //!
 //! Invariants: a file is read to its end, and all its rows or checksums are verified, before the store is
 //! opened. A pipe is read only after the store is open, and so locked. However the import ends, everything
 //! that was completely read before is imported, and the message says how far that is.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use pentad_engine::Alignment;
@@ -22,17 +32,24 @@ use crate::real_path::real_path;
 use crate::session::{Access, Session};
 use crate::text::human;
 use crate::verbs::copy::{copy_entries, copy_key_types, forget_empty_tables};
-use crate::verbs::import::feed::{Skipped, feed_rows, feed_tree, stored_row};
+use crate::verbs::import::feed::{Skipped, feed_rows, feed_tree, row_failure, stored_row};
 use crate::verbs::import::file::RowFile;
-use crate::verbs::import::plan::{self, Plan, START_BYTES};
+use crate::verbs::import::plan::{Plan, RowOptions, START_BYTES};
 use crate::verbs::import::report::{self, Examples};
 use crate::verbs::import::source::Source;
 use crate::verbs::keys::tables::TableRows;
 
-/// How long to wait for the beginning of a pipe after its first bytes.
+/// How long to wait for a slow pipe to deliver `START_BYTES`. Its plan is then guessed from fewer bytes.
 const LOOK_AHEAD_MAX: Duration = Duration::from_millis(250);
 
-/// Imports a path.
+/// A source that has passed `check_source`.
+struct CheckedSource {
+    source: Source,
+    /// The plan for a file of rows. A pipe gets its plan later, and the other sources need none.
+    plan: Option<Plan>,
+}
+
+/// Imports the path or the URL in the arguments.
 pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
     if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::resolve(&arguments.path)? {
         return from_store(global, arguments, address);
@@ -43,14 +60,15 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
     let plan = check_source(global, &mut source)
         .map_err(|failure| failure.after("nothing was imported".to_owned()))?;
     let mut examples = Examples::default();
-    // Programs of simd-r-drive cast values to typed slices, and rely on its 64 bytes.
-    let alignment = matches!(source, Source::Container(_)).then_some(Alignment::CacheLine);
-    let target = arguments.alignment.apply(target(global)?, alignment)?;
+    // simd-r-drive aligns values to 64 bytes, and its programs rely on that to cast values to typed slices.
+    let source_alignment = matches!(source, Source::Container(_)).then_some(Alignment::CacheLine);
+    let target = arguments.alignment.apply(target_session(global)?, source_alignment)?;
     let imported = target.open(arguments.table.access(), |place| {
         if let Some(directory) = place.directory() {
             source.check_outside(&real_path(directory)?)?;
         }
-        let (loaded, skipped) = load(global, arguments, (source, plan), place, &mut examples)?;
+        let (loaded, skipped) =
+            load(global, arguments, CheckedSource { source, plan }, place, &mut examples)?;
         Ok((loaded, skipped, destination_of(global, place)))
     });
     let (loaded, skipped, destination) = imported.map_err(TableArgs::explain)?;
@@ -62,9 +80,12 @@ fn check_source(global: &Global, source: &mut Source) -> Result<Option<Plan>> {
     match source {
         Source::Rows { name, origin: Origin::File(file), length, gzip, options } => {
             let progress = Progress::new("checking", *length);
-            let plan = RowFile::new(name, file, *gzip, &progress).and_then(|file| {
-                *length = file.check_gzip(name)?.or(*length);
-                options.plan_file(name, &file)
+            let plan = RowFile::new(name, file, *gzip, &progress).and_then(|row_file| {
+                // The progress bar of the import counts the unpacked bytes of a gzip file.
+                if let Some(unpacked_length) = row_file.check_gzip(name)? {
+                    *length = Some(unpacked_length);
+                }
+                options.plan_file(name, &row_file)
             });
             progress.clear();
             plan.map(Some)
@@ -73,81 +94,112 @@ fn check_source(global: &Global, source: &mut Source) -> Result<Option<Plan>> {
             container.check(global.raw)?;
             Ok(None)
         }
-        _ => Ok(None),
+        // A tree and a pipe are not checked in advance.
+        Source::Tree(_) | Source::Rows { .. } => Ok(None),
     }
 }
 
-/// Imports a cluster or a store on object storage. It is opened first, so that a wrong URL creates nothing.
+/// Imports a cluster or a store on object storage. That source is opened before the target, so that a wrong
+/// URL creates nothing.
 fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Result<()> {
-    let ImportArgs {
-        format: None,
-        all: false,
-        escaped: false,
-        header: false,
-        no_header: false,
-        separator: None,
-        encoding: None,
-        exact: false,
-        keys: None,
-        key: None,
-        value: None,
-        row_as_json: false,
-        formulas_as_text: false,
-        table: TableArgs { name: None, .. },
-        ..
-    } = arguments
-    else {
+    if has_format_options(arguments) {
         return Err(Failure::Usage("a URL names a store, so format options do not apply".to_owned()));
-    };
+    }
     interrupt::watch()?;
     let begun = Instant::now();
     let mut examples = Examples::default();
+    // `--namespace` concerns only the target.
     let source = Session { namespace: None, ..Session::new(global, address) };
-    let ((loaded, _), destination) = source.open(Access::Read, |from| {
+    let (loaded, destination) = source.open(Access::Read, |from| {
+        // This opens the view of the source that the whole copy reads.
         from.held()?;
         warn_of_namespaces(from);
-        arguments.alignment.apply(target(global)?, None)?.open(Access::Create, |into| {
-            copy_key_types(from, into, &[])?;
-            let mut loader = Loader::new(into, arguments.batch, global.json.then(Output::new));
-            let progress = Progress::new("copying", None);
-            let fed = copy_entries(from, &mut loader, &progress, &mut |row| {
-                examples.offer(&row.key);
-                true
-            });
-            progress.clear();
-            Ok((loader.finish(fed)?, destination_of(global, into)))
+        let source_alignment = None;
+        let target = arguments.alignment.apply(target_session(global)?, source_alignment)?;
+        target.open(Access::Create, |into| {
+            let loaded = copy_main_keyspace(global, arguments, from, into, &mut examples)?;
+            Ok((loaded, destination_of(global, into)))
         })
     })?;
     conclude(global, &loaded, Skipped::default(), begun.elapsed(), &destination, &examples)
 }
 
-/// An import reads only the main keyspace of a store, and goes on even if it cannot list the others.
+/// Whether the user has given an option that describes the format of a file.
+fn has_format_options(arguments: &ImportArgs) -> bool {
+    !matches!(
+        arguments,
+        ImportArgs {
+            format: None,
+            all: false,
+            escaped: false,
+            header: false,
+            no_header: false,
+            separator: None,
+            encoding: None,
+            exact: false,
+            keys: None,
+            key: None,
+            value: None,
+            row_as_json: false,
+            formulas_as_text: false,
+            table: TableArgs { name: None, .. },
+            ..
+        }
+    )
+}
+
+/// Copies the key types of the typed tables in `from`, and then all its entries.
+fn copy_main_keyspace(
+    global: &Global,
+    arguments: &ImportArgs,
+    from: &Place,
+    into: &Place,
+    examples: &mut Examples,
+) -> Result<Loaded> {
+    copy_key_types(from, into, &[])?;
+    let acknowledgements = global.json.then(Output::new);
+    let mut loader = Loader::new(into, arguments.batch, acknowledgements);
+    let progress = Progress::new("copying", None);
+    // The callback selects every row.
+    let copied = copy_entries(from, &mut loader, &progress, &mut |row| {
+        examples.offer(&row.key);
+        true
+    });
+    progress.clear();
+    let (loaded, _prehashed_entries) = loader.finish(copied)?;
+    Ok(loaded)
+}
+
+/// Warns of the namespaces of `from`, because an import reads only the main keyspace. The import goes on even
+/// if they cannot be listed.
 fn warn_of_namespaces(from: &Place) {
-    let fault = match wait(from.namespaces(from.consistency())).map(Namespaces::of_users) {
-        Ok(Namespaces { names, fault }) if names.is_empty() => fault,
+    let listing_fault = match wait(from.namespaces(from.consistency())).map(Namespaces::of_users) {
         Ok(Namespaces { names, fault }) => {
-            warn(&format!(
-                "{} not in this import: {}; `pentad copy` copies a whole store",
-                human::counted(names.len() as u64, "namespace is", "namespaces are"),
-                human::first_names(&names)
-            ));
+            if !names.is_empty() {
+                warn(&format!(
+                    "{} not in this import: {}; `pentad copy` copies a whole store",
+                    human::counted(names.len() as u64, "namespace is", "namespaces are"),
+                    human::first_names(&names)
+                ));
+            }
             fault
         }
         Err(error) => Some(error.to_string()),
     };
-    if let Some(fault) = fault {
+    if let Some(fault) = listing_fault {
         warn(&format!("namespaces may be missing from this import: {fault}"));
     }
 }
 
-/// The store to import into. An import can take hours, so programs with `shared` must be able to start beside it.
-fn target(global: &Global) -> Result<Session<'_>> {
+/// The store to import into. An import can take hours, so it admits other writers that share the store.
+fn target_session(global: &Global) -> Result<Session<'_>> {
     Ok(Session { options: global.options().admit_shared(), ..Session::of(global)? })
 }
 
+/// The options that name the target `place`, for the example commands in the report.
 fn destination_of(global: &Global, place: &Place) -> report::Destination {
     let option = if global.endpoints().is_some() { "--endpoints" } else { "--store" };
-    // With any other store, the key belongs to the source.
+    // Unless the target is a bucket, the encryption key belongs to the source.
     let key_option = match global.address() {
         Ok(Address::Bucket(_)) => global.encryption_key_file.as_ref().map(crate::args::KeyFile::option),
         _ => None,
@@ -155,7 +207,7 @@ fn destination_of(global: &Global, place: &Place) -> report::Destination {
     report::Destination { option, name: place.shown.clone(), key_option }
 }
 
-/// Prints the report. Fails if a part of the input is missing.
+/// Prints the report. Fails if a damaged or unreadable part of the input was skipped.
 fn conclude(
     global: &Global,
     loaded: &Loaded,
@@ -173,75 +225,82 @@ fn conclude(
         }
     }
     output.finish()?;
-    match (skipped.damaged, skipped.unreadable) {
-        (0, 0) => Ok(()),
-        (1.., _) => {
-            let number = human::counted(skipped.damaged, "region", "regions");
-            Err(Failure::Damage(format!("{number} of the input cannot be trusted; the rest was imported")))
-        }
-        (0, number) => {
-            let number = human::counted(number, "file or directory", "files and directories");
-            Err(Failure::Incomplete(format!("{number} could not be read; the rest was imported")))
-        }
+    if skipped.damaged > 0 {
+        let regions = human::counted(skipped.damaged, "region", "regions");
+        return Err(Failure::Damage(format!(
+            "{regions} of the input cannot be trusted; the rest was imported"
+        )));
     }
+    if skipped.unreadable > 0 {
+        let files = human::counted(skipped.unreadable, "file or directory", "files and directories");
+        return Err(Failure::Incomplete(format!("{files} could not be read; the rest was imported")));
+    }
+    Ok(())
 }
 
+/// Prepares the typed table of `--table`, if there is one, and loads all entries into the open `place`.
 fn load(
     global: &Global,
     arguments: &ImportArgs,
-    (source, plan): (Source, Option<Plan>),
+    checked: CheckedSource,
     place: &Place,
     examples: &mut Examples,
 ) -> Result<(Loaded, Skipped)> {
+    // With `--json`, the loader prints a line whenever entries have become durable.
     let acknowledgements = global.json.then(Output::new);
     let table = TableRows::target(place, &arguments.table)?;
     if let Some(table) = &table {
-        check_table_rows(&source, plan.as_ref(), table)
+        check_table_rows(&checked, table)
             .map_err(|failure| failure.after("nothing was imported".to_owned()))?;
         table.record(place)?;
         examples.table.clone_from(&arguments.table.name);
     } else {
+        // The input may bring rows for a table that is empty now, with another key type than its record has.
         forget_empty_tables(place)?;
     }
     let mut loader = Loader::new(place, arguments.batch, acknowledgements);
-    let progress = Progress::new("importing", source.length());
-    let fed = feed(arguments, (source, plan), table.as_ref(), place, &mut loader, &progress, examples);
-    let result = loader.finish(fed);
+    let progress = Progress::new("importing", checked.source.length());
+    let feed_result = feed(arguments, checked, table.as_ref(), place, &mut loader, &progress, examples);
+    // `finish` syncs the entries so far, also if the feed has failed.
+    let result = loader.finish(feed_result);
     progress.clear();
     result
 }
 
-/// Checks that all rows of a file fit the table. Only the open store knows its key type.
-fn check_table_rows(source: &Source, plan: Option<&Plan>, table: &TableRows) -> Result<()> {
-    let (Source::Rows { name, origin: Origin::File(file), gzip, .. }, Some(plan)) = (source, plan) else {
-        return Ok(());
-    };
+/// Checks that all rows of a file fit the table. `check_source` cannot do that, because only the open store
+/// knows the key type of the table.
+fn check_table_rows(checked: &CheckedSource, table: &TableRows) -> Result<()> {
+    let Source::Rows { name, origin: Origin::File(file), gzip, .. } = &checked.source else { return Ok(()) };
+    let Some(plan) = &checked.plan else { return Ok(()) };
     let progress = Progress::hidden();
-    let file = RowFile::new(name, file, *gzip, &progress)?;
-    let mut rows = plan.reader(file.contents())?;
-    while let Some(row) = rows.next_row().map_err(|error| plan::failure(name, error))? {
+    let row_file = RowFile::new(name, file, *gzip, &progress)?;
+    let mut rows = plan.reader(row_file.contents())?;
+    while let Some(row) = rows.next_row().map_err(|error| row_failure(name, error))? {
         interrupt::check()?;
         stored_row(row, Some(table), name)?;
     }
     Ok(())
 }
 
+/// Passes all entries of the source to the `loader`.
 fn feed(
     arguments: &ImportArgs,
-    (source, plan): (Source, Option<Plan>),
+    checked: CheckedSource,
     table: Option<&TableRows>,
     place: &Place,
     loader: &mut Loader<'_>,
     progress: &Progress,
     examples: &mut Examples,
 ) -> Result<Skipped> {
+    let CheckedSource { source, plan } = checked;
     match source {
         Source::Tree(root) => {
-            let store = place.directory().map(real_path).transpose()?;
-            let tree = Tree::new(root.clone(), store.clone(), arguments.all);
-            let (mut skipped, files) = feed_tree(tree, loader, progress, examples)?;
+            // The store may lie inside the tree, and the walk then skips it.
+            let store_directory = place.directory().map(real_path).transpose()?;
+            let tree = Tree::new(root.clone(), store_directory.clone(), arguments.all);
+            let (mut skipped, files_found) = feed_tree(tree, loader, progress, examples)?;
             if !arguments.all {
-                skipped.ignored = Tree::count_ignored(&root, store, files);
+                skipped.ignored = Tree::count_ignored(&root, store_directory, files_found);
             }
             Ok(skipped)
         }
@@ -250,23 +309,29 @@ fn feed(
             let mut input = Input::start(origin, gzip, progress.clone())?;
             let plan = match plan {
                 Some(plan) => plan,
-                None => {
-                    let (start, is_whole) = input
-                        .look_ahead(START_BYTES, LOOK_AHEAD_MAX)
-                        .map_err(|error| input::failure(&name, error))?;
-                    options.plan_stream(&name, start, is_whole)?
-                }
+                None => plan_pipe(&name, &options, &mut input)?,
             };
             loader.begin();
             let mut remarks = plan.remarks();
             let mut rows = plan.reader(input)?;
             feed_rows(&mut *rows, table, &mut remarks, &name, loader, examples)?;
-            let left_out = rows.left_out().map(|what| format!("left out {what}"));
-            let notes = rows.notes().into_iter().chain(remarks.notes(&*rows));
-            for note in plan.note.iter().cloned().chain(left_out).chain(notes) {
+
+            // The notes tell the user what was guessed or left out, and which rows look suspicious.
+            let mut notes: Vec<String> = Vec::from_iter(plan.note.clone());
+            notes.extend(rows.left_out().map(|what| format!("left out {what}")));
+            notes.extend(rows.notes());
+            notes.extend(remarks.notes(&*rows));
+            for note in notes {
                 progress.note(&note);
             }
             Ok(Skipped::default())
         }
     }
+}
+
+/// Guesses the plan for a pipe from its first bytes, which stay in `input`.
+fn plan_pipe(name: &Path, options: &RowOptions, input: &mut Input) -> Result<Plan> {
+    let (start, is_whole) =
+        input.look_ahead(START_BYTES, LOOK_AHEAD_MAX).map_err(|error| input::failure(name, error))?;
+    options.plan_stream(name, start, is_whole)
 }

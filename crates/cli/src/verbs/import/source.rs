@@ -1,6 +1,10 @@
-//! The source of an import and its format, determined before a store is created.
+//! `Source`: the input of an import, and its format.
 //!
-//! Invariant: if the path cannot be imported, it is refused before anything is created.
+//! `Source::find` is the first step of an import. It looks at the type of the path, takes the format from
+//! `--format` or from the extension, and refuses the options that do not fit that format. It opens a regular
+//! file, but reads nothing.
+//!
+//! Invariant: these checks run before the store is opened, so a path that they refuse creates nothing.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -17,19 +21,20 @@ use crate::verbs::import::plan::RowOptions;
 /// An input that passed the first checks.
 #[derive(Debug)]
 pub(crate) enum Source {
-    /// A directory, by its real path.
+    /// A directory, by its real path. Each file in it becomes an entry.
     Tree(PathBuf),
-    /// Rows.
+    /// Rows of lines, tsv, csv or JSON, from a file or a pipe.
     Rows {
-        /// The name of the input in messages.
+        /// The name of the input in messages. For a file, this is its path.
         name: PathBuf,
         origin: Origin,
-        /// The length in bytes, for a file.
+        /// The length in bytes, for a regular file.
         length: Option<u64>,
+        /// Whether the input is unpacked if it begins like a gzip file.
         gzip: Gzip,
         options: RowOptions,
     },
-    /// A container of simd-r-drive.
+    /// The data file of simd-r-drive, another key-value store.
     Container(Container),
 }
 
@@ -63,9 +68,11 @@ impl Source {
             }
             return Self::rows(global, arguments, path.clone(), Origin::File(file), Some(metadata.len()));
         }
+        // The path is a FIFO or a device. It is opened later, because opening a FIFO waits for a writer.
         Self::rows(global, arguments, path.clone(), Origin::Waiting(path.clone()), None)
     }
 
+    /// Makes a `Source::Rows`. `length` is `None` for a pipe.
     fn rows(
         global: &Global,
         arguments: &ImportArgs,
@@ -73,62 +80,13 @@ impl Source {
         origin: Origin,
         length: Option<u64>,
     ) -> Result<Self> {
-        let format = match arguments.format.or_else(|| Format::of_extension(&arguments.path)) {
-            Some(Format::Dir) => {
-                return Err(Failure::Usage(format!(
-                    "{} is not a directory, which the format dir requires",
-                    name.display()
-                )));
-            }
-            Some(Format::SimdRDrive) => {
-                let text =
-                    format!("{} is not a file, which the format simd-r-drive requires", name.display());
-                return Err(Failure::Usage(text));
-            }
-            Some(format) => format,
-            None if let Some(extension) = other_compression(&arguments.path) => {
-                let text = format!(
-                    "cannot import {}: import unpacks .gz, but not .{extension}; unpack it first",
-                    name.display()
-                );
-                return Err(Failure::Usage(text));
-            }
-            None => {
-                return Err(Failure::Usage(format!(
-                    "cannot infer the format of {} from its name; use --format lines, tsv, csv, jsonl or \
-                     json",
-                    name.display()
-                )));
-            }
-        };
+        let format = row_format(arguments, &name)?;
         check_options(arguments, format)?;
-        let header = match (arguments.header, arguments.no_header) {
-            (true, _) => Some(true),
-            (_, true) => Some(false),
-            _ => None,
-        };
-        let escaped = arguments.escaped;
-        let text = !arguments.exact;
-        let marked_formulas = if arguments.formulas_as_text { Formulas::of(format, escaped) } else { None };
-        let namespaces = global.namespace().is_none();
-        let dialect = Dialect { escaped, header, text, marked_formulas, namespaces, ..Dialect::EXACT };
-        let choice = Choice {
-            key: arguments.key.clone(),
-            value: arguments.value.clone(),
-            row_as_json: arguments.row_as_json,
-        };
-        let separator = arguments.separator;
-        let encoding = arguments.encoding;
-        // Exact rows may begin with any bytes, so only their name can tell.
+        let options = row_options(global, arguments, format);
+        // With `--exact`, rows may begin with any bytes, also with those of gzip. So the file name decides.
         let gzip =
             if arguments.exact && !gzip::is_named(&arguments.path) { Gzip::Keep } else { Gzip::Unpack };
-        Ok(Self::Rows {
-            name,
-            origin,
-            length,
-            gzip,
-            options: RowOptions { format, dialect, choice, separator, encoding },
-        })
+        Ok(Self::Rows { name, origin, length, gzip, options })
     }
 
     /// The number of bytes to read, if known.
@@ -140,7 +98,7 @@ impl Source {
         }
     }
 
-    /// Refuses an input that is the store itself or inside it.
+    /// Refuses an input that is the directory `store` or inside it. `store` must be a real path.
     pub(crate) fn check_outside(&self, store: &Path) -> Result<()> {
         let path = match self {
             Self::Tree(root) => root.clone(),
@@ -156,46 +114,75 @@ impl Source {
     }
 }
 
-fn check_options(arguments: &ImportArgs, format: Format) -> Result<()> {
-    let unfit = |option: &str, formats: &str| {
-        let name = format.name();
-        Err(Failure::Usage(format!("{option} is for {formats}, and the input is {name}")))
+/// The format of the rows in the input `name`, from `--format` or else from the extension of the path.
+fn row_format(arguments: &ImportArgs, name: &Path) -> Result<Format> {
+    let name = name.display();
+    let refusal = match arguments.format.or_else(|| Format::of_extension(&arguments.path)) {
+        Some(Format::Dir) => format!("{name} is not a directory, which the format dir requires"),
+        Some(Format::SimdRDrive) => format!("{name} is not a file, which the format simd-r-drive requires"),
+        Some(format) => return Ok(format),
+        None if let Some(extension) = other_compression(&arguments.path) => {
+            format!("cannot import {name}: import unpacks .gz, but not .{extension}; unpack it first")
+        }
+        None => format!(
+            "cannot infer the format of {name} from its name; use --format lines, tsv, csv, jsonl or json"
+        ),
     };
-    if arguments.all && format != Format::Dir {
-        return unfit("--all", "dir");
-    }
-    if arguments.escaped && !format.can_be_escaped() {
-        return unfit("--escaped", "lines, tsv and csv");
-    }
+    Err(Failure::Usage(refusal))
+}
+
+/// Collects the arguments that say how to parse the rows.
+fn row_options(global: &Global, arguments: &ImportArgs, format: Format) -> RowOptions {
+    let header = if arguments.header {
+        Some(true)
+    } else if arguments.no_header {
+        Some(false)
+    } else {
+        None
+    };
+    let escaped = arguments.escaped;
+    let dialect = Dialect {
+        escaped,
+        header,
+        text: !arguments.exact,
+        marked_formulas: if arguments.formulas_as_text { Formulas::of(format, escaped) } else { None },
+        // A row may name its own namespace, unless `--namespace` names one for all rows.
+        namespaces: global.namespace().is_none(),
+        ..Dialect::EXACT
+    };
+    let choice = Choice {
+        key: arguments.key.clone(),
+        value: arguments.value.clone(),
+        row_as_json: arguments.row_as_json,
+    };
+    RowOptions { format, dialect, choice, separator: arguments.separator, encoding: arguments.encoding }
+}
+
+/// Refuses the first option that the user has given and that has no meaning for `format`.
+fn check_options(arguments: &ImportArgs, format: Format) -> Result<()> {
     let is_table = matches!(format, Format::Tsv | Format::Csv);
-    let of_tables = [
-        (arguments.header, "--header"),
-        (arguments.no_header, "--no-header"),
-        (arguments.formulas_as_text, "--formulas-as-text"),
-    ];
-    if let Some((_, option)) = of_tables.iter().find(|(is_given, _)| *is_given && !is_table) {
-        return unfit(option, "tsv and csv");
-    }
     let has_columns = is_table || matches!(format, Format::Jsonl | Format::Json);
-    let of_columns = [
-        (arguments.key.is_some(), "--key"),
-        (arguments.value.is_some(), "--value"),
-        (arguments.row_as_json, "--row-as-json"),
+    let has_rows = !matches!(format, Format::Dir | Format::SimdRDrive);
+    let rules = [
+        // The option, whether it is given, the formats that it is for, and whether `format` is one of them.
+        ("--all", arguments.all, "dir", format == Format::Dir),
+        ("--escaped", arguments.escaped, "lines, tsv and csv", format.can_be_escaped()),
+        ("--header", arguments.header, "tsv and csv", is_table),
+        ("--no-header", arguments.no_header, "tsv and csv", is_table),
+        ("--formulas-as-text", arguments.formulas_as_text, "tsv and csv", is_table),
+        ("--key", arguments.key.is_some(), "tsv, csv, jsonl and json", has_columns),
+        ("--value", arguments.value.is_some(), "tsv, csv, jsonl and json", has_columns),
+        ("--row-as-json", arguments.row_as_json, "tsv, csv, jsonl and json", has_columns),
+        ("--separator", arguments.separator.is_some(), "csv", format == Format::Csv),
+        ("--encoding", arguments.encoding.is_some(), "rows", has_rows),
+        ("--table", arguments.table.name.is_some(), "rows", has_rows),
+        ("--keys", arguments.keys.is_some(), "simd-r-drive", format == Format::SimdRDrive),
     ];
-    if let Some((_, option)) = of_columns.iter().find(|(is_given, _)| *is_given && !has_columns) {
-        return unfit(option, "tsv, csv, jsonl and json");
-    }
-    if arguments.separator.is_some() && format != Format::Csv {
-        return unfit("--separator", "csv");
-    }
-    if arguments.encoding.is_some() && matches!(format, Format::Dir | Format::SimdRDrive) {
-        return unfit("--encoding", "rows");
-    }
-    if arguments.table.name.is_some() && matches!(format, Format::Dir | Format::SimdRDrive) {
-        return unfit("--table", "rows");
-    }
-    if arguments.keys.is_some() && format != Format::SimdRDrive {
-        return unfit("--keys", "simd-r-drive");
+    for (option, is_given, formats, fits) in rules {
+        if is_given && !fits {
+            let name = format.name();
+            return Err(Failure::Usage(format!("{option} is for {formats}, and the input is {name}")));
+        }
     }
     Ok(())
 }
