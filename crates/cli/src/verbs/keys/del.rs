@@ -1,4 +1,10 @@
-//! `del`: deletes keys in one commit and reports missing ones.
+//! `del`: deletes some keys, or a range of keys, in one commit.
+//!
+//! With keys as arguments, it deletes those that exist, and then fails with a list of the absent ones. With
+//! `--prefix`, `--from` or `--to`, it deletes a range. It then asks first if the range holds every key, and
+//! afterwards prints the command that undoes the delete.
+//!
+//! With `--table`, the arguments are keys of that typed table, and are converted to their stored form.
 
 use std::collections::HashSet;
 use std::ffi::OsStr;
@@ -16,59 +22,81 @@ use crate::session::{self, Access};
 use crate::text::human;
 use crate::text::json::insert_bytes;
 
-/// Deletes the existing keys. Fails if some were missing.
+/// Deletes the keys or the range in the arguments.
 pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
     if arguments.keys.is_empty() {
         return delete_range(global, arguments);
     }
-    let mut keys = arguments.keys.iter().map(|key| global.bytes("key", key)).collect::<Result<Vec<_>>>()?;
+    let plain_keys = arguments.keys.iter().map(|key| global.bytes("key", key)).collect::<Result<Vec<_>>>()?;
     session::open(global, Access::Write, |place| {
         let table = open_table(place, arguments)?;
-        if let Some(table) = &table {
-            keys = arguments
-                .keys
-                .iter()
-                .map(|key| table.key("key", key, true).map(Vec::from))
-                .collect::<Result<_>>()?;
-        }
-        let name =
-            |key: &Vec<u8>| table.as_ref().map_or_else(|| key.clone(), |table| table.show(key).into_bytes());
+        let mut keys = match &table {
+            Some(table) => stored_keys(table, arguments)?,
+            None => plain_keys,
+        };
+        // A key that is named twice is deleted once, and would count as absent the second time.
         let mut seen = HashSet::new();
         keys.retain(|key| seen.insert(key.clone()));
-        let looked_up = find_absent(place, &keys)?;
-        let mut batch = Batch::new();
-        for key in keys.iter().filter(|key| looked_up.as_ref().is_none_or(|absent| !absent.contains(key))) {
-            batch.delete(key);
-        }
-        let Outcome { deleted, sequence, .. } =
-            if batch.is_empty() { Outcome::default() } else { place.commit_blocking(batch)? };
-        let absent_count = (keys.len() as u64).saturating_sub(deleted);
-        // Without a lookup, the count of the commit names the absent keys only if it is all or none of them.
-        let absent = looked_up.or_else(|| match (absent_count, deleted) {
-            (0, _) => Some(HashSet::new()),
-            (_, 0) => Some(keys.iter().collect()),
-            _ => None,
-        });
-        let absent: Option<Vec<_>> =
-            absent.map(|absent| keys.iter().filter(|key| absent.contains(key)).map(name).collect());
-        if global.json {
-            print_json(deleted, absent.as_deref(), sequence)?;
-        }
-        let Some(absent) = absent else {
-            return Err(Failure::Absent(format!(
-                "{} lacked {absent_count} of these keys; listing them needs the scope read",
-                place.shown
-            )));
-        };
-        if absent.is_empty() {
-            return Ok(());
-        }
-        let shown: Vec<_> = absent.iter().map(|key| escape_key(key)).collect();
-        let what = if shown.len() == 1 { "is no key" } else { "are no keys" };
-        Err(Failure::Absent(format!("there {what} {} in {}", shown.join(", "), place.shown)))
+        delete_keys(global, place, table.as_ref(), &keys)
     })
 }
 
+/// Converts the keys in the arguments to the stored keys of `table`.
+fn stored_keys(table: &Table, arguments: &DelArgs) -> Result<Vec<Vec<u8>>> {
+    let is_whole_key = true;
+    arguments.keys.iter().map(|key| table.key("key", key, is_whole_key).map(Vec::from)).collect()
+}
+
+/// Deletes the `keys` that exist. Fails afterwards if some keys were absent.
+fn delete_keys(global: &Global, place: &Place, table: Option<&Table>, keys: &[Vec<u8>]) -> Result<()> {
+    let absent_at_lookup = find_absent(place, keys)?;
+    let mut batch = Batch::new();
+    for key in keys {
+        let is_known_absent = absent_at_lookup.as_ref().is_some_and(|absent| absent.contains(&key));
+        if !is_known_absent {
+            batch.delete(key);
+        }
+    }
+    let Outcome { deleted, sequence, .. } =
+        if batch.is_empty() { Outcome::default() } else { place.commit_blocking(batch)? };
+
+    let absent_count = (keys.len() as u64).saturating_sub(deleted);
+    let absent_keys: Option<Vec<&Vec<u8>>> = match &absent_at_lookup {
+        Some(absent) => Some(keys.iter().filter(|key| absent.contains(key)).collect()),
+        // Without a lookup, the count shows which keys were absent only if none or all of them were.
+        None if absent_count == 0 => Some(Vec::new()),
+        None if deleted == 0 => Some(keys.iter().collect()),
+        None => None,
+    };
+    let absent_names: Option<Vec<Vec<u8>>> =
+        absent_keys.map(|absent| absent.into_iter().map(|key| name_of(key, table)).collect());
+    if global.json {
+        print_json(deleted, absent_names.as_deref(), sequence)?;
+    }
+
+    match absent_names {
+        Some(names) if names.is_empty() => Ok(()),
+        Some(names) => {
+            let shown: Vec<_> = names.iter().map(|name| escape_key(name)).collect();
+            let what = if shown.len() == 1 { "is no key" } else { "are no keys" };
+            Err(Failure::Absent(format!("there {what} {} in {}", shown.join(", "), place.shown)))
+        }
+        None => Err(Failure::Absent(format!(
+            "{} lacked {absent_count} of these keys; listing them needs the scope read",
+            place.shown
+        ))),
+    }
+}
+
+/// A stored key in the form that the user knows: the text of a table's key, or else the key itself.
+fn name_of(key: &[u8], table: Option<&Table>) -> Vec<u8> {
+    match table {
+        Some(table) => table.show(key).into_bytes(),
+        None => key.to_vec(),
+    }
+}
+
+/// Prints the result as JSON. `absent` is `None` if it is unknown which keys were absent.
 fn print_json(deleted: u64, absent: Option<&[Vec<u8>]>, sequence: Option<u64>) -> Result<()> {
     let row = |key: &Vec<u8>| {
         let mut row = Map::new();
@@ -81,15 +109,16 @@ fn print_json(deleted: u64, absent: Option<&[Vec<u8>]>, sequence: Option<u64>) -
     output.finish()
 }
 
-/// The keys that do not exist. `None` if only the commit can count them, because the token may not read or
-/// because there is just one.
+/// Looks up which of the `keys` do not exist, because a commit only counts the keys that it has deleted.
+///
+/// Returns `None` if the token may not read, and for a single key, where that count is enough.
 fn find_absent<'k>(place: &Place, keys: &'k [Vec<u8>]) -> Result<Option<HashSet<&'k Vec<u8>>>> {
     if keys.len() == 1 {
         return Ok(None);
     }
-    // Nobody else writes to an open store, so a key that is missing now is missing at the commit. In a
-    // cluster it was missing a moment before.
-    let absent = wait(async {
+    // Unless the store has other writers, a key that is absent now is also absent at the commit. With other
+    // writers, as in a cluster, the key was absent a moment before the commit.
+    let lookup = wait(async {
         let view = place.view(At::NOW).await?;
         let mut absent = HashSet::new();
         for key in keys {
@@ -99,10 +128,18 @@ fn find_absent<'k>(place: &Place, keys: &'k [Vec<u8>]) -> Result<Option<HashSet<
         }
         Ok::<_, pentad_keyspace::Error>(absent)
     });
-    match absent {
+    match lookup {
+        Ok(absent) => Ok(Some(absent)),
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
-        absent => Ok(Some(absent?)),
+        Err(error) => Err(error.into()),
     }
+}
+
+/// The keys that `--prefix`, `--from` and `--to` select.
+struct Selection {
+    range: KeyRange,
+    /// The prefix of all keys of the table. It is empty without `--table`.
+    table_prefix: Bytes,
 }
 
 /// Deletes all keys that match the options, and prints how many they were.
@@ -110,34 +147,39 @@ fn delete_range(global: &Global, arguments: &DelArgs) -> Result<()> {
     let prefix = arguments.prefix.as_deref();
     let from = arguments.from.as_deref();
     let to = arguments.to.as_deref();
-    let plain =
+    let plain_range =
         key_range(global.key("--prefix", prefix)?, global.key("--from", from)?, global.key("--to", to)?);
-    // The range, and the beginning of all keys that the options could have selected.
-    let select = |place: &Place| -> Result<(KeyRange, Bytes)> {
-        let Some(table) = open_table(place, arguments)? else { return Ok((plain.clone(), Bytes::new())) };
-        Ok((table.range(prefix, from, to)?, table.start))
+    // The range within a table depends on its key type, which only the open store knows.
+    let select = |place: &Place| -> Result<Selection> {
+        Ok(match open_table(place, arguments)? {
+            Some(table) => Selection { range: table.range(prefix, from, to)?, table_prefix: table.start },
+            None => Selection { range: plain_range.clone(), table_prefix: Bytes::new() },
+        })
     };
-    // A prefix that is not empty says what it deletes, even if the store has no other keys.
+
+    // A user who names a prefix knows what goes, and is not asked even if the store has no other keys.
     if !arguments.yes && prefix.is_none_or(OsStr::is_empty) {
         confirm(global, arguments.table.as_deref(), |place| {
-            let (range, start) = select(place)?;
-            holds_all(place, &range, &start)
+            let Selection { range, table_prefix } = select(place)?;
+            holds_all(place, &range, &table_prefix)
         })?;
     }
-    let (done, undo) = session::open(global, Access::Write, |place| {
-        let (range, _) = select(place)?;
+
+    let (outcome, undo) = session::open(global, Access::Write, |place| {
+        let range = select(place)?.range;
         let mut batch = Batch::new();
         batch.delete_range(range.clone());
-        let done = place.commit_blocking(batch)?;
-        let undo = Undo::of(place, &done, &[range]);
-        Ok((done, undo))
+        let outcome = place.commit_blocking(batch)?;
+        let undo = Undo::of(place, &outcome, &[range]);
+        Ok((outcome, undo))
     })?;
     let mut output = Output::new();
     if global.json {
-        output.json(&json!({ "deleted": done.deleted, "absent": [], "sequence": done.sequence }))?;
+        output.json(&json!({ "deleted": outcome.deleted, "absent": [], "sequence": outcome.sequence }))?;
     } else {
-        output.line(&format!("deleted {}", human::counted(done.deleted, "key", "keys")))?;
+        output.line(&format!("deleted {}", human::counted(outcome.deleted, "key", "keys")))?;
     }
+    // The undo command goes to standard error, so the user gets it even if standard output has failed.
     let printed = output.finish();
     if let Some(undo) = undo {
         undo.report(global, global.namespace())?;
@@ -145,6 +187,7 @@ fn delete_range(global: &Global, arguments: &DelArgs) -> Result<()> {
     printed
 }
 
+/// Opens the table of `--table`, if that option is given.
 fn open_table(place: &Place, arguments: &DelArgs) -> Result<Option<Table>> {
     arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()
 }

@@ -1,4 +1,8 @@
-//! `put`: one value under one key, durable when the command ends.
+//! `put`: stores one value under one key. The value is durable when the command ends.
+//!
+//! The value comes from the arguments or from standard input. `--if-absent`, `--if-value` or `--if-sequence`
+//! makes the put conditional. With `--table`, the entry is a row of that typed table, so the key and the
+//! value are first converted to their stored form.
 
 use std::io::Read;
 use std::path::Path;
@@ -19,78 +23,107 @@ use crate::place::Place;
 use crate::progress::Progress;
 use crate::session;
 
-/// Stores the value given, or standard input.
+/// Stores the value. Fails if the condition does not hold.
 pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
-    let name = global.bytes("key", &arguments.key)?;
-    let given = match &arguments.value {
+    let plain_key = global.bytes("key", &arguments.key)?;
+    let given_value = match &arguments.value {
         Some(value) if value != "-" => Some(global.value("the value", value, arguments.escaped)?),
+        // The value comes from standard input. That may take long, so Ctrl-C must end the read cleanly.
         _ => {
             interrupt::watch()?;
             None
         }
     };
-    let if_value = arguments.if_value.as_ref();
-    let if_value = if_value
-        .map(|value| global.value("the value of --if-value", value, arguments.escaped))
-        .transpose()?;
-    session::open(global, arguments.table.access(), |place| {
+    let if_value = match &arguments.if_value {
+        Some(value) => Some(global.value("the value of --if-value", value, arguments.escaped)?),
+        None => None,
+    };
+    let result = session::open(global, arguments.table.access(), |place| {
         let table = TableRows::target(place, &arguments.table)?;
         let key = match &table {
             Some(table) => table.stored_key(arguments.key.as_encoded_bytes()).map_err(Failure::Usage)?,
-            None => name.clone(),
+            None => plain_key.clone(),
         };
-        let stored = |value| match &table {
-            Some(table) => table.stored_value(value).map_err(Failure::Usage),
-            None => Ok(value),
+        let condition = condition_of(arguments, if_value, table.as_ref())?;
+        let value: Content = match given_value {
+            Some(value) => stored_value(value, table.as_ref())?.into(),
+            None => from_standard_input(place, table.as_ref()).map_err(explain_interruption)?,
         };
-        let expect = match (arguments.if_absent, if_value, arguments.if_sequence) {
-            (true, ..) => Some(Expect::Absent),
-            (_, Some(value), _) => Some(Expect::Value(stored(value)?.into())),
-            (.., Some(sequence)) => Some(Expect::Unmodified(sequence)),
-            (false, None, None) => None,
-        };
-        let value = match given {
-            Some(value) => stored(value)?.into(),
-            None => from_standard_input(place, table.as_ref()).map_err(|failure| match failure {
-                Failure::Interrupted => failure.after("nothing was stored".to_owned()),
-                failure => failure,
-            })?,
-        };
+        // A new table needs the record of its key type before its first row.
         if let Some(table) = &table {
             table.record(place)?;
         }
+
         let mut batch = Batch::new();
-        if let Some(expect) = expect {
+        if let Some(expect) = condition {
             batch.when(&key, expect);
         }
         batch.put_content(&key, value, arguments.ttl.map_or(Expiry::Never, Expiry::After));
-        let done = place.commit_blocking(batch)?;
-        if !done.applied {
-            let text = format!("the condition on {} does not hold; nothing was stored", escape_key(&name));
+        let outcome = place.commit_blocking(batch)?;
+        if !outcome.applied {
+            let text =
+                format!("the condition on {} does not hold; nothing was stored", escape_key(&plain_key));
             return Err(Failure::Unmet(text));
         }
         if global.json {
             let mut output = Output::new();
-            output.json(&json!({ "sequence": done.sequence }))?;
+            output.json(&json!({ "sequence": outcome.sequence }))?;
             output.finish()?;
         }
         Ok(())
-    })
-    .map_err(TableArgs::explain)
+    });
+    result.map_err(TableArgs::explain)
 }
 
+/// The condition of the put, if it has one. `if_value` is the decoded argument of `--if-value`.
+fn condition_of(
+    arguments: &PutArgs,
+    if_value: Option<Vec<u8>>,
+    table: Option<&TableRows>,
+) -> Result<Option<Expect>> {
+    if arguments.if_absent {
+        return Ok(Some(Expect::Absent));
+    }
+    if let Some(value) = if_value {
+        return Ok(Some(Expect::Value(stored_value(value, table)?.into())));
+    }
+    Ok(arguments.if_sequence.map(Expect::Unmodified))
+}
+
+/// Converts a value from the arguments to the stored form of the `table`, if there is one.
+fn stored_value(value: Vec<u8>, table: Option<&TableRows>) -> Result<Vec<u8>> {
+    match table {
+        Some(table) => table.stored_value(value).map_err(Failure::Usage),
+        None => Ok(value),
+    }
+}
+
+fn explain_interruption(failure: Failure) -> Failure {
+    match failure {
+        Failure::Interrupted => failure.after("nothing was stored".to_owned()),
+        failure => failure,
+    }
+}
+
+/// Reads the value from standard input, in its stored form.
 fn from_standard_input(place: &Place, table: Option<&TableRows>) -> Result<Content> {
     let unreadable = |error| input::failure(Path::new("standard input"), error);
     let mut input = Input::start(Origin::Standard, Gzip::Keep, Progress::hidden())?;
-    let staged = |source: &mut dyn Read| stage(&**place, source, &Progress::hidden())?.or_fail(unreadable);
-    let Some(table) = table else { return staged(&mut input) };
+    // `stage` keeps a short value in memory, and uploads a long value to the store in pieces.
+    let content_of =
+        |source: &mut dyn Read| stage(&**place, source, &Progress::hidden())?.or_fail(unreadable);
+    let Some(table) = table else { return content_of(&mut input) };
+    // In a table of raw bytes, a marker precedes the value, and the value needs no check.
     if let Some(marker) = table.raw_marker() {
-        return staged(&mut marker.chain(input));
+        return content_of(&mut marker.chain(input));
     }
-    let mut value = Vec::new();
-    input.take(ROW_VALUE_BYTES_MAX + 1).read_to_end(&mut value).map_err(unreadable)?;
-    if value.len() as u64 > ROW_VALUE_BYTES_MAX {
+
+    // JSON is checked as a whole, so it must fit into memory. One byte more than the limit reveals an excess.
+    let mut json = Vec::new();
+    input.take(ROW_VALUE_BYTES_MAX + 1).read_to_end(&mut json).map_err(unreadable)?;
+    if json.len() as u64 > ROW_VALUE_BYTES_MAX {
         return Err(Failure::Input(format!("the limit for JSON in a table is {ROW_VALUE_BYTES_MAX} bytes")));
     }
-    staged(&mut table.stored_value(value).map_err(Failure::Input)?.as_slice())
+    let stored = table.stored_value(json).map_err(Failure::Input)?;
+    content_of(&mut stored.as_slice())
 }

@@ -1,7 +1,13 @@
-//! The safeguards of a range delete: a question before everything goes, and the command that undoes it.
+//! The two safeguards of a range delete, for `del` and `txn`. The drop of a namespace uses the second one.
 //!
-//! Invariants: no store is open while a question waits. A failure to find the undo never fails the delete, which a
-//! script would then repeat.
+//! 1. Before a delete that takes every key, `confirm` asks the user.
+//! 2. After the commit, `Undo::of` finds out whether the store still has the deleted entries. Once the store
+//!    is closed, `Undo::report` prints the `pentad undo` command that brings them back.
+//!
+//! An undo needs the commit itself, and the state just before it. A store usually keeps both for a day.
+//!
+//! Invariants: no store is open while a question waits. A failure to find the undo never fails the delete,
+//! because a script would then repeat the delete.
 
 use std::ffi::OsString;
 
@@ -16,7 +22,8 @@ use crate::session::{self, Access};
 use crate::terminal;
 use crate::text::escape::escape;
 
-/// On a terminal, asks before a delete that `takes_all` keys of the keyspace, or of `table`.
+/// On a terminal, asks before a delete that takes all keys of the keyspace, or of `table`. Fails if the user
+/// declines. The callback `takes_all` decides in the open store whether the delete is such a delete.
 pub(super) fn confirm(
     global: &Global,
     table: Option<&str>,
@@ -25,87 +32,113 @@ pub(super) fn confirm(
     if !terminal::can_ask() {
         return Ok(());
     }
-    let question = session::open(global, Access::Read, |place| {
-        let mut question = "delete every key".to_owned();
-        for (kind, name) in [("table", table), ("namespace", global.namespace())] {
-            question.extend(name.map(|name| format!(" of the {kind} {}", escape_key(name.as_bytes()))));
-        }
-        question += &format!(" in {}?", escape(place.shown.as_bytes()));
-        if !place.capabilities().history {
-            question += " This cannot be undone.";
-        }
-        Ok(takes_all(place)?.then_some(question))
+    let prepared = session::open(global, Access::Read, |place| {
+        let needs_question = takes_all(place)?;
+        Ok(needs_question.then(|| question_for(place, table, global.namespace())))
     });
-    match question {
-        Ok(Some(question)) if !terminal::confirm(&question)? => {
-            Err(Failure::Unmet("nothing was deleted; --yes skips the question".to_owned()))
-        }
+    let question = match prepared {
+        Ok(Some(question)) => question,
+        Ok(None) => return Ok(()),
         // There is nothing to lose. The verb itself reports the missing place, or creates it.
-        Err(failure) if failure.is_missing() || matches!(failure, Failure::NoStore(_)) => Ok(()),
-        other => other.map(drop),
+        Err(failure) if failure.is_missing() || matches!(failure, Failure::NoStore(_)) => return Ok(()),
+        Err(failure) => return Err(failure),
+    };
+    if terminal::confirm(&question)? {
+        Ok(())
+    } else {
+        Err(Failure::Unmet("nothing was deleted; --yes skips the question".to_owned()))
     }
 }
 
-/// Whether `range` holds all present keys that begin with `start`. Only its bounds decide if the token may not look.
-pub(super) fn holds_all(place: &Place, range: &KeyRange, start: &[u8]) -> Result<bool> {
-    let all = KeyRange::prefix(start);
+fn question_for(place: &Place, table: Option<&str>, namespace: Option<&str>) -> String {
+    let mut question = "delete every key".to_owned();
+    if let Some(table) = table {
+        question += &format!(" of the table {}", escape_key(table.as_bytes()));
+    }
+    if let Some(namespace) = namespace {
+        question += &format!(" of the namespace {}", escape_key(namespace.as_bytes()));
+    }
+    question += &format!(" in {}?", escape(place.shown.as_bytes()));
+    if !place.capabilities().history {
+        question += " This cannot be undone.";
+    }
+    question
+}
+
+/// Whether there are keys with `prefix`, and `range` holds them all. That is so if it holds the first and the
+/// last of them.
+pub(super) fn holds_all(place: &Place, range: &KeyRange, prefix: &[u8]) -> Result<bool> {
+    let all_keys = KeyRange::prefix(prefix);
     for reverse in [false, true] {
-        let rows = place.rows(Scan { reverse, limit: 1, ..Scan::keys(all.clone()) });
-        match rows.and_then(|mut rows| Ok(rows.next().transpose()?)) {
+        let rows = place.rows(Scan { reverse, limit: 1, ..Scan::keys(all_keys.clone()) });
+        let outermost_row = rows.and_then(|mut rows| Ok(rows.next().transpose()?));
+        match outermost_row {
             Ok(Some(row)) if range.holds(&row.key) => {}
             Ok(_) => return Ok(false),
-            Err(failure) if failure.is_denied() || failure.is_damage() => return Ok(*range == all),
+            // The keys cannot be read, so only the bounds of the range decide.
+            Err(failure) if failure.is_denied() || failure.is_damage() => return Ok(*range == all_keys),
             Err(failure) => return Err(failure),
         }
     }
     Ok(true)
 }
 
-/// The way back from a commit that has deleted ranges.
+/// The advice on how to undo a commit that has deleted ranges.
 pub(super) struct Undo {
+    /// The sequence of that commit.
     commit: u64,
-    /// The keys that the undo must be limited to, for a token that cannot read all.
+    /// The `--prefix` for the undo command, if the token may not read all keys.
     prefix: Option<Vec<u8>>,
-    /// An error means that the server did not say.
+    /// An error means that the server could not be asked.
     outlook: Result<Outlook>,
 }
 
-/// Whether the store has the deleted entries.
+/// How long the store keeps the deleted entries.
 enum Outlook {
+    /// The store keeps them for a day.
     Kept,
-    /// The store may drop the entries before the end of the day, for this reason.
+    /// The store may drop the entries before the day has passed, for this reason.
     Brief(String),
     /// The next compaction may drop the entries.
     Unprotected,
+    /// The store has dropped them already.
     Gone,
+    /// The store is in a bucket, which keeps no older commits.
     InBucket,
 }
 
 impl Undo {
-    /// `None` if the commit has deleted no range.
+    /// Examines the commit with the `outcome`, which has deleted `ranges`. Returns `None` if there is nothing
+    /// to undo.
     pub(super) fn of(place: &Place, outcome: &Outcome, ranges: &[KeyRange]) -> Option<Self> {
         if outcome.deleted == 0 || ranges.is_empty() {
             return None;
         }
         let commit = outcome.sequence?;
-        let mut prefix = None;
-        let outlook = match &place.store {
-            Some(store) => Ok(outlook_of_directory(store, Sequence(commit))),
-            None if place.capabilities().history => {
-                let mut read = try_read(place, KeyRange::ALL);
-                if read.as_ref().is_err_and(Failure::is_denied) {
-                    let common = common_prefix(ranges);
-                    read = try_read(place, KeyRange::prefix(&common));
-                    prefix = Some(common);
-                }
-                read.and_then(|()| outlook_of_server(place, commit))
+        Some(match &place.store {
+            Some(store) => {
+                Self { commit, prefix: None, outlook: Ok(outlook_of_directory(store, Sequence(commit))) }
             }
-            None => Ok(Outlook::InBucket),
-        };
-        Some(Self { commit, prefix, outlook })
+            None if place.capabilities().history => Self::on_server(place, commit, ranges),
+            None => Self { commit, prefix: None, outlook: Ok(Outlook::InBucket) },
+        })
     }
 
-    /// Prints the command with its rule, or the reason that there is none.
+    /// An undo reads the deleted entries, so this first finds out which keys the token may read: all keys, or
+    /// at least those with the common prefix of the `ranges`.
+    fn on_server(place: &Place, commit: u64, ranges: &[KeyRange]) -> Self {
+        let mut prefix = None;
+        let mut read_access = check_read_access(place, KeyRange::ALL);
+        if read_access.as_ref().is_err_and(Failure::is_denied) {
+            let common = common_prefix(ranges);
+            read_access = check_read_access(place, KeyRange::prefix(&common));
+            prefix = Some(common);
+        }
+        let outlook = read_access.and_then(|()| outlook_of_server(place, commit));
+        Self { commit, prefix, outlook }
+    }
+
+    /// Prints the undo command and how long it will work, or the reason that there is no undo.
     pub(super) fn report(self, global: &Global, namespace: Option<&str>) -> Result<()> {
         // An undo reads the store as it was before the delete.
         let before = self.commit - 1;
@@ -118,8 +151,8 @@ impl Undo {
                 format!("there is no lasting undo, because {reason}; to undo the delete now, run:\n  {line}")
             }
             Ok(Outlook::Unprotected) => format!(
-                "there is no lasting undo, because the disk has less than 1 GiB free or the history has a limit; \
-                 until the next compaction, you can run:\n  {line}"
+                "there is no lasting undo, because the disk has less than 1 GiB free or the history has a \
+                 limit; until the next compaction, you can run:\n  {line}"
             ),
             Ok(Outlook::Gone) => {
                 format!("only a backup can undo the delete: commit {before} is no longer retained")
@@ -132,7 +165,8 @@ impl Undo {
             }
             Err(failure) => {
                 format!(
-                    "cannot tell whether commit {before} is retained ({failure}); to undo the delete, try:\n  {line}"
+                    "cannot tell whether commit {before} is retained ({failure}); to undo the delete, \
+                     try:\n  {line}"
                 )
             }
         });
@@ -147,51 +181,60 @@ impl Undo {
             Address::Bucket(url) => url.into(),
         };
         let mut words = vec![program(), shell_option("--store", &place)];
-        words.extend(namespace.map(|name| shell_option("--namespace", name.as_ref())));
-        words.extend(global.security.certs.as_ref().map(|path| shell_option("--certs", path.as_ref())));
-        words.extend(
-            global.security.token_file.as_ref().map(|path| shell_option("--token-file", path.as_ref())),
-        );
+        if let Some(name) = namespace {
+            words.push(shell_option("--namespace", name.as_ref()));
+        }
+        if let Some(path) = &global.security.certs {
+            words.push(shell_option("--certs", path.as_ref()));
+        }
+        if let Some(path) = &global.security.token_file {
+            words.push(shell_option("--token-file", path.as_ref()));
+        }
         words.push(format!("undo {}", self.commit));
-        words.extend(self.prefix.as_ref().map(|prefix| format!("--prefix {}", shell_key(prefix))));
+        if let Some(prefix) = &self.prefix {
+            words.push(format!("--prefix {}", shell_key(prefix)));
+        }
         Ok(words.join(" "))
     }
 }
 
-/// Fails if the token may not read the range.
-fn try_read(place: &Place, range: KeyRange) -> Result<()> {
-    let rows = wait(place.scan(Scan { limit: 1, ..Scan::keys(range) }, Consistency::Linearizable));
-    match rows.and_then(|(_, rows)| Blocking(rows).next().transpose()) {
+/// Reads one key of `range`, which fails if the token may not read that range.
+fn check_read_access(place: &Place, range: KeyRange) -> Result<()> {
+    let scan = wait(place.scan(Scan { limit: 1, ..Scan::keys(range) }, Consistency::Linearizable));
+    let first_row = scan.and_then(|(_, rows)| Blocking(rows).next().transpose());
+    match first_row {
+        Ok(_) => Ok(()),
         // The commit has dropped the namespace.
         Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(()),
-        read => Ok(read.map(drop)?),
+        Err(error) => Err(error.into()),
     }
 }
 
 fn outlook_of_directory(store: &Store, commit: Sequence) -> Outlook {
     if store.keeps_undo_of(commit) {
-        store.undo_limit().map_or(Outlook::Kept, Outlook::Brief)
-    } else if store.stats().oldest_on_disk < Some(commit) {
-        Outlook::Unprotected
-    } else {
-        Outlook::Gone
+        // `undo_limit` describes a setting of the store that ends the undo early.
+        return store.undo_limit().map_or(Outlook::Kept, Outlook::Brief);
     }
+    let has_state_before_commit = store.stats().oldest_on_disk < Some(commit);
+    if has_state_before_commit { Outlook::Unprotected } else { Outlook::Gone }
 }
 
 fn outlook_of_server(place: &Place, commit: u64) -> Result<Outlook> {
     let status = match wait(place.status(place.consistency())) {
-        // The commit has dropped the namespace through which the server could be asked.
+        // The commit has dropped the namespace of `place`, so the main keyspace is asked instead.
         Err(error) if error.kind() == ErrorKind::KeyNotFound => {
-            let main = wait(place.namespace("", false))?.ok_or(error)?;
-            wait(main.status(place.consistency()))?
+            let create = false;
+            let main_keyspace = wait(place.namespace("", create))?.ok_or(error)?;
+            wait(main_keyspace.status(place.consistency()))?
         }
         status => status?,
     };
-    let is_gone =
-        status.oldest_view >= Some(commit) || status.oldest_commit.is_none_or(|oldest| oldest > commit);
-    if is_gone {
+    let lacks_state_before_commit = status.oldest_view.is_some_and(|oldest| oldest >= commit);
+    let lacks_commit = status.oldest_commit.is_none_or(|oldest| oldest > commit);
+    if lacks_state_before_commit || lacks_commit {
         return Ok(Outlook::Gone);
     }
+    // `undo_limit` describes a setting of the server that ends the undo early. It is empty if there is none.
     Ok(match place.server_status()?.and_then(|status| status.undo_limit) {
         Some(limit) if limit.is_empty() => Outlook::Kept,
         Some(limit) => Outlook::Brief(limit),
@@ -199,12 +242,13 @@ fn outlook_of_server(place: &Place, commit: u64) -> Result<Outlook> {
     })
 }
 
+/// The longest prefix that all keys in all `ranges` share.
 fn common_prefix(ranges: &[KeyRange]) -> Vec<u8> {
     let mut prefixes = ranges.iter().map(KeyRange::common_prefix);
     let mut common = prefixes.next().unwrap_or_default().to_vec();
     for prefix in prefixes {
-        let shared = common.iter().zip(prefix).take_while(|(one, other)| one == other).count();
-        common.truncate(shared);
+        let shared_length = common.iter().zip(prefix).take_while(|(one, other)| one == other).count();
+        common.truncate(shared_length);
     }
     common
 }

@@ -1,7 +1,13 @@
 //! `scan`: lists entries in key order, one per line.
+//!
+//! The verb turns its bounds into a range of keys, and reads that range from one view. Options select another
+//! kind of output: `--estimate` and `--count` print only the size of the range, `--paged` and `--resume` list
+//! one page of it, and `--newest-first` lists the entries by age.
 
 mod measure;
 mod pages;
+
+use std::io::{self, Write};
 
 use pentad_keyspace::{Aged, Blocking, Scan, Values};
 
@@ -18,23 +24,26 @@ use crate::text::json::write_row;
 pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
     let prefix = global.key("prefix", arguments.prefix.as_deref())?;
     let from = global.key("--from", arguments.from.as_deref())?;
-    let range = key_range(prefix, from, global.key("--to", arguments.to.as_deref())?);
+    let to = global.key("--to", arguments.to.as_deref())?;
+    let plain_range = key_range(prefix, from, to);
     let values = if arguments.keys { Values::None } else { Values::All };
     let limit = arguments.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     session::read(global, arguments.reading, arguments.as_of, |place| {
         let view = place.held()?;
         let table = arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()?;
+        // With `--table`, the bounds are keys of that typed table, and the table converts them itself.
         let range = match &table {
             Some(table) => table.range(
                 arguments.prefix.as_deref(),
                 arguments.from.as_deref(),
                 arguments.to.as_deref(),
             )?,
-            None => range,
+            None => plain_range,
         };
         let columns = if arguments.full || global.raw { None } else { terminal::columns() };
         let mut printer =
             Printer { output: Output::new(), raw: global.raw, json: global.json, table, columns };
+
         if arguments.estimate {
             place.needs(place.capabilities().estimates, "--estimate")?;
             return measure::estimate(view, range, global.json);
@@ -49,7 +58,9 @@ pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
         if arguments.newest_first {
             for entry in Blocking(view.newest_first(values, limit)) {
                 let Aged { key, hash, value, .. } = entry?;
-                printer.print(&key.unwrap_or_else(|| format!("#{hash:016x}").into()), value.as_deref())?;
+                // An entry that was stored by hash only has no key, and is shown as `#HASH`.
+                let key = key.unwrap_or_else(|| format!("#{hash:016x}").into());
+                printer.print(&key, value.as_deref())?;
             }
         } else {
             for row in Blocking(view.scan(scan)) {
@@ -61,39 +72,48 @@ pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
     })
 }
 
+/// Prints one line for each entry.
 struct Printer {
     output: Output,
+    /// Whether keys and values are printed without escapes.
     raw: bool,
     json: bool,
+    /// The table of `--table`, which turns its stored keys into text.
     table: Option<Table>,
-    /// The width to which rows are shortened.
+    /// The width of the terminal, to which values are shortened. `None` prints them in full.
     columns: Option<usize>,
 }
 
 impl Printer {
-    fn print(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<()> {
-        let shown = self.table.as_ref().map(|table| table.show(key));
-        let (key, value) = match &shown {
-            Some(key) => (key.as_bytes(), value.map(|value| &value[marker_length(value)..])),
-            None => (key, value),
+    /// Prints an entry. `value` is `None` if only the keys are listed.
+    fn print(&mut self, stored_key: &[u8], stored_value: Option<&[u8]>) -> Result<()> {
+        // A row of a table shows the text of its key, and its value without the marker of raw bytes.
+        let table_key = self.table.as_ref().map(|table| table.show(stored_key));
+        let (key, value) = match &table_key {
+            Some(text) => (text.as_bytes(), stored_value.map(|value| &value[marker_length(value)..])),
+            None => (stored_key, stored_value),
         };
         if self.json {
             return self.output.with(|out| write_row(out, key, value, None));
         }
         if let (Some(columns), Some(value)) = (self.columns, value) {
-            let key = shown.clone().unwrap_or_else(|| escape(key));
-            return self.output.line(&terminal::row(&key, value, columns));
+            let key_text = table_key.clone().unwrap_or_else(|| escape(key));
+            return self.output.line(&terminal::row(&key_text, value, columns));
         }
-        let write = |out: &mut dyn std::io::Write, bytes| {
-            if self.raw { out.write_all(bytes) } else { write_escaped(out, bytes) }
-        };
+        let escapes_value = !self.raw;
+        // The text of a table's key is printable already.
+        let escapes_key = !self.raw && table_key.is_none();
         self.output.with(|out| {
-            if shown.is_some() { out.write_all(key) } else { write(out, key) }?;
+            write_bytes(out, key, escapes_key)?;
             if let Some(value) = value {
                 out.write_all(b"\t")?;
-                write(out, value)?;
+                write_bytes(out, value, escapes_value)?;
             }
             out.write_all(b"\n")
         })
     }
+}
+
+fn write_bytes(out: &mut dyn Write, bytes: &[u8], with_escapes: bool) -> io::Result<()> {
+    if with_escapes { write_escaped(out, bytes) } else { out.write_all(bytes) }
 }

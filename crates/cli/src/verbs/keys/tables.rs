@@ -1,4 +1,9 @@
-//! `tables`, and the option `--table` of the other verbs.
+//! `tables`, which lists the typed tables, and `Table`, which serves the option `--table` of other verbs.
+//!
+//! The rows of a typed table are ordinary entries. The *stored key* of a row is the name of the table, a zero
+//! byte, and the encoded key of the row. An internal namespace records the *key type* of each table, such as
+//! `u64` or a tuple of several parts. With that type, the command converts between a stored key and its text,
+//! in which commas separate the parts: `7,ada`.
 
 mod rows;
 
@@ -17,16 +22,16 @@ use crate::session::{self, Access};
 use crate::text::escape::escape;
 use crate::text::table_keys::KeyFormat;
 
-/// The first byte of a raw value; see `docs/format.md`.
+/// The marker in front of a table's value that is raw bytes, and not JSON; see `docs/format.md`.
 const RAW: u8 = 0xf6;
 
-/// Lists the tables of the namespace.
+/// Lists the tables of the namespace, each with its key type and its number of rows.
 pub(crate) fn run(global: &Global) -> Result<()> {
     session::open(global, Access::Read, |place| {
         let view = place.held()?;
         let mut output = Output::new();
         for TableInfo { name, key_type, .. } in wait(tables_in(view, place.name(), &KeyRange::ALL))? {
-            let rows = wait(view.count(KeyRange::prefix(start_of(&name))))?;
+            let rows = wait(view.count(KeyRange::prefix(key_prefix_of(&name))))?;
             if global.json {
                 output.json(&json!({ "table": name, "key_type": key_type, "rows": rows }))?;
             } else {
@@ -41,58 +46,72 @@ pub(crate) fn run(global: &Global) -> Result<()> {
     })
 }
 
-fn start_of(table: &str) -> Bytes {
+/// The bytes with which all stored keys of a table begin.
+fn key_prefix_of(table: &str) -> Bytes {
     format!("{table}\0").into()
 }
 
-/// The number of bytes before the contents of a table's value.
+/// The length of the marker in front of a table's value: 1 for raw bytes, and otherwise 0.
 pub(super) fn marker_length(value: &[u8]) -> usize {
     usize::from(value.first() == Some(&RAW))
 }
 
 /// The table of `--table`.
 pub(crate) struct Table {
-    /// The common prefix of its keys.
+    /// The prefix of all its stored keys: the name and a zero byte.
     pub(super) start: Bytes,
-    /// `None` if it is not recorded.
+    /// `None` if the store has no record of the key type. The keys then count as plain bytes.
     key_type: Option<String>,
+    /// Converts between the encoded key of a row and its text.
     format: KeyFormat,
 }
 
 impl Table {
+    /// Opens the table `name`. Fails if it has neither a recorded key type nor a row.
     pub(crate) fn open(place: &Place, name: &str) -> Result<Self> {
-        let start = start_of(name);
+        let start = key_prefix_of(name);
         let key_type = wait(recorded_key_type(place.held()?, place.name(), name))?;
         if key_type.is_none() {
             let mut rows = place.rows(Scan { limit: 1, ..Scan::keys(KeyRange::prefix(&start)) })?;
-            rows.next().ok_or_else(|| place.not_found("table", name.as_bytes()))??;
+            if rows.next().transpose()?.is_none() {
+                return Err(place.not_found("table", name.as_bytes()));
+            }
             warn("the table has no recorded key type until a program writes it, so its keys are plain bytes");
         }
-        Ok(Self { start, format: KeyFormat::new(key_type.as_deref().unwrap_or("bytes")), key_type })
+        let format = KeyFormat::new(key_type.as_deref().unwrap_or("bytes"));
+        Ok(Self { start, key_type, format })
     }
 
-    /// The stored keys that begin with `prefix`, and lie between `from` and `to`.
+    /// The stored keys that begin with `prefix`, and lie between `from` and `to`, both included.
+    ///
+    /// `prefix` and `from` may lack the last parts of a key, but `to` must be a whole key.
     pub(crate) fn range(
         &self,
         prefix: Option<&OsStr>,
         from: Option<&OsStr>,
         to: Option<&OsStr>,
     ) -> Result<KeyRange> {
-        let key = |what, text: Option<&OsStr>, is_whole| {
-            text.map(|text| self.key(what, text, is_whole)).transpose()
+        const WHOLE_KEY: bool = true;
+        const FIRST_PARTS: bool = false;
+        let prefix = match prefix {
+            Some(text) => self.key("prefix", text, FIRST_PARTS)?,
+            None => self.start.clone(),
         };
-        let prefix = key("prefix", prefix, false)?.unwrap_or_else(|| self.start.clone());
-        Ok(key_range(Some(prefix), key("--from", from, false)?, key("--to", to, true)?))
+        let from = from.map(|text| self.key("--from", text, FIRST_PARTS)).transpose()?;
+        let to = to.map(|text| self.key("--to", text, WHOLE_KEY)).transpose()?;
+        Ok(key_range(Some(prefix), from, to))
     }
 
-    /// The stored key for the argument `what`. It may lack its last parts, unless it `is_whole`.
+    /// Converts the text in `argument` to a stored key. Unless `is_whole`, the text may lack the last parts
+    /// of the key. `what` names the argument in an error.
     pub(super) fn key(&self, what: &str, argument: &OsStr, is_whole: bool) -> Result<Bytes> {
-        let key = self.format.parse(argument.as_encoded_bytes(), is_whole);
-        let key = key.map_err(|problem| Failure::Usage(format!("{what} {argument:?}: {problem}")))?;
-        Ok([&self.start[..], &key].concat().into())
+        let parsed = self.format.parse(argument.as_encoded_bytes(), is_whole);
+        let encoded_key =
+            parsed.map_err(|problem| Failure::Usage(format!("{what} {argument:?}: {problem}")))?;
+        Ok([&self.start[..], &encoded_key].concat().into())
     }
 
-    /// The text of a stored key. A key of another type keeps its bytes and the name of its table.
+    /// The text of a stored key. A key that does not fit the key type is shown whole, as escaped bytes.
     pub(super) fn show(&self, key: &[u8]) -> String {
         self.format.show(&key[self.start.len()..]).unwrap_or_else(|| escape(key))
     }

@@ -1,13 +1,21 @@
-//! Parses lines of JSON into conditions and changes.
+//! Parses the input of `txn` into a batch. Each line is a JSON object with one condition or one change:
 //!
-//! Invariant: a field that has no meaning in its line is refused, because ignoring it would hide a mistake.
+//! ```text
+//! {"if": "lock", "absent": true}
+//! {"put": "lock", "value": "mine", "ttl": "90s"}
+//! ```
+//!
+//! One field names the kind of the step, and holds its key. The parser removes each field from the object as
+//! it reads it, so any field that is left at the end has no meaning in that line.
+//!
+//! Invariant: such a field is refused, because ignoring it would hide a mistake.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pentad_keyspace::{Batch, Expect, Expiry};
 use serde_json::{Map, Value};
 
-/// The steps of all lines, or the number of the first invalid line and the reason.
+/// Parses all lines, and skips blank ones. An error has the number of the first invalid line, and the reason.
 pub(super) fn batch_of(text: &[u8]) -> Result<Batch, (usize, String)> {
     let mut batch = Batch::new();
     for (line, number) in text.split(|&byte| byte == b'\n').zip(1..) {
@@ -18,6 +26,7 @@ pub(super) fn batch_of(text: &[u8]) -> Result<Batch, (usize, String)> {
     Ok(batch)
 }
 
+/// Parses one line, and adds its condition or change to the `batch`.
 fn add_step(batch: &mut Batch, line: &[u8]) -> Result<(), String> {
     let object = match serde_json::from_slice(line) {
         Ok(Value::Object(object)) => object,
@@ -25,21 +34,20 @@ fn add_step(batch: &mut Batch, line: &[u8]) -> Result<(), String> {
         Err(error) => return Err(format!("it is not JSON: {error}")),
     };
     let mut fields = Fields { object };
-    if let Some(key) = fields.bytes("if")? {
-        batch.when(key, fields.expect()?);
-    } else if let Some(key) = fields.bytes("put")? {
-        batch.put_content(key, fields.needed("value")?, fields.ttl()?);
-    } else if let Some(key) = fields.bytes("delete")? {
+    if let Some(key) = fields.take_bytes("if")? {
+        batch.when(key, fields.take_condition()?);
+    } else if let Some(key) = fields.take_bytes("put")? {
+        batch.put_content(key, fields.take_required_bytes("value")?, fields.take_ttl()?);
+    } else if let Some(key) = fields.take_bytes("delete")? {
         batch.delete(key);
-    } else if let Some(prefix) = fields.bytes("delete_prefix")? {
+    } else if let Some(prefix) = fields.take_bytes("delete_prefix")? {
         batch.delete_prefix(prefix);
-    } else if let Some(key) = fields.bytes("increment")? {
-        let by = fields.object.remove("by").map_or(Some(1), |by| by.as_i64());
-        batch.increment(key, by.ok_or("\"by\" must be a 64-bit integer")?);
-    } else if let Some(from) = fields.bytes("rename")? {
-        batch.rename(from, fields.needed("to")?);
-    } else if let Some(key) = fields.bytes("expire")? {
-        batch.set_expiry(key, fields.ttl()?);
+    } else if let Some(key) = fields.take_bytes("increment")? {
+        batch.increment(key, fields.take_increment()?);
+    } else if let Some(from) = fields.take_bytes("rename")? {
+        batch.rename(from, fields.take_required_bytes("to")?);
+    } else if let Some(key) = fields.take_bytes("expire")? {
+        batch.set_expiry(key, fields.take_ttl()?);
     } else {
         return Err("it has neither \"if\" nor an operation".to_owned());
     }
@@ -49,12 +57,14 @@ fn add_step(batch: &mut Batch, line: &[u8]) -> Result<(), String> {
     }
 }
 
+/// The fields of a line that were not read yet.
 struct Fields {
     object: Map<String, Value>,
 }
 
 impl Fields {
-    fn bytes(&mut self, name: &str) -> Result<Option<Vec<u8>>, String> {
+    /// Takes a key or a value: either text in the field `name`, or any bytes in the field `name_base64`.
+    fn take_bytes(&mut self, name: &str) -> Result<Option<Vec<u8>>, String> {
         let encoded_name = format!("{name}_base64");
         match (self.object.remove(name), self.object.remove(&encoded_name)) {
             (None, None) => Ok(None),
@@ -69,33 +79,43 @@ impl Fields {
         }
     }
 
-    fn needed(&mut self, name: &str) -> Result<Vec<u8>, String> {
-        self.bytes(name)?.ok_or_else(|| format!("there is no {name:?}"))
+    fn take_required_bytes(&mut self, name: &str) -> Result<Vec<u8>, String> {
+        self.take_bytes(name)?.ok_or_else(|| format!("there is no {name:?}"))
     }
 
-    fn expect(&mut self) -> Result<Expect, String> {
-        let mut expects = Vec::new();
-        for (name, expect) in [("absent", Expect::Absent), ("present", Expect::Present)] {
+    /// Takes the state that an `if` expects of its key. The line must name exactly one such state.
+    fn take_condition(&mut self) -> Result<Expect, String> {
+        let mut conditions = Vec::new();
+        for (name, condition) in [("absent", Expect::Absent), ("present", Expect::Present)] {
             match self.object.remove(name) {
                 None => {}
-                Some(Value::Bool(true)) => expects.push(expect),
+                Some(Value::Bool(true)) => conditions.push(condition),
                 Some(_) => return Err(format!("{name:?} can only be true")),
             }
         }
-        if let Some(value) = self.bytes("value")? {
-            expects.push(Expect::Value(value.into()));
+        if let Some(value) = self.take_bytes("value")? {
+            conditions.push(Expect::Value(value.into()));
         }
         if let Some(sequence) = self.object.remove("sequence") {
             let sequence = sequence.as_u64().ok_or("\"sequence\" must be an integer")?;
-            expects.push(Expect::Unmodified(sequence));
+            conditions.push(Expect::Unmodified(sequence));
         }
-        match (expects.pop(), expects.is_empty()) {
-            (Some(expect), true) => Ok(expect),
-            _ => Err("a condition needs one of \"absent\", \"present\", \"value\", \"sequence\"".to_owned()),
+        if conditions.len() != 1 {
+            return Err(
+                "a condition needs one of \"absent\", \"present\", \"value\", \"sequence\"".to_owned()
+            );
         }
+        Ok(conditions.remove(0))
     }
 
-    fn ttl(&mut self) -> Result<Expiry, String> {
+    /// Takes the amount of an increment, which is 1 without the field `by`.
+    fn take_increment(&mut self) -> Result<i64, String> {
+        let Some(by) = self.object.remove("by") else { return Ok(1) };
+        by.as_i64().ok_or_else(|| "\"by\" must be a 64-bit integer".to_owned())
+    }
+
+    /// Takes the time to live. Without one, the key never expires.
+    fn take_ttl(&mut self) -> Result<Expiry, String> {
         match self.object.remove("ttl") {
             None | Some(Value::Null) => Ok(Expiry::Never),
             Some(Value::String(text)) => match humantime::parse_duration(&text) {
@@ -125,12 +145,14 @@ mod tests {
             {"expire": "f"}
         "#;
         let batch = batch_of(text).unwrap();
-        assert_eq!((batch.steps.len(), batch.len()), (8, 6));
+        // The steps are two conditions and six operations, and `len` counts only the operations.
+        assert_eq!(batch.steps.len(), 8);
+        assert_eq!(batch.len(), 6);
     }
 
     #[test]
     fn invalid_steps_are_refused_with_their_line() {
-        for (line, word) in [
+        for (line, expected) in [
             ("[]", "not an object"),
             ("{", "not JSON"),
             ("{}", "neither"),
@@ -145,8 +167,9 @@ mod tests {
             ("{\"delete_base64\": \"*\"}", "not base64"),
             ("{\"increment\": \"a\", \"by\": 1.5}", "64-bit integer"),
         ] {
+            // A blank line comes first, so the error must name line 2.
             let (number, what) = batch_of(format!("\n{line}").as_bytes()).unwrap_err();
-            assert!(number == 2 && what.contains(word), "{line}: line {number}: {what}");
+            assert!(number == 2 && what.contains(expected), "{line}: line {number}: {what}");
         }
     }
 }
