@@ -1,4 +1,10 @@
-//! `backup`: takes a backup of the store. The other verbs for backups share its settings and its formats.
+//! `backup`: takes a backup of a store in a directory, a cluster or a bucket.
+//!
+//! A *single* backup holds one state of the store. With `--follow`, the verb runs a *continuous* backup
+//! instead, which keeps copying new commits, and can restore every state between its first and last commit.
+//!
+//! This file also has the parts that `backups`, `restore` and `serve --backup` share: the options that reach
+//! the backups, the classification of their errors, and the description of a backup as text and as JSON.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,17 +40,39 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     if arguments.follow {
         return super::follow::run(global, &arguments.to, options);
     }
-    // The backup of a bucket does not look for signals, and a kill does it no harm.
+
+    let report = take_single(global, &arguments.to, bucket.as_deref(), &options)?;
+    for warning in &report.warnings {
+        warn(&warning.to_string());
+    }
+    let mut output = Output::new();
+    if global.json {
+        output.json(&report_object(&report))?;
+    } else {
+        let shows_links = bucket.is_none();
+        output.line(&report_line(&report, shows_links))?;
+    }
+    output.finish()
+}
+
+/// Takes a single backup into `to`, with a progress bar. `bucket` is the URL of the store, if it has one.
+fn take_single(
+    global: &Global,
+    to: &Path,
+    bucket: Option<&str>,
+    options: &BackupOptions,
+) -> Result<BackupReport> {
+    // The backup of a bucket does not check for signals. A signal ends the process then, which does no harm.
     if bucket.is_none() {
         interrupt::watch()?;
     }
     let progress = Progress::new("backing up", Some(0));
-    let take = |subject: BackupSubject| {
-        let taken = subject.take(arguments.to.as_os_str(), &options, &mut |done, total| {
+    let back_up = |subject: BackupSubject| {
+        let result = subject.take(to.as_os_str(), options, &mut |done, total| {
             progress.set(done, total);
             interrupt::flow()
         });
-        taken.map_err(|error| match error.kind() {
+        result.map_err(|error| match error.kind() {
             ErrorKind::Other if interrupt::requested() => {
                 Failure::Interrupted.after("no backup was made".to_owned())
             }
@@ -52,56 +80,51 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
             _ => refusal(error),
         })
     };
-    let taken = match (&bucket, global.endpoints()) {
-        (Some(url), _) => take(BackupSubject::Bucket(url.clone())),
+    let result = match (bucket, global.endpoints()) {
+        (Some(url), _) => back_up(BackupSubject::Bucket(url.to_owned())),
         (None, Some(endpoints)) => {
-            take(BackupSubject::Cluster(global.client().connect_blocking(endpoints)?.into()))
+            back_up(BackupSubject::Cluster(global.client().connect_blocking(endpoints)?.into()))
         }
         (None, None) => session::files(global, global.options(), Access::Read, |store| {
-            take(BackupSubject::Keyspace(Arc::new(Directory::new(store.clone()))))
+            back_up(BackupSubject::Keyspace(Arc::new(Directory::new(store.clone()))))
         }),
     };
     progress.clear();
-    let taken = taken?;
-    for warning in &taken.warnings {
-        warn(&warning.to_string());
-    }
-    let mut output = Output::new();
-    if global.json {
-        output.json(&taken_object(&taken))?;
-    } else {
-        output.line(&taken_line(&taken, bucket.is_none()))?;
-    }
-    output.finish()
+    result
 }
 
-/// The credentials and the keys of the store and of its backups.
+/// The credentials and the encryption keys of the store and of its backups.
+///
+/// The key of `--encryption-key-file` serves both, unless `--to-encryption-key-file` gives the backups a key
+/// of their own. Only a store in a bucket is encrypted itself, so only there do two keys make sense.
 fn access_options(global: &Global, arguments: &BackupArgs, bucket: Option<&str>) -> Result<BackupOptions> {
-    let key = global.encryption_key()?;
+    let store_key = global.encryption_key()?;
     let mut target = options_for(global, &arguments.to, bucket)?;
-    if let Some(own) = &arguments.to_encryption_key_file {
-        if key.is_some() && bucket.is_none() {
+    if let Some(backup_key_file) = &arguments.to_encryption_key_file {
+        if store_key.is_some() && bucket.is_none() {
             return Err(Failure::Usage(
                 "two encryption keys are only for the backup of a store in a bucket".to_owned(),
             ));
         }
-        target = bucket::with_key(target, own.read()?);
+        target = bucket::with_key(target, backup_key_file.read()?);
     }
     let mut options = BackupOptions::new().target(target);
-    if let Some(key) = key {
+    if let Some(key) = store_key {
         options = bucket::with_store_key(options, key);
     }
     Ok(options)
 }
 
-/// The settings that reach the `backups`, and the store if it is in a `bucket`.
+/// The options that reach the `backups`, which are a path or a URL. `bucket` is the URL of the store, if the
+/// store is in a bucket. The options then reach that store too.
 pub(crate) fn options_for(global: &Global, backups: &Path, bucket: Option<&str>) -> Result<Options> {
     let mut options = match bucket {
-        Some(url) => bucket::open_options(url, None, Access::Read)?,
+        Some(store_url) => bucket::open_options(store_url, None, Access::Read)?,
         None => Options::new(),
     };
-    if let Address::Bucket(url) = Address::resolve(backups)? {
-        options = bucket::open_options(&url, None, Access::Read)?;
+    // The options of a bucket come from the environment, and not from its URL, so one set serves both URLs.
+    if let Address::Bucket(backups_url) = Address::resolve(backups)? {
+        options = bucket::open_options(&backups_url, None, Access::Read)?;
     }
     if let Some(key) = global.encryption_key()? {
         options = bucket::with_key(options, key);
@@ -113,12 +136,13 @@ pub(super) fn rfc3339(time: SystemTime) -> String {
     humantime::format_rfc3339_nanos(time).to_string()
 }
 
-/// Whether the store has returned to an older state between two continuous backups.
+/// Whether the store has returned to an older state between two continuous backups. The `later` backup then
+/// begins before the last commit of the `earlier` one.
 pub(crate) fn is_rollback(earlier: &BackupInfo, later: &BackupInfo) -> bool {
     later.first_sequence < earlier.sequence
 }
 
-/// Describes the gap or the rollback between two continuous backups.
+/// Describes the break between two continuous backups: a rollback, or else a gap that neither backup covers.
 pub(crate) fn gap_line(earlier: &BackupInfo, later: &BackupInfo) -> String {
     format!(
         "{}: backup {} ends with commit {} at {}, and backup {} begins with commit {} at {}",
@@ -132,7 +156,8 @@ pub(crate) fn gap_line(earlier: &BackupInfo, later: &BackupInfo) -> String {
     )
 }
 
-/// Classifies a backup error by exit code: either the arguments are unusable, or the machine failed.
+/// Converts a backup error into a failure. An error that the arguments have caused becomes
+/// `Failure::Refused`, which has another exit code than a failure of the machine.
 pub(crate) fn refusal(error: Error) -> Failure {
     match error.kind() {
         ErrorKind::InvalidInput | ErrorKind::StoreNotFound | ErrorKind::NotAStore => {
@@ -142,11 +167,13 @@ pub(crate) fn refusal(error: Error) -> Failure {
     }
 }
 
-fn taken_line(taken: &BackupReport, may_link: bool) -> String {
-    let BackupReport { backup, copied, copied_bytes, linked, reused, removed, .. } = taken;
-    let linked = if may_link { format!("{} linked, ", human::count(*linked)) } else { String::new() };
+/// Formats the result of a backup. With `shows_links`, the line also counts the *linked* files, which share
+/// their disk blocks with the store.
+fn report_line(report: &BackupReport, shows_links: bool) -> String {
+    let BackupReport { backup, copied, copied_bytes, linked, reused, removed, .. } = report;
+    let links = if shows_links { format!("{} linked, ", human::count(*linked)) } else { String::new() };
     let mut line = format!(
-        "backup {}: up to commit {}, {} in {}: {} copied ({}), {linked}{} from earlier backups",
+        "backup {}: up to commit {}, {} in {}: {} copied ({}), {links}{} from earlier backups",
         backup.number,
         backup.sequence,
         human::bytes(backup.bytes),
@@ -200,14 +227,15 @@ pub(super) fn object(backup: &BackupInfo) -> Map<String, Value> {
     fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-fn taken_object(taken: &BackupReport) -> Value {
-    let mut object = object(&taken.backup);
+/// Formats the result of a backup as JSON.
+fn report_object(report: &BackupReport) -> Value {
+    let mut object = object(&report.backup);
     for (name, value) in [
-        ("copied", taken.copied),
-        ("copied_bytes", taken.copied_bytes),
-        ("linked", taken.linked),
-        ("reused", taken.reused),
-        ("given_up", taken.removed as u64),
+        ("copied", report.copied),
+        ("copied_bytes", report.copied_bytes),
+        ("linked", report.linked),
+        ("reused", report.reused),
+        ("given_up", report.removed as u64),
     ] {
         object.insert(name.to_owned(), value.into());
     }

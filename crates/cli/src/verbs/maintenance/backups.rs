@@ -1,6 +1,6 @@
-//! `backups`: lists, verifies or removes backups.
+//! `backups`: lists, verifies or removes the backups at a path or a URL. It does not open the store.
 
-use pentad_any::Backups;
+use pentad_any::{BackupCheck, Backups};
 use serde_json::json;
 
 use super::backup::{gap_line, line, object, options_for, refusal};
@@ -10,9 +10,11 @@ use crate::interrupt;
 use crate::output::{Output, warn};
 use crate::progress::Progress;
 
+/// Lists the backups, unless `--verify` or `--remove` is given.
 pub(crate) fn run(global: &Global, arguments: &BackupsArgs) -> Result<()> {
     global.check_no_endpoints()?;
-    let backups = Backups::at(&arguments.from).options(options_for(global, &arguments.from, None)?);
+    let store_url = None;
+    let backups = Backups::at(&arguments.from).options(options_for(global, &arguments.from, store_url)?);
     if arguments.verify {
         verify(global, &backups, arguments.number)
     } else if arguments.remove.is_empty() {
@@ -22,10 +24,11 @@ pub(crate) fn run(global: &Global, arguments: &BackupsArgs) -> Result<()> {
     }
 }
 
+/// Prints one line for each backup, and warns of the gaps between continuous backups.
 fn list(global: &Global, backups: &Backups) -> Result<()> {
-    let backups = backups.list().map_err(refusal)?;
+    let infos = backups.list().map_err(refusal)?;
     let mut output = Output::new();
-    for backup in &backups {
+    for backup in &infos {
         if global.json {
             output.json(&object(backup).into())?;
         } else {
@@ -33,7 +36,9 @@ fn list(global: &Global, backups: &Backups) -> Result<()> {
         }
     }
     output.finish()?;
-    let continuous = Vec::from_iter(backups.iter().filter(|backup| backup.is_continuous));
+
+    // A continuous backup can restore any time from its `first_time` to its `last_time`.
+    let continuous = Vec::from_iter(infos.iter().filter(|backup| backup.is_continuous));
     for (earlier, later) in continuous.iter().zip(continuous.iter().skip(1)) {
         if earlier.last_time < later.first_time {
             warn(&gap_line(earlier, later));
@@ -42,32 +47,21 @@ fn list(global: &Global, backups: &Backups) -> Result<()> {
     Ok(())
 }
 
+/// Verifies the backup with this `number`, or all backups. Fails if one is damaged.
 fn verify(global: &Global, backups: &Backups, number: Option<u64>) -> Result<()> {
     let progress = Progress::new("verifying", Some(0));
-    let checks = backups.verify_observed(number, &mut |done, total| {
+    let result = backups.verify_observed(number, &mut |done, total| {
         progress.set(done, total);
         interrupt::flow()
     });
     progress.clear();
-    let checks = checks.map_err(refusal)?;
-    let mut output = Output::new();
-    let printed = checks.iter().try_for_each(|check| {
-        let number = check.number;
-        if global.json {
-            output.json(&json!({ "number": number, "damage": check.damage }))
-        } else if check.damage.is_empty() {
-            output.line(&format!("backup {number}: sound"))
-        } else {
-            check
-                .damage
-                .iter()
-                .try_for_each(|damage| output.line(&format!("backup {number}: damaged: {damage}")))
-        }
-    });
-    let printed = printed.and_then(|()| output.finish());
+    let checks = result.map_err(refusal)?;
+
+    // Damage decides the exit code, even if the output has failed.
+    let printed = print_checks(global, &checks);
     let damaged = checks.iter().filter(|check| !check.damage.is_empty());
-    let numbers = Vec::from_iter(damaged.map(|check| check.number.to_string())).join(",");
-    if numbers.is_empty() {
+    let damaged_numbers = Vec::from_iter(damaged.map(|check| check.number.to_string()));
+    if damaged_numbers.is_empty() {
         return printed;
     }
     let remedy = if backups.are_of_bucket()? {
@@ -76,7 +70,24 @@ fn verify(global: &Global, backups: &Backups, number: Option<u64>) -> Result<()>
         "take a new backup, which mends them if the store still has the data, and then verify again; \
          delete those that stay damaged with --remove"
     };
-    Err(Failure::Damage(format!("damaged backups: {numbers}; {remedy}")))
+    Err(Failure::Damage(format!("damaged backups: {}; {remedy}", damaged_numbers.join(","))))
+}
+
+fn print_checks(global: &Global, checks: &[BackupCheck]) -> Result<()> {
+    let mut output = Output::new();
+    for check in checks {
+        let number = check.number;
+        if global.json {
+            output.json(&json!({ "number": number, "damage": check.damage }))?;
+        } else if check.damage.is_empty() {
+            output.line(&format!("backup {number}: sound"))?;
+        } else {
+            for damage in &check.damage {
+                output.line(&format!("backup {number}: damaged: {damage}"))?;
+            }
+        }
+    }
+    output.finish()
 }
 
 fn remove(global: &Global, backups: &Backups, numbers: &[u64]) -> Result<()> {

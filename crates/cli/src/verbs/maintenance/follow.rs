@@ -1,9 +1,15 @@
-//! `backup --follow`: runs a continuous backup until a signal ends it, and prints its reports.
+//! `backup --follow`: runs a continuous backup until a signal ends it.
+//!
+//! The backup runs on a thread of its own, and copies the new commits in *rounds*. It reports each round, and
+//! each problem, as an event, which this file prints. The *lag* is how far the backup is behind the store, in
+//! time. The main thread only waits for a signal, and then stops the backup, which runs a last round.
 
 use std::path::Path;
 use std::time::Duration;
 
-use pentad_any::{BackupEvent, BackupOptions, BackupStatus, ContinuousBackup, LocalOptions, Options};
+use pentad_any::{
+    BackupEvent, BackupInfo, BackupOptions, BackupStatus, ContinuousBackup, LocalOptions, Options,
+};
 use pentad_keyspace::{Address, Error};
 use serde_json::json;
 
@@ -16,39 +22,42 @@ use crate::output::{Output, warn};
 use crate::text::human;
 
 /// How often the command looks for a signal.
-const SIGNAL_CHECK: Duration = Duration::from_millis(50);
+const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Follows the store that the arguments name.
+/// Backs up the store that the arguments name into `to`. Fails if the last round fails.
 pub(super) fn run(global: &Global, to: &Path, options: BackupOptions) -> Result<()> {
     let address = match global.endpoints() {
         Some(endpoints) => Address::Cluster(endpoints.to_vec()),
-        None => Address::Directory(directory(global)?.to_owned()),
+        None => Address::Directory(store_directory(global)?.to_owned()),
     };
     interrupt::watch()?;
     let is_json = global.json;
     let options = options.on_event(move |event| print_event(event, is_json));
-    let of_store =
+    let store_options =
         Options::new().directory(LocalOptions::new().engine(global.options())).cluster(global.client());
-    let backup = ContinuousBackup::beside(address, &of_store, to.as_os_str(), &options).map_err(refusal)?;
+    let backup =
+        ContinuousBackup::beside(address, &store_options, to.as_os_str(), &options).map_err(refusal)?;
     while !interrupt::requested() {
-        std::thread::sleep(SIGNAL_CHECK);
+        std::thread::sleep(SIGNAL_CHECK_INTERVAL);
     }
-    backup.stop().map_err(|error| {
-        let status = backup.status();
-        if is_json {
-            print_problem("error", &error, &status);
-        }
-        refusal(error).after(lag_line(&status))
-    })
+    let Err(error) = backup.stop() else { return Ok(()) };
+    let status = backup.status();
+    if is_json {
+        print_problem("error", &error, &status);
+    }
+    Err(refusal(error).after(lag_line(&status)))
 }
 
-fn directory(global: &Global) -> Result<&Path> {
+/// The directory of `--store`. Refuses a bucket, and the directory of a node.
+fn store_directory(global: &Global) -> Result<&Path> {
     if global.bucket()?.is_some() {
         let text = "--follow is for a directory or a cluster; a store on object storage takes single backups";
         return Err(Failure::Usage(text.to_owned()));
     }
     let path = global.store()?;
-    if store_to_read(path)? != path {
+    // A node keeps its store in a subdirectory.
+    let is_node = store_to_read(path)? != path;
+    if is_node {
         let text = format!("{} belongs to a node; follow its cluster with --endpoints", path.display());
         return Err(Failure::Refused(text));
     }
@@ -58,20 +67,16 @@ fn directory(global: &Global) -> Result<&Path> {
 fn print_event(event: BackupEvent, is_json: bool) {
     match event {
         BackupEvent::Copied { backup, copied_bytes, lag, interrupted } => {
+            // If a round cannot continue the earlier backup, it begins a new one.
             if let Some(earlier) = &interrupted {
-                let cause = if is_rollback(earlier, &backup) {
-                    "the store has returned to an older state"
-                } else {
-                    "the store no longer has the log between them"
-                };
-                warn(&format!("{}; {cause}", gap_line(earlier, &backup)));
+                warn_of_gap(earlier, &backup);
             }
             if is_json {
                 let mut object = object(&backup);
                 object.insert("copied_bytes".to_owned(), copied_bytes.into());
                 object.insert("lag_seconds".to_owned(), json!(lag.as_secs_f64()));
-                object.insert("gap_after".to_owned(), json!(interrupted.map(|it| it.sequence)));
-                print(|output| output.json(&object.into()));
+                object.insert("gap_after".to_owned(), json!(interrupted.map(|earlier| earlier.sequence)));
+                print_or_warn(|output| output.json(&object.into()));
             } else {
                 let line = format!(
                     "backup {}: up to commit {} at {}, {} copied, lag {}",
@@ -81,7 +86,7 @@ fn print_event(event: BackupEvent, is_json: bool) {
                     human::bytes(copied_bytes),
                     human::duration(lag),
                 );
-                print(|output| output.line(&line));
+                print_or_warn(|output| output.line(&line));
             }
         }
         BackupEvent::Failed(error, status) => {
@@ -99,24 +104,35 @@ fn print_event(event: BackupEvent, is_json: bool) {
     }
 }
 
-/// The object has no field `sequence`, so that no monitor takes it for a success.
+fn warn_of_gap(earlier: &BackupInfo, later: &BackupInfo) {
+    let cause = if is_rollback(earlier, later) {
+        "the store has returned to an older state"
+    } else {
+        "the store no longer has the log between them"
+    };
+    warn(&format!("{}; {cause}", gap_line(earlier, later)));
+}
+
+/// Prints a JSON object with the `problem` in the field `field`. Unlike the report of a round, the object has
+/// no field `sequence`, so that no monitor takes it for a success.
 fn print_problem(field: &str, problem: &Error, status: &BackupStatus) {
     let object = json!({
         field: problem.to_string(),
         "lag_seconds": status.lag.as_secs_f64(),
         "last_sequence": status.sequence,
     });
-    print(|output| output.json(&object));
+    print_or_warn(|output| output.json(&object));
 }
 
-/// The backup matters more than its report.
-fn print(write: impl FnOnce(&mut Output) -> Result<()>) {
+/// Writes to standard output. A failure is only a warning, because the backup matters more than its report.
+fn print_or_warn(write: impl FnOnce(&mut Output) -> Result<()>) {
     let mut output = Output::new();
     if let Err(failure) = write(&mut output).and_then(|()| output.finish()) {
         warn(&format!("the backup goes on without its report: {failure}"));
     }
 }
 
+/// Says how far the backup has come, for the message of a failed round.
 pub(crate) fn lag_line(status: &BackupStatus) -> String {
     let time = human::duration(status.lag);
     match status.sequence {

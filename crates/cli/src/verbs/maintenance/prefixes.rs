@@ -1,7 +1,14 @@
-//! Finds the largest prefixes of a keyspace, for `stats`.
+//! Finds the largest key prefixes of a keyspace, for the chart of `stats`.
 //!
-//! The survey lists keys page by page, and asks for the lengths of a few values in each page. It skips over a prefix
-//! that fills a page, and returns to it after all prefixes are known. So one huge prefix hides no other.
+//! The *prefix* of a key ends with its first separator: `user:` for `user:1`. If all keys begin alike, such
+//! as with `/registry/`, the prefix ends with the first separator after that shared part: `/registry/pods/`.
+//!
+//! The survey lists keys page by page, and asks for the lengths of a few values in each page. It has a
+//! limited time, and one huge prefix must not hide the others. So it works in three steps:
+//!
+//! 1. It pages through the keyspace. When one prefix fills a whole page, it skips the rest of that prefix.
+//! 2. It returns to the skipped prefixes, and counts them in turns, one page each.
+//! 3. If the time runs out, it estimates the keys of the skipped prefixes that are still uncounted.
 //!
 //! Invariant: the caller can stop the survey after any page, and the result says what it has missed.
 
@@ -16,7 +23,7 @@ use crate::place::Place;
 /// The bytes that end a prefix. NUL ends the name of a table.
 const SEPARATORS: &[u8] = b":/|\0";
 const PAGE_KEYS: usize = 1_024;
-/// The lengths to ask for in a full page.
+/// The most value lengths to ask for, for one prefix in one page.
 const SAMPLES: usize = 32;
 
 /// The entries with one prefix.
@@ -33,7 +40,9 @@ pub(super) struct Usage {
 pub(super) enum Count {
     #[default]
     Exact,
+    /// The number includes the store's estimate for the keys that were not counted.
     Estimated,
+    /// The survey has stopped before it had counted all keys, and has no estimate for the others.
     AtLeast,
 }
 
@@ -43,8 +52,8 @@ pub(super) struct Survey {
     pub(super) prefixes: BTreeMap<Vec<u8>, Usage>,
     /// Whether the survey has seen every prefix.
     pub(super) is_complete: bool,
-    /// The length of the prefix that all keys share, such as `/registry/`. Prefixes end after it.
-    shared: usize,
+    /// The length of the beginning that all keys share, such as `/registry/`.
+    shared_length: usize,
 }
 
 /// A prefix that has filled a page, and the range of its remaining keys.
@@ -54,27 +63,29 @@ struct SkippedPrefix {
 }
 
 impl Survey {
-    /// Reads one page, and further ones while `may_continue`.
+    /// Surveys the keys of `place`. It reads one page, and further pages while `may_continue` returns true.
     pub(super) fn of(place: &Place, mut may_continue: impl FnMut() -> bool) -> Result<Self> {
         let mut survey =
-            Self { prefixes: BTreeMap::new(), is_complete: false, shared: shared_length(place)? };
+            Self { prefixes: BTreeMap::new(), is_complete: false, shared_length: find_shared_length(place)? };
         let mut skipped = survey.find_prefixes(place, &mut may_continue)?;
         // The skipped prefixes take turns, one page each.
         while may_continue()
-            && let Some(mut next) = skipped.pop_front()
+            && let Some(mut current) = skipped.pop_front()
         {
-            if let Some(last) = survey.add_page(place, &next.uncounted)?.get(PAGE_KEYS - 1) {
-                next.uncounted.pass(last.clone(), false);
-                skipped.push_back(next);
+            let keys = survey.add_page(place, &current.uncounted)?;
+            if let Some(last_key) = last_of_full_page(&keys) {
+                current.uncounted.start = Bound::Excluded(last_key.clone());
+                skipped.push_back(current);
             }
         }
         for unfinished in skipped {
-            survey.estimate_rest(place, unfinished)?;
+            survey.estimate_uncounted(place, unfinished)?;
         }
         Ok(survey)
     }
 
-    /// Pages through the keyspace, and skips the rest of each prefix that fills a page. Returns the skipped prefixes.
+    /// Pages through the keyspace, and skips the rest of each prefix that fills a page. Returns the skipped
+    /// prefixes.
     fn find_prefixes(
         &mut self,
         place: &Place,
@@ -84,87 +95,121 @@ impl Survey {
         let mut skipped = VecDeque::new();
         loop {
             let keys = self.add_page(place, &unseen)?;
-            let Some(last) = keys.get(PAGE_KEYS - 1) else {
+            let Some(last_key) = last_of_full_page(&keys) else {
                 self.is_complete = true;
                 return Ok(skipped);
             };
-            unseen.pass(last.clone(), false);
-            let prefix = prefix_of(last, self.shared);
-            let fills_page = prefix.len() > self.shared && keys[0].starts_with(prefix);
-            if fills_page && let Bound::Excluded(end) = KeyRange::prefix(prefix).end {
-                let start = std::mem::replace(&mut unseen.start, Bound::Included(end.clone()));
-                let uncounted = KeyRange { start, end: Bound::Excluded(end) };
+            unseen.start = Bound::Excluded(last_key.clone());
+
+            let prefix = prefix_of(last_key, self.shared_length);
+            // The keys without a further separator lie anywhere between the others, so they are never
+            // skipped.
+            let has_own_separator = prefix.len() > self.shared_length;
+            let fills_page = has_own_separator && keys[0].starts_with(prefix);
+            if fills_page && let Bound::Excluded(prefix_end) = KeyRange::prefix(prefix).end {
+                let uncounted =
+                    KeyRange { start: unseen.start.clone(), end: Bound::Excluded(prefix_end.clone()) };
                 skipped.push_back(SkippedPrefix { prefix: prefix.to_vec(), uncounted });
+                unseen.start = Bound::Included(prefix_end);
             }
+
             if !may_continue() {
-                for open in [prefix, &last[..self.shared]] {
-                    self.prefixes.entry(open.to_vec()).and_modify(|usage| usage.count = Count::AtLeast);
-                }
+                // The unseen range may have more keys with this prefix, and more keys without a separator.
+                self.mark_as_lower_bound(prefix);
+                self.mark_as_lower_bound(&last_key[..self.shared_length]);
                 return Ok(skipped);
             }
         }
     }
 
-    /// Adds an estimate for the keys of a prefix that were not counted. Without estimates, its count is a lower bound.
-    fn estimate_rest(&mut self, place: &Place, skipped: SkippedPrefix) -> Result<()> {
+    fn mark_as_lower_bound(&mut self, prefix: &[u8]) {
+        if let Some(usage) = self.prefixes.get_mut(prefix) {
+            usage.count = Count::AtLeast;
+        }
+    }
+
+    /// Adds an estimate for the uncounted keys of a prefix. If the place makes no estimates, the count of the
+    /// prefix stays a lower bound.
+    fn estimate_uncounted(&mut self, place: &Place, skipped: SkippedPrefix) -> Result<()> {
         let usage = self.prefixes.entry(skipped.prefix).or_default();
         usage.count = Count::AtLeast;
         if place.capabilities().estimates {
-            // The bytes of an estimate assume that all entries of the store have one size.
-            let keys = wait(place.held()?.estimate(skipped.uncounted))?.keys;
-            usage.bytes += usage.bytes / usage.keys.max(1) * keys;
-            usage.keys += keys;
+            // The store's estimate of the bytes assumes that all its entries have one size. The average of
+            // the counted entries of this prefix is closer.
+            let uncounted_keys = wait(place.held()?.estimate(skipped.uncounted))?.keys;
+            let bytes_per_key = usage.bytes / usage.keys.max(1);
+            usage.bytes += bytes_per_key * uncounted_keys;
+            usage.keys += uncounted_keys;
             usage.count = Count::Estimated;
         }
         Ok(())
     }
 
-    /// Counts the first page of `range`, and returns its keys.
+    /// Reads the first page of `range`, adds its keys to their prefixes, and returns the keys.
     fn add_page(&mut self, place: &Place, range: &KeyRange) -> Result<Vec<Bytes>> {
         let rows = place.rows(Scan { limit: PAGE_KEYS, ..Scan::keys(range.clone()) })?;
         let keys = rows.map(|row| Ok(row?.key)).collect::<Result<Vec<_>>>()?;
-        let is_all = *range == KeyRange::ALL && keys.len() < PAGE_KEYS;
-        let shared = self.shared;
-        // The middle key of each slice stands for the others.
+        let is_whole_keyspace = *range == KeyRange::ALL && keys.len() < PAGE_KEYS;
+        let shared = self.shared_length;
+
+        // The keys of each prefix are cut into slices. A keyspace that fits one page is measured key by key.
         let mut slices = Vec::new();
-        for group in keys.chunk_by(|one, next| prefix_of(one, shared) == prefix_of(next, shared)) {
-            slices.extend(group.chunks(if is_all { 1 } else { group.len().div_ceil(SAMPLES) }));
+        for group in keys.chunk_by(|key, next| prefix_of(key, shared) == prefix_of(next, shared)) {
+            let slice_keys = if is_whole_keyspace { 1 } else { group.len().div_ceil(SAMPLES) };
+            slices.extend(group.chunks(slice_keys));
         }
-        let lookups = Vec::from_iter(slices.iter().map(|slice| Lookup::Key(&slice[slice.len() / 2])));
-        for (slice, info) in slices.iter().zip(wait(place.held()?.info_many(&lookups))?) {
+
+        // The value of the middle key of a slice stands for all values of that slice.
+        let middle_keys = Vec::from_iter(slices.iter().map(|slice| Lookup::Key(&slice[slice.len() / 2])));
+        for (slice, info) in slices.iter().zip(wait(place.held()?.info_many(&middle_keys))?) {
             let usage = self.prefixes.entry(prefix_of(&slice[0], shared).to_vec()).or_default();
-            let length = info.map_or(0, |info| info.length);
+            let value_length = info.map_or(0, |info| info.length);
             usage.keys += slice.len() as u64;
-            usage.bytes += slice.iter().map(|key| key.len() as u64 + length).sum::<u64>();
+            usage.bytes += slice.iter().map(|key| key.len() as u64 + value_length).sum::<u64>();
         }
         Ok(keys)
     }
 }
 
-/// The key through its first separator after `shared` bytes. A separator at the beginning does not count.
-fn prefix_of(key: &[u8], shared: usize) -> &[u8] {
-    let separator = (shared.max(1)..key.len()).find(|at| SEPARATORS.contains(&key[*at]));
-    &key[..separator.map_or(shared, |at| at + 1)]
+/// The last key of a full page. `None` if the page is not full, and so has ended its range.
+fn last_of_full_page(keys: &[Bytes]) -> Option<&Bytes> {
+    keys.get(PAGE_KEYS - 1)
 }
 
-/// The length of the prefix that all keys share, judged by the first and the last key.
+/// The key through its first separator after `shared_length` bytes. Without such a separator, the prefix is
+/// just those shared bytes. A separator in the first byte of the key does not count.
+fn prefix_of(key: &[u8], shared_length: usize) -> &[u8] {
+    let separator = (shared_length.max(1)..key.len()).find(|at| SEPARATORS.contains(&key[*at]));
+    &key[..separator.map_or(shared_length, |at| at + 1)]
+}
+
+/// The length of the beginning that all keys share, judged by the first and the last key.
 ///
-/// For the keys from `/registry/pods/a` to `/registry/roles/b`, the shared prefix is `/registry/`. For the keys from
-/// `user:1` to `user:9` it is empty, because `user:` is their last level.
-fn shared_length(place: &Place) -> Result<usize> {
-    let end = |reverse| -> Result<Bytes> {
-        let row = place.rows(Scan { reverse, limit: 1, ..Scan::keys(KeyRange::ALL) })?.next().transpose()?;
+/// For the keys from `/registry/pods/a` to `/registry/roles/b`, it is `/registry/`. For the keys from
+/// `user:1` to `user:9` it is empty: they have no separator after `user:`, so `user:` is the prefix to show.
+fn find_shared_length(place: &Place) -> Result<usize> {
+    let first_key_of = |scan: Scan| -> Result<Bytes> {
+        let row = place.rows(Scan { limit: 1, ..scan })?.next().transpose()?;
         Ok(row.map(|row| row.key).unwrap_or_default())
     };
-    let first = end(false)?;
-    let last = end(true)?;
-    // The keys within a table are binary, so they have no separators.
-    let common = first.iter().zip(&last).take_while(|(one, other)| one == other && **one != 0).count();
-    let shared = first[..common].iter().rposition(|byte| SEPARATORS.contains(byte)).map_or(0, |at| at + 1);
-    // Keys such as `user:1` have no further level.
-    let has_more = [&first, &last].iter().any(|key| prefix_of(key, shared).len() > shared);
-    let outer = first[..shared.saturating_sub(1)].iter().rposition(|byte| SEPARATORS.contains(byte));
-    Ok(if has_more { shared } else { outer.map_or(0, |at| at + 1) })
+    let first = first_key_of(Scan::keys(KeyRange::ALL))?;
+    let last = first_key_of(Scan { reverse: true, ..Scan::keys(KeyRange::ALL) })?;
+    // The comparison stops at the NUL after a table's name. The keys within a table are binary, so their
+    // bytes are no separators.
+    let equal_bytes = first.iter().zip(&last).take_while(|(one, other)| one == other && **one != 0).count();
+    let shared_length = length_through_last_separator(&first[..equal_bytes]);
+    let has_further_level =
+        [&first, &last].iter().any(|key| prefix_of(key, shared_length).len() > shared_length);
+    if has_further_level {
+        return Ok(shared_length);
+    }
+    // The last shared level is the only prefix that the keys have, so the shared part ends before that level.
+    Ok(length_through_last_separator(&first[..shared_length.saturating_sub(1)]))
+}
+
+/// Zero if `bytes` has no separator.
+fn length_through_last_separator(bytes: &[u8]) -> usize {
+    bytes.iter().rposition(|byte| SEPARATORS.contains(byte)).map_or(0, |at| at + 1)
 }
 
 #[cfg(test)]
@@ -182,6 +227,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let keyspace = Arc::new(Directory::new(Store::open(directory.path()).unwrap()));
         let place = Place::new(keyspace, String::new(), None, At::NOW);
+        // The huge prefix has 8,000 entries of 11 + 1 bytes. One entry of 8 + 992 bytes follows it.
         let mut batch = Batch::new();
         for number in 0..8_000 {
             batch.put(format!("/app/a:{number:04}"), "v");
@@ -189,15 +235,21 @@ mod tests {
         batch.put("/app/b/1", vec![0; 992]);
         place.commit_blocking(batch).unwrap();
         let survey = |pages: usize| {
-            let mut left = 1..pages;
-            Survey::of(&place, || left.next().is_some()).unwrap()
+            // The survey reads its first page without asking.
+            let mut further_pages = 1..pages;
+            Survey::of(&place, || further_pages.next().is_some()).unwrap()
         };
+
         assert!(!survey(1).is_complete);
+
+        // The second page skips the huge prefix, whose keys are then estimated to within a tenth.
         let short = survey(2);
         assert!(short.is_complete);
         assert_eq!(short.prefixes[&b"/app/b/"[..]], Usage { keys: 1, bytes: 1_000, count: Count::Exact });
         let huge = short.prefixes[&b"/app/a:"[..]];
         assert!(huge.count == Count::Estimated && huge.keys.abs_diff(8_000) < 800, "{huge:?}");
+
+        // Twenty pages are enough to count all keys.
         assert_eq!(
             survey(20).prefixes[&b"/app/a:"[..]],
             Usage { keys: 8_000, bytes: 96_000, count: Count::Exact }

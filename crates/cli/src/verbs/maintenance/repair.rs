@@ -1,7 +1,12 @@
 //! `repair`: copies the intact entries of a damaged store into a new one.
 //!
-//! The damaged store is only read. Everything that is missing from the new store is printed with its
-//! location.
+//! The engine does the copy, and only reads the damaged store. This file prints its report, which locates two
+//! kinds of loss:
+//!
+//! - A *skipped region* is a part of a file that could not be read. Its changes are missing, so the new store
+//!   may have older values. If the engine has found another copy of the region (`made_up_for`), nothing is
+//!   missing.
+//! - An entry is *left out* if its value is damaged or gone.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -21,16 +26,17 @@ use crate::text::json::insert_bytes;
 
 /// Makes the new store. Fails if something is missing from it.
 pub(crate) fn run(global: &Global, arguments: &RepairArgs) -> Result<()> {
+    // If `--store` names the directory of a node, this finds the store inside it.
     let path = &*store_to_read(global.store()?)?;
     let begun = Instant::now();
     interrupt::watch()?;
     let progress = Progress::new("repairing", Some(0));
-    let report = pentad_engine::repair(path, &arguments.new, &global.options(), &mut |done| {
+    let result = pentad_engine::repair(path, &arguments.new, &global.options(), &mut |done| {
         progress.set(done.done_bytes, done.total_bytes);
         interrupt::flow()
     });
     progress.clear();
-    let report = report.map_err(|error| match error.kind() {
+    let report = result.map_err(|error| match error.kind() {
         ErrorKind::Cancelled => {
             Failure::Interrupted.after(format!("{} was not created", arguments.new.display()))
         }
@@ -41,8 +47,11 @@ pub(crate) fn run(global: &Global, arguments: &RepairArgs) -> Result<()> {
     if global.json {
         output.json(&object(&report, begun.elapsed(), &arguments.new))?;
     } else {
-        for line in lines(&report) {
-            output.line(&line)?;
+        for skipped in &report.skipped {
+            output.line(&skipped_line(skipped))?;
+        }
+        for damage in &report.left_out {
+            output.line(&damage_line("left out", damage))?;
         }
         output.line(&summary(&report, begun.elapsed(), &arguments.new))?;
     }
@@ -50,18 +59,15 @@ pub(crate) fn run(global: &Global, arguments: &RepairArgs) -> Result<()> {
     if report.is_complete() { Ok(()) } else { Err(incomplete(&report, path)) }
 }
 
-fn lines(report: &RepairReport) -> impl Iterator<Item = String> {
-    let skipped = report.skipped.iter().map(skipped_line);
-    skipped.chain(report.left_out.iter().map(|damage| damage_line("left out", damage)))
-}
-
+/// Formats a skipped region: its file and offset, its frames and its first commit if known, and the damage.
 fn skipped_line(skipped: &Skipped) -> String {
     let label = if skipped.made_up_for { "recovered from a copy" } else { "skipped" };
     let mut line = format!("{label}: {} offset {}", skipped.file.display(), skipped.offset);
     if let Some(frames) = &skipped.frames {
-        match frames.end().0 - frames.start().0 {
-            0 => line.push_str(&format!(" frame {}", frames.start())),
-            _ => line.push_str(&format!(" frames {} to {}", frames.start(), frames.end())),
+        if frames.start() == frames.end() {
+            line.push_str(&format!(" frame {}", frames.start()));
+        } else {
+            line.push_str(&format!(" frames {} to {}", frames.start(), frames.end()));
         }
     }
     if let Some(sequence) = skipped.sequence {
@@ -70,38 +76,40 @@ fn skipped_line(skipped: &Skipped) -> String {
     format!("{line}: {}", skipped.what)
 }
 
-fn summary(report: &RepairReport, time: Duration, new: &Path) -> String {
+fn summary(report: &RepairReport, time: Duration, new_store: &Path) -> String {
     format!(
         "repaired: {} ({}) in {}, {}; sequences restart at 1",
         human::counted(report.entries, "entry", "entries"),
         human::bytes(report.bytes),
-        new.display(),
+        new_store.display(),
         human::duration(time),
     )
 }
 
+/// The failure for a repair that has lost a part of the store at `path`.
 fn incomplete(report: &RepairReport, path: &Path) -> Failure {
-    let places = report.skipped.iter().filter(|skipped| !skipped.made_up_for).count() as u64;
+    let lost_regions = report.skipped.iter().filter(|skipped| !skipped.made_up_for).count() as u64;
     let entries = human::counted(report.left_out.len() as u64, "entry", "entries");
     let path = path.display();
-    Failure::Damage(match places {
+    Failure::Damage(match lost_regions {
         0 => format!("{entries} of {path} left out; everything else is in the new store"),
         _ => format!(
             "{} of {path} skipped and {entries} left out; values in the new store may be older than the \
              acknowledged ones, and deleted keys may be back",
-            human::counted(places, "region", "regions")
+            human::counted(lost_regions, "region", "regions")
         ),
     })
 }
 
-fn object(report: &RepairReport, time: Duration, new: &Path) -> Value {
+/// Formats the report as JSON.
+fn object(report: &RepairReport, time: Duration, new_store: &Path) -> Value {
     let mut object = Map::new();
     object.insert("entries".to_owned(), report.entries.into());
     object.insert("bytes".to_owned(), report.bytes.into());
     object.insert("streams".to_owned(), report.streams.into());
     object.insert("seconds".to_owned(), json!(time.as_secs_f64()));
     object.insert("complete".to_owned(), report.is_complete().into());
-    insert_bytes(&mut object, "store", new.as_os_str().as_encoded_bytes());
+    insert_bytes(&mut object, "store", new_store.as_os_str().as_encoded_bytes());
     object.insert("skipped".to_owned(), report.skipped.iter().map(skipped_object).collect());
     let left_out = report.left_out.iter().map(|damage| Value::from(damage_object(damage)));
     object.insert("left_out".to_owned(), left_out.collect());

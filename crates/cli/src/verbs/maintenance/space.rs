@@ -1,4 +1,7 @@
-//! The space of each namespace, and of the whole store.
+//! Measures the live entries of a store, for `stats`.
+//!
+//! `Space` has the keys and the estimated bytes of one namespace, and becomes one row of the report.
+//! `LiveSize` has the bytes of all namespaces of a store in a directory, for the chart of its space.
 
 use pentad_engine::Store;
 use pentad_keyspace::tables::CATALOG;
@@ -14,41 +17,39 @@ pub(super) struct Space {
     /// Empty for the main keyspace.
     name: String,
     keys: u64,
-    /// An estimate; `None` in a bucket.
+    /// An estimate. `None` in a bucket, and for a token that cannot read all keys.
     pub(super) bytes: Option<u64>,
 }
 
 impl Space {
-    /// The space of `place`, and of every namespace if `place` is the main keyspace.
+    /// Measures `place`. If `place` is the main keyspace, the result also has every namespace.
     pub(super) fn of_all(place: &Place) -> Result<Vec<Self>> {
-        let mut all = vec![Self::of(place)?];
-        if !place.name().is_empty() {
-            return Ok(all);
+        let mut spaces = vec![Self::of(place)?];
+        let is_namespace = !place.name().is_empty();
+        if is_namespace {
+            return Ok(spaces);
         }
         let names = match wait(place.namespaces(place.consistency())) {
-            // A token for one namespace cannot list the others.
+            // A limited token cannot list the namespaces.
             Err(error) if error.kind() == ErrorKind::PermissionDenied => Vec::new(),
             namespaces => namespaces?.names,
         };
         for name in names {
-            match place.part(&name, false).and_then(|part| Self::of(&part)) {
-                // Another client has dropped it since.
-                Err(Failure::Absent(_)) => {}
-                // Other lists hide this namespace, so it appears only if it takes space.
+            let create = false;
+            match place.part(&name, create).and_then(|namespace| Self::of(&namespace)) {
+                // The catalog of the typed tables is internal, so it appears only if it has keys.
                 Ok(space) if name == CATALOG && space.keys == 0 => {}
-                space => all.push(space?),
+                Ok(space) => spaces.push(space),
+                // Another client has dropped the namespace since it was listed.
+                Err(Failure::Absent(_)) => {}
+                Err(failure) => return Err(failure),
             }
         }
-        Ok(all)
+        Ok(spaces)
     }
 
     fn of(place: &Place) -> Result<Self> {
-        let estimate = || wait(async { place.view(place.at()).await?.estimate(KeyRange::ALL).await });
-        let bytes = match place.capabilities().estimates.then(estimate).transpose() {
-            // A token for a prefix cannot measure the other keys.
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
-            estimate => estimate?.map(|estimate| estimate.bytes),
-        };
+        let bytes = estimate_bytes(place)?;
         Ok(Self { name: place.name().to_owned(), keys: place.extent()?.entries, bytes })
     }
 
@@ -67,6 +68,19 @@ impl Space {
     }
 }
 
+fn estimate_bytes(place: &Place) -> Result<Option<u64>> {
+    if !place.capabilities().estimates {
+        return Ok(None);
+    }
+    let view = wait(place.view(place.at()));
+    match view.and_then(|view| wait(view.estimate(KeyRange::ALL))) {
+        Ok(estimate) => Ok(Some(estimate.bytes)),
+        // A token for a prefix cannot measure the other keys.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
 /// The bytes that the live entries of all namespaces take on the disk.
 pub(super) struct LiveSize {
     pub(super) bytes: u64,
@@ -74,7 +88,9 @@ pub(super) struct LiveSize {
 }
 
 impl LiveSize {
-    /// Samples only if the store's own figure is too high, because a sample can miss a few long values.
+    /// Prefers the store's running total, because a sample can miss a few long values. That total is not
+    /// available while it still includes a deleted range or a dropped namespace. Each keyspace is then
+    /// sampled.
     pub(super) fn of(store: &Store) -> Result<Self> {
         if let Some(bytes) = store.live_disk_bytes() {
             return Ok(Self { bytes, is_estimate: false });
@@ -83,10 +99,10 @@ impl LiveSize {
         for name in store.namespaces() {
             keyspaces.extend(store.find_namespace(&name)?);
         }
-        let mut sampled = 0;
+        let mut estimated_bytes = 0;
         for keyspace in keyspaces {
-            sampled += keyspace.snapshot()?.estimate::<&str>(..)?.bytes;
+            estimated_bytes += keyspace.snapshot()?.estimate::<&str>(..)?.bytes;
         }
-        Ok(Self { bytes: sampled, is_estimate: true })
+        Ok(Self { bytes: estimated_bytes, is_estimate: true })
     }
 }

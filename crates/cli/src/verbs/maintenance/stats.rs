@@ -1,5 +1,12 @@
 //! `stats`: shows the size of the store.
 //!
+//! The report is built in two forms at once, as lines for people and as a JSON object. It has these parts:
+//!
+//! 1. The figures of the store. A local directory has the engine's statistics, and its unusual settings. A
+//!    server or a bucket has only the number of keys and the range of its commits.
+//! 2. The size of each namespace.
+//! 3. On a terminal, bar charts of the space and of the largest prefixes.
+//!
 //! Counters that begin at zero with every open (commits, groups, syncs) say nothing about a store that was
 //! opened just for this command, so they are left out.
 
@@ -24,49 +31,73 @@ use crate::text::time::rfc3339;
 
 /// The width of one of the two columns on a terminal.
 const HALF_COLUMNS: usize = 34;
+/// The spaces that must stay free between the two columns.
+const GAP_COLUMNS: usize = 2;
 
-/// Prints the sizes.
+/// The two forms of the report.
+struct Report {
+    /// For people. The first line has the number of keys.
+    lines: Vec<String>,
+    /// For programs.
+    object: Value,
+}
+
+/// Prints the report.
 pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
-    let (lines, object) = session::read(global, arguments.reading, AsOf::default(), |place| {
-        let (mut lines, mut object) = place.store.as_ref().map_or_else(|| of_keyspace(place), of_store)?;
+    let report = session::read(global, arguments.reading, AsOf::default(), |place| {
+        let mut report = match &place.store {
+            Some(store) => report_of_directory(store)?,
+            None => report_of_server_or_bucket(place)?,
+        };
         let spaces = Space::of_all(place)?;
-        lines.extend(spaces.iter().map(Space::row).map(line));
-        object["namespaces"] = spaces.iter().map(Space::object).collect();
+        report.lines.extend(spaces.iter().map(Space::row).map(line));
+        report.object["namespaces"] = spaces.iter().map(Space::object).collect();
         if !global.json
             && let Some(columns) = terminal::columns()
         {
-            let keys = lines[0].clone();
-            lines = in_two_columns(&lines, columns);
-            lines.extend(charts::lines(place, &spaces, columns));
-            if !terminal::has_room_for(&lines) {
-                // The first line scrolls off the screen, so the number of keys is repeated at the end.
-                lines.extend([String::new(), keys]);
-            }
+            report.lines = lay_out_for_terminal(&report.lines, place, &spaces, columns);
         }
-        Ok((lines, object))
+        Ok(report)
     })?;
     let mut output = Output::new();
     if global.json {
-        output.json(&object)?;
+        output.json(&report.object)?;
     } else {
-        for line in lines {
-            output.line(&line)?;
+        for line in &report.lines {
+            output.line(line)?;
         }
     }
     output.finish()
 }
 
-/// Puts the first rows side by side, as long as they are short. So the whole report fits a usual screen.
-fn in_two_columns(rows: &[String], columns: usize) -> Vec<String> {
-    let short = rows.iter().take_while(|row| row.len() + 2 <= HALF_COLUMNS).count();
-    let half = if columns >= 2 * HALF_COLUMNS { short / 2 } else { 0 };
-    let pairs = (0..half).map(|at| format!("{:<HALF_COLUMNS$}{}", rows[at], rows[half + at]));
-    pairs.chain(rows[2 * half..].iter().cloned()).collect()
+/// Arranges the `lines` for a terminal that is `columns` wide, and adds the charts.
+fn lay_out_for_terminal(lines: &[String], place: &Place, spaces: &[Space], columns: usize) -> Vec<String> {
+    let mut screen = in_two_columns(lines, columns);
+    screen.extend(charts::lines(place, spaces, columns));
+    if !terminal::has_room_for(&screen) {
+        // The first line scrolls off the screen, so the number of keys is repeated at the end.
+        screen.extend([String::new(), lines[0].clone()]);
+    }
+    screen
 }
 
-/// The statistics that every backend has.
-fn of_keyspace(place: &Place) -> Result<(Vec<String>, Value)> {
+/// Puts the short lines at the beginning into two columns, so that the whole report fits a usual screen. The
+/// first half of them goes to the left, and the second half to the right.
+fn in_two_columns(lines: &[String], columns: usize) -> Vec<String> {
+    let short_lines = lines.iter().take_while(|line| line.len() + GAP_COLUMNS <= HALF_COLUMNS).count();
+    let pairs = if columns >= 2 * HALF_COLUMNS { short_lines / 2 } else { 0 };
+    let mut arranged = Vec::new();
+    for index in 0..pairs {
+        arranged.push(format!("{:<HALF_COLUMNS$}{}", lines[index], lines[pairs + index]));
+    }
+    arranged.extend_from_slice(&lines[2 * pairs..]);
+    arranged
+}
+
+/// The few figures that every backend has.
+fn report_of_server_or_bucket(place: &Place) -> Result<Report> {
     let Status { sequence, oldest_commit, oldest_view, entries } = place.extent()?;
+    // In a damaged store, the fault says why some namespaces may be missing.
     let fault = match wait(place.namespaces(place.consistency())) {
         // A token for one namespace cannot list the others.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
@@ -75,10 +106,10 @@ fn of_keyspace(place: &Place) -> Result<(Vec<String>, Value)> {
     let mut rows = vec![
         ("keys", human::count(entries)),
         ("last commit", human::count(sequence)),
-        ("oldest kept", commit(oldest_commit.map(Sequence))),
+        ("oldest kept", commit_or_none(oldest_commit.map(Sequence))),
     ];
     if place.capabilities().history {
-        rows.push(("readable from", commit(oldest_view.map(Sequence))));
+        rows.push(("readable from", commit_or_none(oldest_view.map(Sequence))));
     }
     if let Some(fault) = &fault {
         rows.push(("namespaces", fault.clone()));
@@ -90,15 +121,15 @@ fn of_keyspace(place: &Place) -> Result<(Vec<String>, Value)> {
         "oldest_readable": oldest_view,
         "namespaces_fault": fault,
     });
-    Ok((rows.into_iter().map(line).collect(), object))
+    Ok(Report { lines: rows.into_iter().map(line).collect(), object })
 }
 
-/// The sizes and the unusual settings of a store, for people and for programs.
-fn of_store(store: &Store) -> Result<(Vec<String>, Value)> {
+/// The engine's statistics, and those settings of the store that differ from the defaults.
+fn report_of_directory(store: &Store) -> Result<Report> {
     let stats = store.stats();
     let mut lines = lines(&stats);
     let mut object = object(&stats);
-    if let Some(retention) = retention(store.retention()) {
+    if let Some(retention) = describe_retention(store.retention()) {
         lines.push(line(("retention", retention.clone())));
         object["retention"] = retention.into();
     }
@@ -115,17 +146,18 @@ fn of_store(store: &Store) -> Result<(Vec<String>, Value)> {
         lines.push(line(("size", bound::describe(Some(bound), size))));
         object["bound"] = bound::object(Some(bound), size);
     }
+    // The time of a store never runs backwards, so it is ahead of a wall clock that was set back.
     let seconds = store.clock_offset().as_secs();
     if seconds > 0 {
         let behind = humantime::format_duration(Duration::from_secs(seconds));
         lines.push(line(("clock", format!("{behind} behind the latest time that the store has seen"))));
         object["clock_offset_seconds"] = seconds.into();
     }
-    Ok((lines, object))
+    Ok(Report { lines, object })
 }
 
-/// A retention other than the default, in words.
-fn retention(retention: Retention) -> Option<String> {
+/// Says how many commits the store retains. `None` for the default.
+fn describe_retention(retention: Retention) -> Option<String> {
     Some(match retention {
         Retention::Automatic => return None,
         Retention::All => "all commits".to_owned(),
@@ -136,23 +168,26 @@ fn retention(retention: Retention) -> Option<String> {
     })
 }
 
-fn line((name, value): (&str, String)) -> String {
-    format!("{name:<16}{value}")
+/// Formats a *row*, which is a label and its value, as a line.
+fn line((label, value): (&str, String)) -> String {
+    format!("{label:<16}{value}")
 }
 
-/// The sizes of a store for people.
+/// The engine's statistics for people: the rows, and then one line for each damage that the scrub has found.
 fn lines(stats: &Stats) -> Vec<String> {
-    let rows = rows(stats).into_iter().map(line);
-    let findings = stats.scrub.iter().flat_map(|scrub| &scrub.findings);
-    rows.chain(findings.map(|damage| damage_line("damaged", damage))).collect()
+    let mut lines = Vec::from_iter(rows(stats).into_iter().map(line));
+    if let Some(scrub) = &stats.scrub {
+        lines.extend(scrub.findings.iter().map(|damage| damage_line("damaged", damage)));
+    }
+    lines
 }
 
 fn rows(stats: &Stats) -> Vec<(&'static str, String)> {
     let mut rows = vec![
         ("keys", human::count(stats.keys)),
         ("last commit", human::count(stats.sequence.0)),
-        ("oldest kept", commit(stats.oldest_batch)),
-        ("readable from", commit(stats.oldest_on_disk)),
+        ("oldest kept", commit_or_none(stats.oldest_batch)),
+        ("readable from", commit_or_none(stats.oldest_on_disk)),
         ("on disk", human::bytes(stats.disk_bytes)),
         ("incl. reserve", human::bytes(stats.reserve_bytes)),
         ("live", human::bytes(stats.live_bytes)),
@@ -182,15 +217,16 @@ fn rows(stats: &Stats) -> Vec<(&'static str, String)> {
     rows
 }
 
-fn commit(sequence: Option<Sequence>) -> String {
+fn commit_or_none(sequence: Option<Sequence>) -> String {
     sequence.map_or("none".to_owned(), |sequence| human::count(sequence.0))
 }
 
+/// Describes the checkpoint of the indexes, and how much of the log an open must replay after it.
 fn checkpoint_row(stats: &Stats) -> String {
-    let age = human::bytes(stats.checkpoint_age_bytes);
+    let log_to_replay = human::bytes(stats.checkpoint_age_bytes);
     let state = match stats.checkpoint_bytes {
-        0 => format!("none; an open reads {age}"),
-        bytes => format!("{}; an open reads {age} after it", human::bytes(bytes)),
+        0 => format!("none; an open reads {log_to_replay}"),
+        bytes => format!("{}; an open reads {log_to_replay} after it", human::bytes(bytes)),
     };
     match &stats.checkpoint_failure {
         Some(failure) => format!("{state}; the last attempt failed: {failure}"),
@@ -198,23 +234,24 @@ fn checkpoint_row(stats: &Stats) -> String {
     }
 }
 
+/// Describes the scrub, which reads the whole store again and again in the background to find damage.
 fn scrub_row(scrub: &ScrubStats) -> String {
-    let last = scrub.last_pass.map_or("no full pass yet".to_owned(), |time| {
-        format!(
-            "{}, the last ended {}",
-            human::counted(scrub.passes, "full pass", "full passes"),
-            rfc3339(time)
-        )
-    });
+    let passes = match scrub.last_pass {
+        Some(time) => {
+            let full_passes = human::counted(scrub.passes, "full pass", "full passes");
+            format!("{full_passes}, the last ended {}", rfc3339(time))
+        }
+        None => "no full pass yet".to_owned(),
+    };
     format!(
-        "{} found; {} of {} read; {last}",
+        "{} found; {} of {} read; {passes}",
         human::counted(scrub.found, "damaged region", "damaged regions"),
         human::bytes(scrub.done_bytes),
         human::bytes(scrub.total_bytes),
     )
 }
 
-/// The sizes of a store for programs.
+/// The engine's statistics for programs.
 fn object(stats: &Stats) -> Value {
     json!({
         "keys": stats.keys,
@@ -269,8 +306,11 @@ mod tests {
     fn f03_what_a_scrub_found_is_in_the_words_and_in_the_json() {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("store");
+        // The scrub may read 1 GiB per second, so a pass takes no time.
         let store = Options::new().scrub(1 << 30).open(&dir).unwrap();
         store.put("key", "a value").unwrap();
+
+        // Overwrite three bytes inside the identity file, and wait for a full pass.
         let mut identity = std::fs::OpenOptions::new().write(true).open(dir.join("identity")).unwrap();
         identity.seek(std::io::SeekFrom::Start(40)).unwrap();
         identity.write_all(b"rot").unwrap();
@@ -281,6 +321,8 @@ mod tests {
             }
             std::thread::sleep(std::time::Duration::from_millis(20));
         };
+
+        // Both forms of the report show the finding.
         let (_, row) = rows(&stats).into_iter().find(|(name, _)| *name == "scrub").unwrap();
         assert!(
             row.starts_with("1 damaged region found; ") && row.contains("1 full pass, the last"),
@@ -290,6 +332,8 @@ mod tests {
         assert_eq!((&scrub["found"], &scrub["passes"]), (&1.into(), &1.into()));
         assert!(scrub["findings"][0]["file"].as_str().unwrap().ends_with("identity"), "{scrub}");
         assert!(scrub["last_pass_ns"].as_u64().unwrap() > 0);
+
+        // Without a scrub, the JSON field is null and the row is missing.
         assert_eq!(object(&Stats::default())["scrub"], Value::Null);
         assert!(rows(&Stats::default()).iter().all(|(name, _)| *name != "scrub"));
     }

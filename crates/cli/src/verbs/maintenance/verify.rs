@@ -1,4 +1,10 @@
-//! `verify`: reads everything, even in a store that refuses to open, and reports damage.
+//! `verify`: reads everything, even in a store that refuses to open, and reports damage. It changes nothing.
+//!
+//! For a directory, the engine reads the files in this process. With `--endpoints`, each named node verifies
+//! its own replica. Both yield a `VerifyReport`, which this file prints. The report may also name a *torn
+//! tail*: an unfinished write at the end of the log. That write was never acknowledged, so it is not damage.
+//!
+//! `repair`, `restore` and `stats` format their damage with `damage_line` and `damage_object` too.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -31,52 +37,58 @@ pub(crate) fn run(global: &Global) -> Result<()> {
     if let Some(url) = global.bucket()? {
         return bucket::verify(global, &url);
     }
+    verify_directory(global)
+}
+
+fn verify_directory(global: &Global) -> Result<()> {
+    // If `--store` names the directory of a node, this finds the store inside it.
     let path = &*store_to_read(global.store()?)?;
     let begun = Instant::now();
     interrupt::watch()?;
     let progress = Progress::new("verifying", Some(0));
-    let report = pentad_engine::verify(path, &global.options(), &mut |done| {
+    let result = pentad_engine::verify(path, &global.options(), &mut |done| {
         progress.set(done.done_bytes, done.total_bytes);
         interrupt::flow()
     });
     progress.clear();
-    let report = report.map_err(|error| match error.kind() {
+    let report = result.map_err(|error| match error.kind() {
         ErrorKind::Cancelled => Failure::Interrupted.after("not everything was read".to_owned()),
         _ => with_creation_hint(error),
     })?;
+    // Damage decides the exit code, even if the output has failed.
     let printed = print(global, None, &report, begun.elapsed());
-    match report.damage.len() as u64 {
-        0 => printed,
-        _ => Err(damaged(path, &report.damage)),
-    }
+    if report.damage.is_empty() { printed } else { Err(damaged_directory(path, &report.damage)) }
 }
 
 fn verify_node(global: &Global, nodes: &Nodes<'_>, address: &str) -> Result<()> {
     let begun = Instant::now();
-    let (Verified { segments, frames, entries, bytes }, damage) =
+    let (Verified { segments, frames, entries, bytes }, wire_damage) =
         nodes.wait("verifying", async |client, progress| client.cluster().verify(address, progress).await)?;
-    let damage = damage.into_iter().map(|wire::Damage { file, offset, sequence, key, what }| Damage {
-        file: file.into(),
-        offset,
-        sequence: sequence.map(Sequence),
-        key,
-        what,
-    });
-    let report = VerifyReport { segments, frames, entries, bytes, torn_tail: None, damage: damage.collect() };
+    let damage = wire_damage.into_iter().map(damage_from_wire).collect();
+    let report = VerifyReport { segments, frames, entries, bytes, torn_tail: None, damage };
     let printed = print(global, Some(address), &report, begun.elapsed());
-    match report.damage.len() as u64 {
-        0 => printed,
-        places => Err(Failure::Damage(format!(
-            "the replica is damaged in {}; nothing was changed; {REPLACE_REPLICA}",
-            human::counted(places, "region", "regions")
-        ))),
+    if report.damage.is_empty() {
+        return printed;
     }
+    Err(Failure::Damage(format!(
+        "the replica is damaged in {}; nothing was changed; {REPLACE_REPLICA}",
+        human::counted(report.damage.len() as u64, "region", "regions")
+    )))
 }
 
-fn damaged(path: &Path, damage: &[Damage]) -> Failure {
-    let is_in_checkpoint = |damage: &Damage| damage.file.extension().is_some_and(|it| it == "checkpoint");
+fn damage_from_wire(damage: wire::Damage) -> Damage {
+    let wire::Damage { file, offset, sequence, key, what } = damage;
+    Damage { file: file.into(), offset, sequence: sequence.map(Sequence), key, what }
+}
+
+/// The failure for a damaged directory, with the remedy. A checkpoint holds only the indexes, so damage there
+/// loses no data.
+fn damaged_directory(path: &Path, damage: &[Damage]) -> Failure {
+    let is_in_checkpoint =
+        |region: &Damage| region.file.extension().is_some_and(|extension| extension == "checkpoint");
     let remedy = if damage.iter().all(is_in_checkpoint) {
-        "stop all its users and remove its `*.checkpoint` files; the next open rebuilds the indexes from the log"
+        "stop all its users and remove its `*.checkpoint` files; the next open rebuilds the indexes from \
+         the log"
     } else {
         "`pentad repair` copies the rest into a new store"
     };
@@ -87,7 +99,7 @@ fn damaged(path: &Path, damage: &[Damage]) -> Failure {
     ))
 }
 
-/// Prints the report of a directory, or of the node at an address.
+/// Prints a report. `node` is the address of the node, and `None` for a directory.
 fn print(global: &Global, node: Option<&str>, report: &VerifyReport, time: Duration) -> Result<()> {
     let mut output = Output::new();
     if global.json {
@@ -98,20 +110,21 @@ fn print(global: &Global, node: Option<&str>, report: &VerifyReport, time: Durat
         output.json(&object)?;
         return output.finish();
     }
-    let node = node.map_or(String::new(), |node| format!("{node}: "));
+    let node_label = node.map_or(String::new(), |node| format!("{node}: "));
     for damage in &report.damage {
-        output.line(&damage_line(&format!("{node}damaged"), damage))?;
+        output.line(&damage_line(&format!("{node_label}damaged"), damage))?;
     }
     if let Some(TornTail { file, offset, bytes }) = &report.torn_tail {
         output.line(&format!(
-            "torn tail: {} offset {offset}: {} of an unfinished write, never acknowledged; the next writer drops them",
+            "torn tail: {} offset {offset}: {} of an unfinished write, never acknowledged; the next writer \
+             drops them",
             file.display(),
             human::counted(*bytes, "byte", "bytes"),
         ))?;
     }
     let verdict = if report.damage.is_empty() { "sound" } else { "read" };
     output.line(&format!(
-        "{node}{verdict}: {} in {} and {}, {} in {}",
+        "{node_label}{verdict}: {} in {} and {}, {} in {}",
         human::counted(report.entries, "entry", "entries"),
         human::counted(report.frames, "frame", "frames"),
         human::counted(report.segments, "segment", "segments"),
@@ -133,6 +146,7 @@ pub(super) fn damage_line(label: &str, damage: &Damage) -> String {
     format!("{line}: {}", damage.what)
 }
 
+/// Formats a report as JSON.
 fn object(report: &VerifyReport) -> Value {
     let torn_tail = report.torn_tail.as_ref().map(|tail| {
         let mut object = Map::new();
@@ -152,6 +166,7 @@ fn object(report: &VerifyReport) -> Value {
     })
 }
 
+/// Formats a damaged region as JSON. An unknown sequence or key is `null`.
 pub(super) fn damage_object(damage: &Damage) -> Map<String, Value> {
     let mut object = Map::new();
     insert_bytes(&mut object, "file", damage.file.as_os_str().as_encoded_bytes());
