@@ -1,12 +1,23 @@
 //! `certs`: creates the CAs of a cluster and the certificates of its nodes and clients, and checks them.
 //!
+//! A cluster has two CAs, which `certs ca` creates. `certs node` and `certs client` then issue certificates.
+//! The constants in this table are the names of their files:
+//!
+//! | CA | signs | which is presented |
+//! | --- | --- | --- |
+//! | `CA`, for clients | `SERVER` | by a node to its clients |
+//! | `CA` | `CLIENT` | by a client that has no token |
+//! | `NODE_CA`, for nodes | `NODE` | by a node to other nodes |
+//!
+//! The private key of each is in a second file, such as `CA_KEY` or `SERVER_KEY`.
+//!
 //! Invariants: an existing CA is never replaced, because every node and client would need the new one. A node
 //! never loses a CA that it trusts. A file gets its name when it is complete, and from its first byte on only
 //! its owner can read a key.
 
 use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use pentad_client::Security;
@@ -24,16 +35,19 @@ use crate::args::{CertsArgs, CertsVerb, Global, check_host};
 use crate::error::{Failure, Result};
 use crate::output::{Output, shell_word, warn};
 
-/// The names of the CAs. `certs node` uses these constants instead of reading the certificates, so they must
-/// never change.
+/// The common names of the two CAs. To sign a certificate, this file rebuilds its CA from the name and the
+/// key, and does not read the CA's certificate. So these names must never change.
 const CLIENTS_NAME: &str = "Pentad CA for clients";
 const NODES_NAME: &str = "Pentad CA for nodes";
+
+/// The two certificates of a node, each after the CA that signs it.
+const NODE_CHAINS: [(&str, &str); 2] = [(CA, SERVER), (NODE_CA, NODE)];
 
 /// Certificates are valid from this long before now, because a clock in the wrong time zone is hours behind.
 const BACKDATING: Duration = Duration::from_secs(24 * 3_600);
 
-/// The loopback names.
-const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+/// The certificates of every node are also valid for these hosts.
+const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Creates or checks certificates.
 pub(crate) fn run(global: &Global, arguments: &CertsArgs) -> Result<()> {
@@ -45,6 +59,7 @@ pub(crate) fn run(global: &Global, arguments: &CertsArgs) -> Result<()> {
     }
 }
 
+/// Creates the two CAs in `dir`. Here and below, `valid` is how long the new certificates stay valid.
 fn make_cas(dir: &Path, valid: Duration) -> Result<()> {
     for name in [CA, CA_KEY, NODE_CA, NODE_CA_KEY] {
         if dir.join(name).exists() {
@@ -56,11 +71,12 @@ fn make_cas(dir: &Path, valid: Duration) -> Result<()> {
         }
     }
     make_directory(dir)?;
-    for (name, certificate, key) in [(CLIENTS_NAME, CA, CA_KEY), (NODES_NAME, NODE_CA, NODE_CA_KEY)] {
-        let pair = KeyPair::generate().map_err(generation_failure)?;
-        let signed = ca(name, valid)?.self_signed(&pair).map_err(generation_failure)?;
-        write(&dir.join(key), &pair.serialize_pem(), Readers::Owner)?;
-        write(&dir.join(certificate), &signed.pem(), Readers::Everyone)?;
+    for (name, certificate_file, key_file) in [(CLIENTS_NAME, CA, CA_KEY), (NODES_NAME, NODE_CA, NODE_CA_KEY)]
+    {
+        let key = KeyPair::generate().map_err(generation_failure)?;
+        let certificate = ca_params(name, valid)?.self_signed(&key).map_err(generation_failure)?;
+        write_atomically(&dir.join(key_file), &key.serialize_pem(), Readers::Owner)?;
+        write_atomically(&dir.join(certificate_file), &certificate.pem(), Readers::Everyone)?;
     }
     let shown = shell_word(&dir.display().to_string());
     print_lines(&[
@@ -72,27 +88,33 @@ fn make_cas(dir: &Path, valid: Duration) -> Result<()> {
     ])
 }
 
+/// Writes the files of a node into `out`: both CAs without their keys, and its two certificates with theirs.
+/// The first of the `hosts` becomes the common name of the certificates.
 fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Result<()> {
     for host in hosts {
         check_host(host)?;
     }
-    let mut names = hosts.to_vec();
-    names.extend(OWN_HOSTS.map(str::to_owned));
-    let clients = issuer(CLIENTS_NAME, &ca_dir.join(CA_KEY))?;
-    let nodes = issuer(NODES_NAME, &ca_dir.join(NODE_CA_KEY))?;
+    let mut all_hosts = hosts.to_vec();
+    all_hosts.extend(LOOPBACK_HOSTS.map(str::to_owned));
+    let clients_ca = load_issuer(CLIENTS_NAME, &ca_dir.join(CA_KEY))?;
+    let nodes_ca = load_issuer(NODES_NAME, &ca_dir.join(NODE_CA_KEY))?;
     make_directory(out)?;
-    for name in [CA, NODE_CA] {
-        trust(&ca_dir.join(name), &out.join(name))?;
+    for ca_file in [CA, NODE_CA] {
+        add_trusted_cas(&ca_dir.join(ca_file), &out.join(ca_file))?;
     }
-    for (issuer, certificate, key) in [(clients, SERVER, SERVER_KEY), (nodes, NODE, NODE_KEY)] {
-        let mut params = CertificateParams::new(names.clone()).map_err(generation_failure)?;
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        if certificate == NODE {
-            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
-        }
-        issue(&issuer, params, &hosts[0], valid, [certificate, key].map(|file| out.join(file)))?;
-    }
-    for (ca, certificate) in [(CA, SERVER), (NODE_CA, NODE)] {
+
+    let mut server_params = CertificateParams::new(all_hosts.clone()).map_err(generation_failure)?;
+    server_params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    issue(&clients_ca, server_params, &hosts[0], valid, &out.join(SERVER), &out.join(SERVER_KEY))?;
+
+    // A node accepts connections from other nodes, and also connects to them.
+    let mut node_params = CertificateParams::new(all_hosts).map_err(generation_failure)?;
+    node_params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    issue(&nodes_ca, node_params, &hosts[0], valid, &out.join(NODE), &out.join(NODE_KEY))?;
+
+    // The signing has assumed the names of the CAs, so a CA from another tool fails only here.
+    for (ca, certificate) in NODE_CHAINS {
         check_chain(&ca_dir.join(ca), &out.join(certificate), &hosts[0]).map_err(|why| {
             Failure::Refused(format!(
                 "{why}. The files in {} must come from `pentad certs ca`; for another CA, sign with that \
@@ -106,14 +128,15 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
         &format!(
             "created the certificates for {} in {shown}, valid until {}",
             hosts.join(", "),
-            day_in(valid)?
+            expiry_date(valid)?
         ),
         &format!("copy {shown} to the node, and start it with --certs DIR; clients need only a copy of {CA}"),
     ])
 }
 
+/// Writes the files of the client `name` into `out`: the CA for clients, and a certificate with its key.
 fn make_client(ca_dir: &Path, out: &Path, name: &str, valid: Duration) -> Result<()> {
-    let issuer = issuer(CLIENTS_NAME, &ca_dir.join(CA_KEY))?;
+    let clients_ca = load_issuer(CLIENTS_NAME, &ca_dir.join(CA_KEY))?;
     let shown = shell_word(&out.display().to_string());
     if out.join(NODE_KEY).exists() || out.join(CA_KEY).exists() {
         return Err(Failure::Refused(format!(
@@ -121,55 +144,61 @@ fn make_client(ca_dir: &Path, out: &Path, name: &str, valid: Duration) -> Result
         )));
     }
     make_directory(out)?;
-    trust(&ca_dir.join(CA), &out.join(CA))?;
+    add_trusted_cas(&ca_dir.join(CA), &out.join(CA))?;
     let mut params = CertificateParams::default();
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    issue(&issuer, params, name, valid, [CLIENT, CLIENT_KEY].map(|file| out.join(file)))?;
+    issue(&clients_ca, params, name, valid, &out.join(CLIENT), &out.join(CLIENT_KEY))?;
     let name = shell_word(name);
     print_lines(&[
-        &format!("created the certificate for {name} in {shown}, valid until {}", day_in(valid)?),
+        &format!("created the certificate for {name} in {shown}, valid until {}", expiry_date(valid)?),
         &format!("grant its rights once: pentad token create --certificate {name} --scope SCOPE"),
     ])
 }
 
-/// Writes a new key and its certificate.
+/// Generates a key, has `issuer` sign a certificate for it, and writes both files.
 fn issue(
     issuer: &Issuer<'_, KeyPair>,
     mut params: CertificateParams,
-    name: &str,
+    common_name: &str,
     valid: Duration,
-    [certificate, key]: [PathBuf; 2],
+    certificate_path: &Path,
+    key_path: &Path,
 ) -> Result<()> {
-    let pair = KeyPair::generate().map_err(generation_failure)?;
+    let key = KeyPair::generate().map_err(generation_failure)?;
     set_validity(&mut params, valid)?;
-    params.distinguished_name.push(DnType::CommonName, name);
+    set_common_name(&mut params, common_name);
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    let signed = params.signed_by(&pair, issuer).map_err(generation_failure)?;
-    // A node that reads the files in between finds a key and a certificate that do not match, and waits.
-    write(&key, &pair.serialize_pem(), Readers::Owner)?;
-    write(&certificate, &signed.pem(), Readers::Everyone)
+    let certificate = params.signed_by(&key, issuer).map_err(generation_failure)?;
+    // A running node may read the files between these two writes. It then finds a key and a certificate that
+    // do not match, and waits.
+    write_atomically(key_path, &key.serialize_pem(), Readers::Owner)?;
+    write_atomically(certificate_path, &certificate.pem(), Readers::Everyone)
 }
 
-/// Adds the CAs in the file `ca` to the file `trusted`. Other CAs stay there, because other nodes still have
-/// their certificates during a change of the CA.
-fn trust(ca: &Path, trusted: &Path) -> Result<()> {
-    let new = fs::read_to_string(ca).map_err(|error| Failure::io("read", ca, error))?;
-    let old = match fs::read_to_string(trusted) {
+/// Adds the CAs in the file `ca` to the file `trusted`, which is created if it is missing.
+///
+/// Other CAs stay in `trusted`, with a warning. During a change of the CA, other nodes still present
+/// certificates of the old CA.
+fn add_trusted_cas(ca: &Path, trusted: &Path) -> Result<()> {
+    let new_text = fs::read_to_string(ca).map_err(|error| Failure::io("read", ca, error))?;
+    let old_text = match fs::read_to_string(trusted) {
+        Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-        old => old.map_err(|error| Failure::io("read", trusted, error))?,
+        Err(error) => return Err(Failure::io("read", trusted, error)),
     };
-    let new = certificates_in(&new);
-    let old = certificates_in(&old);
-    let lacks =
-        |all: &[&str], one: &str| !all.iter().any(|it| it.split_whitespace().eq(one.split_whitespace()));
-    let added: Vec<&str> = new.iter().copied().filter(|one| lacks(&old, one)).collect();
-    let text: String = old.iter().chain(&added).map(|one| format!("{one}\n")).collect();
-    write(trusted, &text, Readers::Everyone)?;
-    if old.iter().any(|one| lacks(&new, one)) {
+    let new_cas = certificates_in(&new_text);
+    let old_cas = certificates_in(&old_text);
+    let added_cas: Vec<&str> =
+        new_cas.iter().copied().filter(|pem| !contains_certificate(&old_cas, pem)).collect();
+    let text: String = old_cas.iter().chain(&added_cas).map(|pem| format!("{pem}\n")).collect();
+    write_atomically(trusted, &text, Readers::Everyone)?;
+
+    let trusts_other_ca = old_cas.iter().any(|pem| !contains_certificate(&new_cas, pem));
+    if trusts_other_ca {
         let ca = shell_word(&ca.display().to_string());
         let trusted = shell_word(&trusted.display().to_string());
-        if !added.is_empty() {
+        if !added_cas.is_empty() {
             warn(&format!(
                 "{trusted} lacked this CA; all nodes and clients must trust it before this node switches \
                  to it"
@@ -182,14 +211,28 @@ fn trust(ca: &Path, trusted: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The certificates in the text of a PEM file, each with its first and last line.
-fn certificates_in(text: &str) -> Vec<&str> {
-    const END: &str = "-----END CERTIFICATE-----";
-    let blocks = text.split_inclusive(END).filter(|block| block.ends_with(END));
-    blocks.filter_map(|block| Some(&block[block.rfind("-----BEGIN CERTIFICATE-----")?..])).collect()
+/// Whether `pem` is among the `certificates`, whatever white space separates its lines.
+fn contains_certificate(certificates: &[&str], pem: &str) -> bool {
+    certificates.iter().any(|certificate| certificate.split_whitespace().eq(pem.split_whitespace()))
 }
 
-/// Describes the certificates in a directory. Fails if a node could not use them.
+/// The certificates in the text of a PEM file, each from its `BEGIN` line through its `END` line.
+fn certificates_in(text: &str) -> Vec<&str> {
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    const END: &str = "-----END CERTIFICATE-----";
+    let mut certificates = Vec::new();
+    for block in text.split_inclusive(END) {
+        if block.ends_with(END)
+            && let Some(begin) = block.rfind(BEGIN)
+        {
+            certificates.push(&block[begin..]);
+        }
+    }
+    certificates
+}
+
+/// Prints when the certificates in `dir` expire. Fails if a node or a client could not use them. The
+/// certificates of a node must also be valid for `host`, or for `localhost` without one.
 fn check(global: &Global, dir: &Path, host: Option<&str>) -> Result<()> {
     let is_node = dir.join(NODE).exists() || dir.join(SERVER).exists();
     let role = if is_node { Role::Node } else { Role::Client };
@@ -208,62 +251,72 @@ fn check(global: &Global, dir: &Path, host: Option<&str>) -> Result<()> {
         warn(&format!("every user of this machine can read {}; fix that with `chmod o-r`", path.display()));
     }
     if is_node {
-        let host = host.unwrap_or(OWN_HOSTS[0]);
+        let host = host.unwrap_or(LOOPBACK_HOSTS[0]);
         check_host(host)?;
-        for (ca, certificate) in [(CA, SERVER), (NODE_CA, NODE)] {
+        for (ca, certificate) in NODE_CHAINS {
             check_chain(&dir.join(ca), &dir.join(certificate), host).map_err(Failure::Refused)?;
         }
     }
     Ok(())
 }
 
-fn ca(name: &str, valid: Duration) -> Result<CertificateParams> {
+/// The parameters of the certificate of a CA.
+fn ca_params(name: &str, valid: Duration) -> Result<CertificateParams> {
     let mut params = CertificateParams::default();
     set_validity(&mut params, valid)?;
-    params.distinguished_name.push(DnType::CommonName, name);
+    set_common_name(&mut params, name);
+    // The path length 0 allows no intermediate CA below this one.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
 }
 
-fn issuer(name: &str, key: &Path) -> Result<Issuer<'static, KeyPair>> {
-    let pem = fs::read_to_string(key).map_err(|error| match error.kind() {
+/// Rebuilds the CA `name` from the file with its key, so that it can sign certificates.
+fn load_issuer(name: &str, key_path: &Path) -> Result<Issuer<'static, KeyPair>> {
+    let pem = fs::read_to_string(key_path).map_err(|error| match error.kind() {
         ErrorKind::NotFound => Failure::Refused(format!(
             "there is no {}; `pentad certs ca DIR` creates the CAs, once per cluster",
-            key.display()
+            key_path.display()
         )),
-        _ => Failure::io("read", key, error),
+        _ => Failure::io("read", key_path, error),
     })?;
-    let pair = KeyPair::from_pem(&pem)
-        .map_err(|error| Failure::Refused(format!("{} is not a key: {error}", key.display())))?;
-    Ok(Issuer::new(ca(name, Duration::ZERO)?, pair))
+    let key = KeyPair::from_pem(&pem)
+        .map_err(|error| Failure::Refused(format!("{} is not a key: {error}", key_path.display())))?;
+    // The validity of these parameters does not matter for signing.
+    Ok(Issuer::new(ca_params(name, Duration::ZERO)?, key))
 }
 
-/// The time since 1970.
-fn now() -> Result<Duration> {
+fn time_since_1970() -> Result<Duration> {
     let unset = |_| Failure::Refused("the clock of this machine is before 1970; set it first".to_owned());
     SystemTime::now().duration_since(UNIX_EPOCH).map_err(unset)
 }
 
-fn day_in(valid: Duration) -> Result<String> {
-    Ok(date(now()?.saturating_add(valid).as_secs()))
+/// The day on which a certificate that is issued now expires.
+fn expiry_date(valid: Duration) -> Result<String> {
+    Ok(date(time_since_1970()?.saturating_add(valid).as_secs()))
 }
 
-/// Makes a certificate valid from now until `valid` has passed.
+/// Makes a certificate valid from now, less the `BACKDATING`, until `valid` has passed.
 fn set_validity(params: &mut CertificateParams, valid: Duration) -> Result<()> {
-    // A certificate cannot express times after the year 9999.
-    const LONGEST: Duration = Duration::from_secs(100 * 365 * 86_400);
-    if valid > LONGEST {
+    // There must be a limit, because a certificate cannot express times after the year 9999.
+    const VALID_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+    if valid > VALID_MAX {
         return Err(Failure::Usage("a certificate can be valid for at most 100 years".to_owned()));
     }
-    let now = now()?;
-    let first = date_time_ymd(1970, 1, 1);
-    params.not_before = first + now.saturating_sub(BACKDATING);
-    params.not_after = first + now + valid;
-    params.distinguished_name = rcgen::DistinguishedName::new();
+    let now = time_since_1970()?;
+    let epoch = date_time_ymd(1970, 1, 1);
+    params.not_before = epoch + now.saturating_sub(BACKDATING);
+    params.not_after = epoch + now + valid;
     Ok(())
 }
 
+/// Replaces the default subject of a certificate with one that has only this common name.
+fn set_common_name(params: &mut CertificateParams, name: &str) {
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+}
+
+/// Creates `dir` and its missing parents. On Unix, only the owner can enter the new directories.
 fn make_directory(dir: &Path) -> Result<()> {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
@@ -280,10 +333,10 @@ enum Readers {
 
 /// Writes and syncs a file under another name, and then renames it to `path`.
 #[cfg_attr(windows, expect(unused_variables, reason = "a file inherits the permissions of its directory"))]
-fn write(path: &Path, text: &str, readers: Readers) -> Result<()> {
+fn write_atomically(path: &Path, text: &str, readers: Readers) -> Result<()> {
     let unfinished = path.with_extension("unfinished");
     let failed = |error| Failure::io("write", path, error);
-    // A leftover of an interrupted command may have other permissions.
+    // An interrupted command may have left this file with other permissions, so it is not reused.
     match fs::remove_file(&unfinished) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
         _ => {}

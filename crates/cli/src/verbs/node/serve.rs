@@ -1,13 +1,21 @@
-//! `serve`: serves a store, a node or a bucket until a signal ends it.
+//! `serve`: runs a server until a signal ends it.
 //!
-//! Invariant: standard output receives nothing before the node listens.
+//! The server serves one of three kinds of `Data`: a plain store, a node of a Raft cluster, or a bucket. It
+//! goes through these steps:
+//!
+//! 1. It checks the arguments, and decides on the kind of data.
+//! 2. It opens the data and listens. Then it opens the ports of other protocols, and starts the backup.
+//! 3. It prints its address, reports to systemd that it is ready, and waits for a signal or a failure.
+//! 4. It shuts down, within `SHUTDOWN_MAX`.
+//!
+//! Invariant: standard output receives nothing before the server listens.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_cluster_backend::Node;
 use pentad_d_engine::DEngine;
-use pentad_engine::{ErrorKind, Store};
+use pentad_engine::{ErrorKind, SizeBound, Store};
 use pentad_etcd::Etcd;
 use pentad_keyspace::Address;
 use pentad_local_backend::Directory;
@@ -23,95 +31,120 @@ use crate::notify::notify;
 use crate::output::Output;
 use crate::{interrupt, log};
 
-/// Less than the minute after which the supervisors of `deploy/` kill the process.
+/// The longest shutdown. It is less than the minute after which the supervisors of `deploy/` kill the
+/// process.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(45);
-const WHOLE_STORE: &str = "does not limit a server; give the clients tokens for that namespace";
+/// Follows the word `--namespace` in a warning or a refusal.
+const NAMESPACE_IS_NO_LIMIT: &str = "does not limit a server; give the clients tokens for that namespace";
 
 /// The data of a server.
 enum Data {
+    /// A plain store in a directory, without replication.
     Store,
+    /// The directory of a node of a cluster.
     Node,
+    /// A store on object storage, at this URL.
     Bucket(String),
 }
 
+/// Checks the arguments, prepares the process, and serves.
 pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
     let data = data_of(global, arguments)?;
     let security = security(global, arguments)?;
-    // A node runs for months, so it must return freed memory to the system.
+    // A server runs for months, so it must return freed memory to the system.
     pentad_engine::give_back_freed_memory();
     log::start(arguments.log)
         .map_err(|error| Failure::Io { doing: "cannot start the log".to_owned(), error })?;
     #[cfg(unix)]
     raise_descriptor_limit();
     if global.namespace().is_some() {
-        tracing::warn!("--namespace {WHOLE_STORE}");
+        tracing::warn!("--namespace {NAMESPACE_IS_NO_LIMIT}");
     }
     if let Some(file) = &arguments.config {
         tracing::info!(file = %file.display(), "settings are read from a file");
     }
-    let mut options = arguments.limits.apply(Server::builder()).listen(&arguments.listen).security(security);
-    if let Some(address) = &arguments.http {
-        options = options.http(address);
-    }
-    if let Some(address) = &arguments.advertise {
-        options = options.advertise(address);
-    }
-    if arguments.no_tokens {
-        options = options.without_tokens();
-    }
+    let builder = server_builder(arguments, security);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| Failure::Io { doing: "cannot start a runtime".to_owned(), error })?;
-    runtime.block_on(async {
-        // Registered before the node starts, so that no signal is lost.
-        let signal = interrupt::next()
-            .map_err(|error| Failure::Io { doing: "cannot install the signal handlers".to_owned(), error })?;
-        let (server, store) = start(global, arguments, data, options)?;
-        serve_other_protocols(&server, arguments).await?;
-        let mut backup = ServerBackup::start(global, arguments, &server, store.as_ref())?;
-        log::flush();
-        print_address(global, &server)?;
-        notify_manager("READY=1");
-        let ended = tokio::select! {
-            error = server.failed() => Err(refused(error)),
-            () = signal => Ok(()),
-        };
-        tracing::info!("the node is shutting down");
-        notify_manager("STOPPING=1");
-        limit_shutdown();
-        // A node lends its files only while it runs. A store also does after its last write.
-        if store.is_none()
-            && let Some(backup) = backup.take()
-        {
-            backup.stop().await;
-        }
-        server.shutdown().await;
-        if let Some(backup) = backup {
-            backup.stop().await;
-        }
-        let closed = store.as_ref().map_or(Ok(()), Store::close);
-        ended.and(closed.map_err(Failure::from))
-    })
+    runtime.block_on(serve_until_stopped(global, arguments, data, builder))
+}
+
+/// The options that all three kinds of server share.
+fn server_builder(arguments: &ServeArgs, security: Security) -> ServerBuilder {
+    let mut builder = arguments.limits.apply(Server::builder()).listen(&arguments.listen).security(security);
+    if let Some(address) = &arguments.http {
+        builder = builder.http(address);
+    }
+    if let Some(address) = &arguments.advertise {
+        builder = builder.advertise(address);
+    }
+    if arguments.no_tokens {
+        builder = builder.without_tokens();
+    }
+    builder
+}
+
+/// Starts the server, waits for a signal or for its failure, and shuts it down.
+async fn serve_until_stopped(
+    global: &Global,
+    arguments: &ServeArgs,
+    data: Data,
+    builder: ServerBuilder,
+) -> Result<()> {
+    // The handlers are installed before the server starts, so that no signal is lost.
+    let signal = interrupt::next()
+        .map_err(|error| Failure::Io { doing: "cannot install the signal handlers".to_owned(), error })?;
+    let (server, plain_store) = start(global, arguments, data, builder)?;
+    serve_other_protocols(&server, arguments).await?;
+    let mut backup = ServerBackup::start(global, arguments, &server, plain_store.as_ref())?;
+    log::flush();
+    print_address(global, &server)?;
+    notify_manager("READY=1");
+
+    let serve_result = tokio::select! {
+        error = server.failed() => Err(server_failure(error)),
+        () = signal => Ok(()),
+    };
+
+    tracing::info!("the node is shutting down");
+    notify_manager("STOPPING=1");
+    limit_shutdown();
+    // Stopping a backup runs its last round. A node gives the backup its files only while it runs, so that
+    // round comes before the shutdown. A plain store stays open, so its last round comes after the last
+    // write.
+    if plain_store.is_none()
+        && let Some(backup) = backup.take()
+    {
+        backup.stop().await;
+    }
+    server.shutdown().await;
+    if let Some(backup) = backup {
+        backup.stop().await;
+    }
+    let close_result = plain_store.as_ref().map_or(Ok(()), Store::close);
+    serve_result.and(close_result.map_err(Failure::from))
 }
 
 /// Opens the ports for clients of Redis, etcd and d-engine that the arguments ask for.
 async fn serve_other_protocols(server: &Server, arguments: &ServeArgs) -> Result<()> {
     if let Some(address) = &arguments.redis {
-        let address = server.serve_protocol(address, Redis::default()).await.map_err(refused)?;
+        let address = server.serve_protocol(address, Redis::default()).await.map_err(server_failure)?;
         tracing::info!(%address, "clients of Redis are served");
     }
     if let Some(address) = &arguments.etcd {
-        let address = server.serve_protocol(address, Etcd::default()).await.map_err(refused)?;
+        let address = server.serve_protocol(address, Etcd::default()).await.map_err(server_failure)?;
         tracing::info!(%address, "clients of etcd are served");
     }
     if let Some(address) = &arguments.d_engine {
-        let address = server.serve_protocol(address, DEngine::default()).await.map_err(refused)?;
+        let address = server.serve_protocol(address, DEngine::default()).await.map_err(server_failure)?;
         tracing::info!(%address, "clients of d-engine are served");
     }
     Ok(())
 }
 
-/// Ends the process if its shutdown takes too long, because a disk that hangs blocks the close of a store for ever.
+/// Ends the process if its shutdown takes too long, because a disk that hangs blocks the close of a store for
+/// ever.
 fn limit_shutdown() {
     let watchdog = std::thread::Builder::new().name("pentad-watchdog".to_owned()).spawn(|| {
         std::thread::sleep(SHUTDOWN_MAX);
@@ -128,81 +161,108 @@ fn limit_shutdown() {
     }
 }
 
-/// The server, and the store that has to be closed after it.
+/// Opens the `data` and starts its server. Also returns a plain store, which the caller must close after the
+/// server has shut down.
 fn start(
     global: &Global,
     arguments: &ServeArgs,
     data: Data,
-    options: ServerBuilder,
+    builder: ServerBuilder,
 ) -> Result<(Server, Option<Store>)> {
-    let retention = arguments.limits.retention;
-    let whole_history = arguments.etcd.is_some();
     let size_bound = arguments.limits.size_bound()?;
     match data {
         Data::Store => {
-            let mut engine = global.options().create(arguments.standalone).whole_history(whole_history);
-            if let Some(retention) = retention {
-                engine = engine.retention(retention);
-            }
-            if let Some(bound) = size_bound {
-                engine = engine.size_bound(bound);
-            }
-            let store = match engine.clone().shared(cfg!(unix)).open(global.store()?) {
-                Err(error) if error.kind() == ErrorKind::InvalidInput => {
-                    let store = engine.open(global.store()?)?;
-                    tracing::warn!(%error, "no other process can write to the store while it is served");
-                    store
-                }
-                store => store?,
-            };
+            let store = open_plain_store(global, arguments, size_bound)?;
             tracing::info!("serving a plain store, without replication");
-            match options.start(Arc::new(Directory::new(store.clone()))) {
+            match builder.start(Arc::new(Directory::new(store.clone()))) {
                 Ok(server) => Ok((server, Some(store))),
                 Err(error) if error.kind() == pentad_keyspace::ErrorKind::Locked => Err(error.into()),
-                Err(error) => Err(refused(error)),
+                Err(error) => Err(server_failure(error)),
             }
         }
         Data::Bucket(url) => {
             let role = if arguments.read_only { BucketRole::Reader } else { BucketRole::Writer };
-            let bucket = crate::bucket::shared(global, &url, !arguments.read_only)?;
-            Ok((options.start_bucket(bucket, role).map_err(refused)?, None))
+            let create = !arguments.read_only;
+            let bucket = crate::bucket::shared(global, &url, create)?;
+            Ok((builder.start_bucket(bucket, role).map_err(server_failure)?, None))
         }
-        Data::Node => {
-            let mut node = Node::builder(global.store()?).server(options).becomes_voter(!arguments.learner);
-            node = node.snapshot_bytes(arguments.snapshot_bytes).log_entries_kept(arguments.log_entries_kept);
-            node = node.log_bytes_kept(arguments.log_bytes_kept).one_copy(!arguments.two_copies);
-            node = node.whole_history(whole_history);
-            if let Some(compression) = global.compression() {
-                node = node.compression(compression);
-            }
-            if let Some(retention) = retention {
-                node = node.retention(retention);
-            }
-            if let Some(bound) = size_bound {
-                node = node.size_bound(bound);
-            }
-            if let Some(bytes) = global.index_memory_bytes {
-                node = node.index_memory_bytes(bytes);
-            }
-            for address in &arguments.join {
-                node = node.join(address);
-            }
-            if arguments.wait {
-                node = node.wait();
-            }
-            if arguments.moved {
-                node = node.moved();
-            }
-            if arguments.new_cluster {
-                node = node.new_cluster();
-            }
-            Ok((node.start()?.server().clone(), None))
-        }
+        Data::Node => Ok((start_node(global, arguments, builder, size_bound)?, None)),
     }
 }
 
-/// All servers end with the exit codes of a node.
-fn refused(error: pentad_keyspace::Error) -> Failure {
+/// Whether all retained versions must be readable. Clients of etcd read older revisions.
+fn needs_whole_history(arguments: &ServeArgs) -> bool {
+    arguments.etcd.is_some()
+}
+
+/// Opens the store of `--store`. Only `--standalone` creates a missing store.
+fn open_plain_store(global: &Global, arguments: &ServeArgs, size_bound: Option<SizeBound>) -> Result<Store> {
+    let mut options =
+        global.options().create(arguments.standalone).whole_history(needs_whole_history(arguments));
+    if let Some(retention) = arguments.limits.retention {
+        options = options.retention(retention);
+    }
+    if let Some(bound) = size_bound {
+        options = options.size_bound(bound);
+    }
+    // On Unix the store is opened as shared, so that other processes can write to it beside the server.
+    match options.clone().shared(cfg!(unix)).open(global.store()?) {
+        Ok(store) => Ok(store),
+        // A store that cannot be shared is served all the same.
+        Err(error) if error.kind() == ErrorKind::InvalidInput => {
+            let store = options.open(global.store()?)?;
+            tracing::warn!(%error, "no other process can write to the store while it is served");
+            Ok(store)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Starts the node in the directory of `--store`, and returns its server.
+fn start_node(
+    global: &Global,
+    arguments: &ServeArgs,
+    builder: ServerBuilder,
+    size_bound: Option<SizeBound>,
+) -> Result<Server> {
+    let mut node = Node::builder(global.store()?)
+        .server(builder)
+        .becomes_voter(!arguments.learner)
+        .snapshot_bytes(arguments.snapshot_bytes)
+        .log_entries_kept(arguments.log_entries_kept)
+        .log_bytes_kept(arguments.log_bytes_kept)
+        .one_copy(!arguments.two_copies)
+        .whole_history(needs_whole_history(arguments));
+    if let Some(compression) = global.compression() {
+        node = node.compression(compression);
+    }
+    if let Some(retention) = arguments.limits.retention {
+        node = node.retention(retention);
+    }
+    if let Some(bound) = size_bound {
+        node = node.size_bound(bound);
+    }
+    if let Some(bytes) = global.index_memory_bytes {
+        node = node.index_memory_bytes(bytes);
+    }
+    for address in &arguments.join {
+        node = node.join(address);
+    }
+    if arguments.wait {
+        node = node.wait();
+    }
+    if arguments.moved {
+        node = node.moved();
+    }
+    if arguments.new_cluster {
+        node = node.new_cluster();
+    }
+    Ok(node.start()?.server().clone())
+}
+
+/// Converts the error of a server by way of the error of a node, so that all kinds of server end with the
+/// same exit codes.
+fn server_failure(error: pentad_keyspace::Error) -> Failure {
     pentad_cluster_backend::Error::from(pentad_client::Failure::from(error)).into()
 }
 
@@ -212,10 +272,14 @@ fn refused(error: pentad_keyspace::Error) -> Failure {
 fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+    // macOS has no hard limit, but may refuse a soft limit above this one.
+    const MACOS_OPEN_MAX: u64 = 10_240;
+
+    // `maximum` is the hard limit, and `current` is the soft limit. `None` means no limit.
     let limit = getrlimit(Resource::Nofile);
-    // macOS has no hard limit, but may refuse a soft one above `OPEN_MAX`.
-    let current = limit.maximum.or(limit.current.map(|current| current.max(10_240)));
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current, ..limit }) {
+    let without_hard_limit = limit.current.map(|current| current.max(MACOS_OPEN_MAX));
+    let soft_limit = limit.maximum.or(without_hard_limit);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: soft_limit, ..limit }) {
         // The node warns if the current limit is too low.
         tracing::debug!(%error, "cannot raise the limit of open files");
     }
@@ -228,6 +292,7 @@ fn notify_manager(state: &str) {
     }
 }
 
+/// Prints the address on which the server listens. The JSON form also has the id of the node, if it has one.
 fn print_address(global: &Global, server: &Server) -> Result<()> {
     let address = server.address().map(|address| address.to_string()).unwrap_or_default();
     let id = server.owner().status().node.map(|node| node.node_id).filter(|id| *id != 0);
@@ -240,59 +305,70 @@ fn print_address(global: &Global, server: &Server) -> Result<()> {
     output.finish()
 }
 
-/// Refuses arguments with which no node would start.
+/// For `config`: refuses arguments with which no server would start.
 pub(crate) fn check(global: &Global, arguments: &ServeArgs) -> Result<()> {
     data_of(global, arguments)?;
     security(global, arguments).map(drop)
 }
 
-/// Finds out what `--store` names, and refuses the options that it cannot honour.
+/// Finds out what `--store` names, and refuses the options that do not fit that kind of data.
 fn data_of(global: &Global, arguments: &ServeArgs) -> Result<Data> {
-    let refuse = |flags: &[(&str, bool)], why: &str| match flags.iter().find(|(_, is_given)| *is_given) {
-        Some((flag, _)) => Err(Failure::Usage(format!("{flag} {why}"))),
-        None => Ok(()),
-    };
-    let for_nodes = [
+    let node_options = [
         ("--join", !arguments.join.is_empty()),
         ("--wait", arguments.wait),
         ("--moved", arguments.moved),
         ("--new-cluster", arguments.new_cluster),
     ];
     let size_bound = arguments.limits.size_bound()?;
-    let key = global.encryption_key()?;
+    let encryption_key = global.encryption_key()?;
+
     if let Address::Bucket(url) = global.address()? {
-        let for_directories = [
+        let directory_options = [
             ("--retention", arguments.limits.retention.is_some()),
             ("--size-max", size_bound.is_some()),
             ("--backup", arguments.backup.backup.is_some()),
             ("--etcd", arguments.etcd.is_some()),
             ("--d-engine", arguments.d_engine.is_some()),
         ];
-        refuse(
-            &[&for_nodes[..], &for_directories].concat(),
-            "needs a node with a directory, and not a bucket",
-        )?;
-        refuse(&[("--standalone", arguments.standalone)], "needs a directory, and not a bucket")?;
+        let why = "needs a node with a directory, and not a bucket";
+        refuse_given(&node_options, why)?;
+        refuse_given(&directory_options, why)?;
+        refuse_given(&[("--standalone", arguments.standalone)], "needs a directory, and not a bucket")?;
         return Ok(Data::Bucket(url));
     }
+
     let path = global.store()?;
+    // A directory is not encrypted, so a key can only be meant for the backup.
     if let Some(to) = &arguments.backup.backup {
         backup::check(global, to)?;
-    } else if key.is_some() {
+    } else if encryption_key.is_some() {
         return Err(crate::args::unused_key());
     }
+
+    // Without `--standalone`, every directory that is not a plain store yet is that of a node, even a new
+    // one.
     let read_only = [("--read-only", arguments.read_only)];
     if !arguments.standalone && !is_plain_store(path)? {
-        refuse(&read_only, "is for the server of a bucket; a node takes --learner")?;
+        refuse_given(&read_only, "is for the server of a bucket; a node takes --learner")?;
         return Ok(Data::Node);
     }
-    refuse(&read_only, "is for the server of a bucket; give the clients tokens with the scope `read`")?;
-    refuse(&[("--namespace", global.namespace().is_some())], WHOLE_STORE)?;
+
+    refuse_given(&read_only, "is for the server of a bucket; give the clients tokens with the scope `read`")?;
+    refuse_given(&[("--namespace", global.namespace().is_some())], NAMESPACE_IS_NO_LIMIT)?;
+    // This refuses a directory that belongs to a node.
     check_writable(path).map_err(|failure| failure.after("to start a node, omit --standalone".to_owned()))?;
-    let why = "is for a node, and not for a plain store: `pentad cluster init` turns a store into the first node, and \
-               further nodes join with empty directories";
-    refuse(&for_nodes, why)?;
+    let why = "is for a node, and not for a plain store: `pentad cluster init` turns a store into the first \
+               node, and further nodes join with empty directories";
+    refuse_given(&node_options, why)?;
     Ok(Data::Store)
+}
+
+/// Fails for the first of the `options` that the user has given. The message is its name and then `why`.
+fn refuse_given(options: &[(&str, bool)], why: &str) -> Result<()> {
+    match options.iter().find(|(_, is_given)| *is_given) {
+        Some((name, _)) => Err(Failure::Usage(format!("{name} {why}"))),
+        None => Ok(()),
+    }
 }
 
 /// The security settings. Unencrypted connections need `--insecure`, and the node then accepts them only from
