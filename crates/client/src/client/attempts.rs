@@ -1,4 +1,11 @@
-//! The attempts of one call, and the outcome that follows from them.
+//! `Attempts`: what the attempts of one call have shown so far, and the outcome that follows from them.
+//!
+//! The retry loop sends a call to one node after another. It passes the result of each attempt to
+//! `Attempts::judge`, which ends the call or asks for another attempt. At the deadline of the call, the loop
+//! calls `Attempts::give_up`.
+//!
+//! The hard case is a write whose answer was lost. The node may have applied it, so a later refusal or
+//! timeout does not prove that the write has failed. Such a failure gets the flag `outcome_unknown`.
 //!
 //! Invariant: if a write may have arrived and then runs into its deadline or a refusal, the failure says that
 //! its outcome is unknown, unless the refusal holds for every attempt. If no attempt left this process, the
@@ -12,6 +19,9 @@ use pentad_traits::ErrorCode;
 use super::backoff::Backoff;
 use super::link::Unanswered;
 
+/// The pause that a failure suggests to the caller, if no attempt has had an effect before the deadline.
+const RETRY_AFTER_MS: u64 = 1_000;
+
 /// The attempts of one call.
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
@@ -22,6 +32,7 @@ pub(super) struct Attempts {
     timeouts: u32,
     /// The failure of the most recent attempt.
     pub(super) last: Option<Failure>,
+    /// The growing pause between attempts.
     pub(super) backoff: Backoff,
 }
 
@@ -31,10 +42,12 @@ impl Attempts {
         Self { is_write, ..Self::default() }
     }
 
-    /// The timeout of the next attempt. It equals `first`, and doubles with the second timeout and each further one,
-    /// because the repetitions themselves can keep a leader too busy to answer.
+    /// The timeout of the next attempt. It begins as `first`, and doubles with the second timeout and with
+    /// each further one: 3, 3, 6, 12 seconds. The repetitions themselves can keep a leader too busy to
+    /// answer.
     pub(super) fn timeout(&self, first: Duration) -> Duration {
-        first.saturating_mul(2_u32.saturating_pow(self.timeouts.saturating_sub(1)))
+        let doublings = self.timeouts.saturating_sub(1);
+        first.saturating_mul(2_u32.saturating_pow(doublings))
     }
 
     /// Whether the last attempt failed because of an overload.
@@ -48,41 +61,48 @@ impl Attempts {
         answered: Result<reply::Kind, Unanswered>,
     ) -> Option<Result<reply::Kind, Failure>> {
         let failure = match answered {
+            // The node has answered with a failure. If it does not know the outcome, a repetition can find
+            // out.
             Ok(reply::Kind::Failure(failure)) => {
                 self.maybe_applied |= failure.outcome_unknown;
                 if !failure.outcome_unknown && !is_retryable(&failure) {
-                    return Some(Err(self.settle(failure)));
+                    return Some(Err(self.final_failure(failure)));
                 }
                 failure
             }
             Ok(reply) => return Some(Ok(reply)),
             Err(Unanswered::NotSent(failure)) => {
                 if !is_retryable(&failure) {
-                    return Some(Err(self.settle(failure)));
+                    return Some(Err(self.final_failure(failure)));
                 }
                 failure
             }
+            // The node is not in this cluster, and has ignored the call. Another node may serve it.
             Err(Unanswered::NotOurs(failure)) => failure,
             Err(Unanswered::MaybeSent(failure)) => {
                 self.timeouts += u32::from(failure.kind() == FailureKind::TimedOut);
                 self.maybe_applied = true;
                 failure
             }
+            // The node has replied, so it may have applied the call. A repetition would get the same reply.
             Err(Unanswered::NotUnderstood(failure)) => {
                 self.maybe_applied = true;
-                return Some(Err(self.settle(failure)));
+                return Some(Err(self.final_failure(failure)));
             }
         };
         self.last = Some(failure);
         None
     }
 
-    /// Finishes a call with a refusal that another attempt would not change. The refusal concerns this
-    /// attempt only; an earlier one may have been applied. There is one exception: refusals of the write
-    /// itself follow from its contents and from the state that its log entry found. A repeated entry with the
-    /// number of an applied one returns the first result, so these refusals hold for every attempt. All other
-    /// refusals depend on the node or the moment.
-    fn settle(&self, mut failure: Failure) -> Failure {
+    /// Turns a refusal that another attempt would not change into the failure of the whole call.
+    ///
+    /// Most refusals depend on the node or the moment. They concern only this attempt, so the outcome of a
+    /// write is unknown if an earlier attempt may have been applied.
+    ///
+    /// Four kinds refuse the write itself, because of its contents or of the state that its log entry found.
+    /// These hold for every attempt. The client numbers its writes, and a repeated write gets the result of
+    /// the first attempt that was applied. So an earlier success would have been reported as a success.
+    fn final_failure(&self, mut failure: Failure) -> Failure {
         let holds_for_every_attempt = matches!(
             failure.kind(),
             FailureKind::InvalidInput
@@ -90,7 +110,10 @@ impl Attempts {
                 | FailureKind::KeyNotFound
                 | FailureKind::WrongType
         );
-        failure.outcome_unknown |= self.is_write && self.maybe_applied && !holds_for_every_attempt;
+        let may_have_written = self.is_write && self.maybe_applied;
+        if may_have_written && !holds_for_every_attempt {
+            failure.outcome_unknown = true;
+        }
         failure
     }
 
@@ -101,12 +124,19 @@ impl Attempts {
         if self.is_write && self.maybe_applied {
             return Failure { leader: last.leader, ..Failure::unknown_outcome(text) };
         }
+        // A read changes nothing, so a lost answer is an ordinary timeout.
         if self.maybe_applied {
             return Failure { leader: last.leader, ..Failure::new(FailureKind::TimedOut, text) };
         }
+        // No attempt has had an effect, so the call fails like its last attempt, and can be repeated.
         let kind = last.kind();
-        let failure = Failure { outcome_unknown: false, ..Failure::new(kind, text) };
-        Failure { code: last.code, leader: last.leader, ..failure }.with_retry_after_ms(1_000)
+        let failure = Failure {
+            code: last.code,
+            leader: last.leader,
+            outcome_unknown: false,
+            ..Failure::new(kind, text)
+        };
+        failure.with_retry_after_ms(RETRY_AFTER_MS)
     }
 }
 
@@ -131,17 +161,22 @@ pub(super) fn is_retryable(failure: &Failure) -> bool {
 mod tests {
     use super::*;
 
+    const WRITE: bool = true;
+    const READ: bool = false;
+
+    /// An attempt that a node has refused.
     fn failed(kind: FailureKind) -> Result<reply::Kind, Unanswered> {
         Ok(reply::Kind::Failure(Failure::new(kind, "")))
     }
 
+    /// An attempt that was sent, and whose connection broke before the answer.
     fn lost() -> Result<reply::Kind, Unanswered> {
         Err(Unanswered::MaybeSent(Failure::new(FailureKind::Unavailable, "")))
     }
 
     #[test]
     fn f19_a_write_that_may_have_arrived_is_never_reported_as_not_applied() {
-        let mut attempts = Attempts::new(true);
+        let mut attempts = Attempts::new(WRITE);
         assert!(attempts.judge(lost()).is_none());
         assert!(attempts.judge(failed(FailureKind::NotLeader)).is_none());
         let failure = attempts.give_up(Duration::from_secs(1));
@@ -150,7 +185,7 @@ mod tests {
 
     #[test]
     fn f19_a_write_that_never_left_is_reported_as_not_applied() {
-        let mut attempts = Attempts::new(true);
+        let mut attempts = Attempts::new(WRITE);
         let not_sent = Unanswered::NotSent(Failure::new(FailureKind::Unavailable, "refused"));
         assert!(attempts.judge(Err(not_sent)).is_none());
         assert!(attempts.judge(failed(FailureKind::NotLeader)).is_none());
@@ -161,7 +196,7 @@ mod tests {
     #[test]
     fn f19_a_request_that_was_forgotten_after_it_may_have_arrived_is_unknown() {
         for (first, is_unknown) in [(lost(), true), (failed(FailureKind::NotLeader), false)] {
-            let mut attempts = Attempts::new(true);
+            let mut attempts = Attempts::new(WRITE);
             assert!(attempts.judge(first).is_none());
             let answer = attempts.judge(failed(FailureKind::RequestForgotten)).expect("it is final");
             assert_eq!(answer.unwrap_err().outcome_unknown, is_unknown);
@@ -172,11 +207,12 @@ mod tests {
     /// the first attempt might have been applied.
     #[test]
     fn f19_after_a_write_that_may_have_arrived_only_a_refusal_of_the_write_itself_is_believed() {
-        let all = (0..).map_while(|number| FailureKind::try_from(number).ok());
-        let mut finals = 0;
-        for kind in all {
-            let mut attempts = Attempts::new(true);
+        let all_kinds = (0..).map_while(|number| FailureKind::try_from(number).ok());
+        let mut final_kinds = 0;
+        for kind in all_kinds {
+            let mut attempts = Attempts::new(WRITE);
             assert!(attempts.judge(lost()).is_none());
+            // A retryable kind does not end the call, so it has no outcome to check.
             let Some(answer) = attempts.judge(failed(kind)) else { continue };
             let believed = [
                 FailureKind::InvalidInput,
@@ -185,9 +221,9 @@ mod tests {
                 FailureKind::WrongType,
             ];
             assert_eq!(answer.unwrap_err().outcome_unknown, !believed.contains(&kind), "{kind:?}");
-            finals += 1;
+            final_kinds += 1;
         }
-        assert!(finals > 8, "most refusals are final");
+        assert!(final_kinds > 8, "most refusals are final");
     }
 
     /// A newer node may have applied the write although its reply is unknown here.
@@ -204,17 +240,18 @@ mod tests {
     /// would have accepted them.
     #[test]
     fn f19_a_node_of_no_cluster_is_passed_over_and_nothing_is_in_doubt() {
-        let mut attempts = Attempts::new(true);
+        let mut attempts = Attempts::new(WRITE);
         let elsewhere = Failure::new(FailureKind::Mismatch, "it belongs to another cluster");
         assert!(attempts.judge(Err(Unanswered::NotOurs(elsewhere))).is_none());
         let failure = attempts.give_up(Duration::from_secs(1));
         assert!(!failure.outcome_unknown && failure.kind() == FailureKind::Mismatch);
     }
 
-    /// A long batch went to a starved leader every three seconds, and never got its answer.
+    /// Regression: a long batch went to a starved leader every three seconds, and never got its answer.
     #[test]
     fn f35_only_timeouts_make_the_next_attempts_longer() {
-        let mut attempts = Attempts::new(true);
+        let mut attempts = Attempts::new(WRITE);
+        // Each round has one lost connection, which does not count, and then one timeout.
         for seconds in [3, 3, 6, 12, 24] {
             assert!(attempts.judge(lost()).is_none());
             assert_eq!(attempts.timeout(Duration::from_secs(3)).as_secs(), seconds);
@@ -225,7 +262,7 @@ mod tests {
 
     #[test]
     fn a_read_that_is_not_answered_is_timed_out() {
-        let mut attempts = Attempts::new(false);
+        let mut attempts = Attempts::new(READ);
         assert!(attempts.judge(lost()).is_none());
         let failure = attempts.give_up(Duration::from_secs(1));
         assert!(!failure.outcome_unknown && failure.kind() == FailureKind::TimedOut);

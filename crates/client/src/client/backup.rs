@@ -1,5 +1,12 @@
 //! `BackupStream`: a backup of one replica, streamed from its node.
 //!
+//! A backup consists of *parts*, which are byte ranges of segment files, and of a *record*, which lists them.
+//! The transfer uses one bidirectional stream:
+//!
+//! 1. `open` sends the first request. The node takes a backup, and sends its record in pieces.
+//! 2. The caller reads the record, and requests the parts that it lacks with [`BackupStream::ask`].
+//! 3. [`BackupStream::next`] returns the bytes of those parts, piece by piece.
+//!
 //! Invariant: bytes are returned only after their checksum was verified.
 
 use std::fmt;
@@ -14,8 +21,10 @@ use super::link::Link;
 
 /// A backup in transfer. The node keeps the files of the backup until this is dropped.
 pub struct BackupStream {
-    asking: Option<mpsc::UnboundedSender<BackupRequest>>,
-    answers: Result<Streaming<BackupResponse>, Failure>,
+    /// Sends requests to the node. `None` after `ask` or a failure, which ends the stream of requests.
+    requests: Option<mpsc::UnboundedSender<BackupRequest>>,
+    /// The responses of the node, or the failure that has ended the transfer.
+    responses: Result<Streaming<BackupResponse>, Failure>,
     record: Bytes,
     cluster_id: Bytes,
 }
@@ -27,35 +36,41 @@ impl fmt::Debug for BackupStream {
 }
 
 impl BackupStream {
-    /// Makes the node of `link` take a backup, with the request `first`.
-    pub(super) async fn open(link: &Link, first: BackupRequest) -> Result<Self, Failure> {
-        let (asking, requests) = mpsc::unbounded_channel();
-        drop(asking.send(first));
-        let answers = link.cluster().backup(UnboundedReceiverStream::new(requests)).await?.into_inner();
+    /// Makes the node of `link` take a backup, and receives the record of that backup.
+    pub(super) async fn open(link: &Link, first_request: BackupRequest) -> Result<Self, Failure> {
+        let (requests, receiver) = mpsc::unbounded_channel();
+        // This cannot fail, because the receiver is still here.
+        drop(requests.send(first_request));
+        let responses = link.cluster().backup(UnboundedReceiverStream::new(receiver)).await?.into_inner();
         let mut stream = Self {
-            asking: Some(asking),
-            answers: Ok(answers),
+            requests: Some(requests),
+            responses: Ok(responses),
             record: Bytes::new(),
             cluster_id: Bytes::new(),
         };
         let mut record = BytesMut::new();
         loop {
-            match stream.piece().await? {
+            match stream.receive_piece().await? {
                 Some(Piece::Record(bytes)) => record.extend_from_slice(&bytes),
                 Some(Piece::RecordEnd(end)) if end.checksum == crc32fast::hash(&record) => {
                     stream.record = record.freeze();
                     stream.cluster_id = end.cluster_id;
                     return Ok(stream);
                 }
+                // The checksum is wrong, or the stream has ended or moved on before the end of the record.
                 _ => return Err(Failure::malformed("the record of the backup is incomplete")),
             }
         }
     }
 
-    async fn piece(&mut self) -> Result<Option<Piece>, Failure> {
-        let answer = self.answers.as_mut().map_err(|failure| failure.clone())?.message().await?;
-        let unknown = || Failure::malformed("a piece of the backup is of an unknown kind");
-        answer.map(|answer| answer.piece.ok_or_else(unknown)).transpose()
+    /// The next piece, unverified; `None` at the end of the stream.
+    async fn receive_piece(&mut self) -> Result<Option<Piece>, Failure> {
+        let responses = self.responses.as_mut().map_err(|failure| failure.clone())?;
+        let Some(response) = responses.message().await? else { return Ok(None) };
+        match response.piece {
+            Some(piece) => Ok(Some(piece)),
+            None => Err(Failure::malformed("a piece of the backup is of an unknown kind")),
+        }
     }
 
     /// The record of the backup: the list of its parts, as a directory of backups stores it.
@@ -68,12 +83,13 @@ impl BackupStream {
         &self.cluster_id
     }
 
-    /// Requests parts of the backup, all at once. [`BackupStream::next`] returns them in this order.
+    /// Requests parts of the backup, all at once: a second call has no effect. [`BackupStream::next`] returns
+    /// the parts in this order.
     pub fn ask(&mut self, parts: impl IntoIterator<Item = BackupRequest>) {
-        let Some(asking) = self.asking.take() else { return };
+        let Some(requests) = self.requests.take() else { return };
         for part in parts {
             // If the node is gone, the next response shows it.
-            drop(asking.send(part));
+            drop(requests.send(part));
         }
     }
 
@@ -83,17 +99,20 @@ impl BackupStream {
     ///
     /// If the node fails, or cannot read a part. Every later call returns the same error.
     pub async fn next(&mut self) -> Result<Option<(usize, Bytes)>, Failure> {
-        let next = self.piece().await.and_then(|piece| match piece {
-            None => Ok(None),
-            Some(Piece::Data(data)) if data.checksum == crc32fast::hash(&data.bytes) => {
-                Ok(Some((usize::try_from(data.part).unwrap_or(usize::MAX), data.bytes)))
+        let result = match self.receive_piece().await {
+            Ok(None) => Ok(None),
+            Ok(Some(Piece::Data(data))) if data.checksum == crc32fast::hash(&data.bytes) => {
+                let part_number = usize::try_from(data.part).unwrap_or(usize::MAX);
+                Ok(Some((part_number, data.bytes)))
             }
-            Some(_) => Err(Failure::malformed("a piece of the backup fails its checksum")),
-        });
-        if let Err(failure) = &next {
-            self.asking = None;
-            self.answers = Err(failure.clone());
+            Ok(Some(_)) => Err(Failure::malformed("a piece of the backup fails its checksum")),
+            Err(failure) => Err(failure),
+        };
+        // A failure closes both directions of the stream, so that no later call continues behind a gap.
+        if let Err(failure) = &result {
+            self.requests = None;
+            self.responses = Err(failure.clone());
         }
-        next
+        result
     }
 }

@@ -1,4 +1,7 @@
 //! `ClientBuilder`: the options of a client, with working defaults.
+//!
+//! A user gets a builder from `Client::builder`, sets options, and ends with `connect` or `connect_blocking`.
+//! The client keeps the builder as its settings, so the other files of the client read these fields.
 
 use std::time::Duration;
 
@@ -27,11 +30,16 @@ use super::watch::ValueBuffer;
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until it connects"]
 pub struct ClientBuilder {
+    /// The time for a whole call.
     pub(super) deadline: Duration,
+    /// The time for one attempt of a call, at one node.
     pub(super) attempt: Duration,
     pub(super) in_flight_bytes_max: u32,
+    /// The limits of the `KvBackend` interface.
     pub(super) limits: InterfaceLimits,
+    /// `None` until the user chooses, so that `default_security` can see whether there was a choice.
     pub(super) security: Option<Security>,
+    /// Creates the buffer in which a watch collects a long value.
     pub(super) value_buffer: fn() -> Box<dyn ValueBuffer>,
 }
 
@@ -55,18 +63,21 @@ impl ClientBuilder {
         self
     }
 
-    /// The time that one node has to respond before the client tries another. Default: 3 seconds. A leader
-    /// that still reports its status keeps the call until the deadline, and so does an only node. After two timeouts
-    /// of a call, the time doubles with each attempt.
+    /// The time that one node has to respond before the client tries another. Default: 3 seconds. The time
+    /// doubles with the second timeout of a call, and with each further one.
     ///
-    /// The client also drops a connection that has been silent for this time, and so loses its locks. It waits at
-    /// least 4 seconds for that, and at most about a minute.
+    /// In two cases the client keeps waiting until the deadline instead: if the node is the leader and still
+    /// reports its status, and if there is no other node.
+    ///
+    /// The client also drops a connection that has been silent for this time, and so loses its locks. It
+    /// waits at least 4 seconds before it does that, and at most about a minute.
     pub fn attempt(mut self, attempt: Duration) -> Self {
         self.attempt = attempt;
         self
     }
 
-    /// The bytes of calls in flight; further calls wait. Default: 64 MiB. Higher values bring nothing.
+    /// The most bytes of calls in flight at once. Further calls wait. Default: 64 MiB. A higher limit brings
+    /// no gain.
     pub fn in_flight_bytes_max(mut self, bytes: u32) -> Self {
         self.in_flight_bytes_max = bytes.max(1);
         self
@@ -85,21 +96,22 @@ impl ClientBuilder {
         self
     }
 
-    /// Encrypts the connections and authenticates the client. Nodes accept connections without this only from
+    /// Encrypts the connections and authenticates the client. Nodes accept unencrypted connections only from
     /// their own machine.
     pub fn security(mut self, security: Security) -> Self {
         self.security = Some(security);
         self
     }
 
-    /// As [`ClientBuilder::security`], unless the builder has such settings already. The two are never merged, and a
-    /// later call of `security` replaces these.
+    /// Sets the security settings, unless the builder has some already. A later call of
+    /// [`ClientBuilder::security`] replaces them as a whole: two sets of settings are never merged.
     pub fn default_security(mut self, security: Security) -> Self {
         self.security.get_or_insert(security);
         self
     }
 
-    /// Replaces the memory in which watches collect a long value.
+    /// Sets the function that creates the buffer in which a watch collects a long value. By default the
+    /// buffer is in memory.
     #[doc(hidden)]
     pub fn value_buffer(mut self, new: fn() -> Box<dyn ValueBuffer>) -> Self {
         self.value_buffer = new;
@@ -120,12 +132,15 @@ impl ClientBuilder {
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Client, Failure> {
         let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
-        connect(self, &addresses, None).await
+        let background = None;
+        connect(self, &addresses, background).await
     }
 
-    /// As [`ClientBuilder::connect`], but blocks, and needs no runtime. The client runs its connections on a thread of
-    /// its own, which ends with the last clone. Any thread can call the five traits, [`Client::keyspace`] and
-    /// [`Client::keys`]; the other methods need [`Client::drive`].
+    /// Connects like [`ClientBuilder::connect`], but blocks, and needs no runtime. The client runs its
+    /// connections on a thread of its own, which ends when the last clone of the client is dropped.
+    ///
+    /// Any thread can call [`Client::keyspace`], [`Client::keys`] and the methods of the five traits in
+    /// `pentad-traits`. Pass the futures of the other methods through [`Client::drive`].
     ///
     /// # Errors
     ///
@@ -137,7 +152,9 @@ impl ClientBuilder {
         let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
         let background = Background::start()?;
         let runtime = background.handle.clone();
-        pentad_keyspace::wait(drive(Some(&runtime), connect(self, &addresses, Some(background))))
+        // This thread polls the future, and the private runtime does its I/O.
+        let connecting = connect(self, &addresses, Some(background));
+        pentad_keyspace::wait(drive(Some(&runtime), connecting))
     }
 }
 
@@ -150,10 +167,12 @@ mod tests {
     fn only_explicit_security_replaces_the_default() {
         let builder = Client::builder().deadline(Duration::ZERO);
         let default = Security::new().certs("certs");
-        assert_eq!(builder.clone().default_security(default.clone()).security, Some(default.clone()));
-        assert_eq!(
-            builder.security(Security::new()).default_security(default).security,
-            Some(Security::new())
-        );
+
+        let without_choice = builder.clone().default_security(default.clone());
+        assert_eq!(without_choice.security, Some(default.clone()));
+
+        // Even empty settings are a choice.
+        let with_choice = builder.security(Security::new()).default_security(default);
+        assert_eq!(with_choice.security, Some(Security::new()));
     }
 }
