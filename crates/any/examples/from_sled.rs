@@ -32,6 +32,6 @@ fn main() -> anyhow::Result<()> {
 
     copy(&old, &store)?;
     assert_eq!(store.get("tea")?, Some("green".into()));
-    assert_eq!(store.namespace("orders")?.store().len()?, 1500);
+    assert_eq!(store.open_namespace("orders")?.len()?, 1500);
     Ok(())
 }

@@ -134,8 +134,6 @@ pub(crate) struct Shared {
     pub(crate) holders: Arc<Holders>,
     /// All open watches, which end when the store closes.
     watches: OpenWatches,
-    /// Whether this crate has opened the directory or the bucket, so that nobody else uses it.
-    has_opened_keyspace: bool,
     /// The cached checks of the key types of tables.
     #[cfg(feature = "tables")]
     pub(crate) catalog: crate::table::Catalog,
@@ -172,7 +170,6 @@ impl AsyncStore {
     pub(crate) fn opened(keyspace: Arc<dyn Keyspace>, is_only_writer: bool) -> Self {
         let shared = Shared {
             watches: OpenWatches::new(is_only_writer),
-            has_opened_keyspace: true,
             #[cfg(feature = "tables")]
             key_bytes_max: Some(keyspace.capabilities().key_bytes_max),
             ..Shared::default()

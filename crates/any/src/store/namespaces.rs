@@ -5,7 +5,7 @@
 //!
 //! | the handle comes from | `close` on it |
 //! | --- | --- |
-//! | `open_namespace`, `open_existing_namespace` | ends its own watches; the last user closes the store |
+//! | `open_namespace`, `open_existing_namespace` | ends its own watches, and leaves the store open |
 //! | `namespace`, `find_namespace` | acts like `close` on the handle from which it came |
 //!
 //! Invariant: closing a handle from `open_namespace` affects no other open handle.
@@ -72,28 +72,14 @@ impl AsyncStore {
         self
     }
 
-    /// Closes a handle from `open_namespace` without its store, by ending its watches. Returns false and does
-    /// nothing if the store itself must close: for any other handle, and for the last user of the store.
-    fn close_handle_only(&self) -> bool {
-        let Some(own_watches) = &self.own_watches else { return false };
-        // Every handle, snapshot and transaction has a reference to `shared`. But a keyspace that was passed
-        // to `new` may have further users outside this crate.
-        let is_last_user = self.shared.has_opened_keyspace && Arc::strong_count(&self.shared) == 1;
-        if is_last_user {
-            return false;
-        }
-        own_watches.close_alone();
-        true
-    }
-
     /// [`Store::close`] on another thread. Dropping the future does not stop that thread.
     pub async fn close(&self) -> Result<()> {
-        let is_closed = self.close_handle_only();
-        if is_closed {
+        if let Some(own_watches) = &self.own_watches {
+            own_watches.close_alone();
             return Ok(());
         }
         let store = self.to_blocking();
-        unblock(move || store.close_store()).await
+        unblock(move || store.close()).await
     }
 }
 
@@ -153,14 +139,13 @@ impl Store {
     /// # A namespace
     ///
     /// On a handle from [`Store::open_namespace`], the call ends only the watches of that handle and of its
-    /// clones, and the store stays open. But if no other handle, snapshot or transaction of the store is
-    /// left, the call closes the store.
+    /// clones. The store stays open, and the handle can still make calls. To close the store, close the handle
+    /// that opened it, or drop all of its handles.
     pub fn close(&self) -> Result<()> {
-        let is_closed = self.0.close_handle_only();
-        if is_closed { Ok(()) } else { self.close_store() }
-    }
-
-    fn close_store(&self) -> Result<()> {
+        if let Some(own_watches) = &self.0.own_watches {
+            own_watches.close_alone();
+            return Ok(());
+        }
         self.0.shared.watches.close();
         self.keyspace().close()
     }

@@ -144,19 +144,21 @@ fn closing_a_namespace_ends_only_its_own_watches() {
     }
 }
 
+/// The close of the last handle once closed the store, although a range was still reading it.
 #[tokio::test]
-async fn closing_the_last_handle_of_a_store_closes_it_even_if_that_is_a_namespace() {
+async fn closing_a_namespace_leaves_the_store_to_its_last_range() {
     let directory = tempfile::tempdir().unwrap();
-    let store = AsyncStore::open(directory.path()).await.unwrap();
-    let jobs = store.open_namespace("jobs").await.unwrap();
-    let snapshot = store.snapshot().await.unwrap();
+    let store = Store::open(directory.path()).unwrap();
+    store.put("tea", "green").unwrap();
+    let jobs = store.to_async().open_namespace("jobs").await.unwrap();
+    let mut range = store.prefix("");
     drop(store);
     jobs.close().await.unwrap();
-    assert_eq!(snapshot.get("tea").await.unwrap(), None);
-    assert_eq!(Store::open(directory.path()).unwrap_err().kind(), ErrorKind::Locked);
+    assert_eq!(range.next().unwrap().unwrap().1, "green");
 
-    drop(snapshot);
-    jobs.close().await.unwrap();
+    drop(jobs);
+    assert_eq!(Store::open(directory.path()).unwrap_err().kind(), ErrorKind::Locked);
+    drop(range);
     Store::open(directory.path()).unwrap();
 }
 
