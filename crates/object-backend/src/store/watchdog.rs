@@ -1,8 +1,19 @@
-//! `Watchdog`: the object store that SlateDB uses. It counts failed requests, and ends the waits that they block.
+//! `Watchdog`: the layer between SlateDB and the object store. It counts failed requests, and ends the waits
+//! that they block.
 //!
-//! SlateDB repeats a failed upload of a table, and a failed compaction, without end and without a report.
+//! SlateDB repeats a failed upload of a table, and a failed compaction, without end and without a report. A
+//! commit that depends on that work would hang. The watchdog prevents this in two steps:
 //!
-//! Invariant: a wait ends only after several failures during this wait. A slow service ends none.
+//! 1. It implements `ObjectStore`, so it sees the result of each request of SlateDB, and counts the failures.
+//! 2. The store waits for SlateDB through [`Watchdog::bound`] or [`Watchdog::call`]. They return the last
+//!    failure if the wait is long and the count keeps rising.
+//!
+//! One endless loop of SlateDB has no failed request. SlateDB keeps numbered objects in the folders
+//! `manifest/` and `compactions/`. The *boundary* of such a folder is the highest number that the garbage
+//! collector may delete there. If no object above the boundary is left, SlateDB reads the folder again and
+//! again. So the watchdog also counts the gets in these folders, and checks the boundary from time to time.
+//!
+//! Invariant: a wait ends only after several failures during this wait. A slow service ends no wait.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,21 +38,28 @@ use crate::encryption::UNAUTHENTIC;
 use crate::error::Error;
 use crate::location::Location;
 
-/// `object_store` repeats requests itself. The retries of SlateDB also recognize a put that took place although its
-/// answer was lost.
+/// How often SlateDB repeats a failed request. The crate `object_store` has retries of its own, but those of
+/// SlateDB also recognize a put that took place although its answer was lost.
 pub(super) const RETRIES: u32 = 3;
 /// A boundary is checked after this many gets in its folder. A check takes two requests.
 const GETS_PER_CHECK: u64 = 64;
 
+/// An object store that passes each request on, and counts the failures. Its clones share the counts.
 #[derive(Clone, Debug)]
 pub(super) struct Watchdog {
+    /// The location of the store. Its `objects` serve the requests.
     location: Location,
+    /// The time for which a wait lasts at least, however many requests fail.
     patience: Duration,
+    /// A channel, so that a new failure wakes the waits.
     failures: watch::Sender<Failures>,
+    /// One state for each element of `Boundary::ALL`, in that order.
     boundaries: Arc<[BoundaryState; Boundary::ALL.len()]>,
+    /// The highest id of a manifest that SlateDB has read or written.
     manifest_id: Arc<AtomicU64>,
 }
 
+/// The number of failures so far, and the latest of them.
 #[derive(Clone, Debug, Default)]
 struct Failures {
     count: u64,
@@ -50,9 +68,10 @@ struct Failures {
 
 #[derive(Debug, Default)]
 struct BoundaryState {
-    /// The gets in its folder since it last passed a check.
+    /// The number of gets in the folder since the boundary last passed a check.
     unchecked_gets: AtomicU64,
-    /// The highest value that SlateDB has read, or 0.
+    /// The highest value of the boundary that SlateDB has read, or 0 if it has read none. SlateDB keeps using
+    /// this value, even if the stored boundary is removed or set back.
     cached: AtomicU64,
 }
 
@@ -67,41 +86,45 @@ impl Watchdog {
         }
     }
 
-    /// The object store for a new compactor or collector. It shares the failures, but has cached no boundary.
+    /// The object store for a new compactor or garbage collector. It shares the count of failures with
+    /// `self`. Its boundary states are new, because the new task has not cached any boundary.
     pub(super) fn for_new_task(&self) -> Arc<dyn ObjectStore> {
         Arc::new(Self { boundaries: Arc::default(), ..self.clone() })
     }
 
-    /// Waits for `work`. Gives up when the patience is over and more than [`RETRIES`] requests have failed.
+    /// Waits for `work`. Gives up when the patience is over and more than [`RETRIES`] requests have failed
+    /// during the wait. The error is then the last failure, with `context` before its message.
     pub(super) async fn bound<T>(
         &self,
-        doing: &str,
+        context: &str,
         work: impl Future<Output = crate::Result<T>>,
     ) -> crate::Result<T> {
         let mut failures = self.failures.subscribe();
-        let allowed = failures.borrow().count + u64::from(RETRIES);
+        let count_max = failures.borrow().count + u64::from(RETRIES);
         let stalled = async {
             tokio::time::sleep(self.patience).await;
-            failures.wait_for(|failures| failures.count > allowed).await.ok()?.last.clone()
+            let too_many = failures.wait_for(|failures| failures.count > count_max).await.ok()?;
+            too_many.last.clone()
         };
         tokio::select! {
             biased;
             result = work => result,
-            Some(error) = stalled => Err(Error::new(error.kind(), format!("{doing}: {error}"))),
+            Some(error) = stalled => Err(Error::new(error.kind(), format!("{context}: {error}"))),
         }
     }
 
-    /// Like [`Watchdog::bound`], for a call of SlateDB.
+    /// Waits for a call of SlateDB as [`Watchdog::bound`] does, and converts SlateDB's error.
     pub(super) async fn call<T>(
         &self,
-        doing: &str,
+        context: &str,
         call: impl Future<Output = Result<T, slatedb::Error>>,
     ) -> crate::Result<T> {
         let call = Box::pin(call);
-        self.bound(doing, async { call.await.map_err(|error| Error::slate(doing, &error)) }).await
+        self.bound(context, async { call.await.map_err(|error| Error::slate(context, &error)) }).await
     }
 
-    /// Runs `work`, which hides its errors, and returns the last failure during it.
+    /// Runs `work`, which reports no errors itself. If any failure was counted meanwhile, returns the last
+    /// failure.
     pub(super) async fn reveal(&self, work: impl Future<Output = ()>) -> crate::Result<()> {
         let count_before = self.failures.borrow().count;
         work.await;
@@ -112,7 +135,7 @@ impl Watchdog {
         }
     }
 
-    /// Counts a failure.
+    /// Counts a failure, and wakes the waits so that they compare the count.
     pub(super) fn record(&self, error: Error) {
         tracing::debug!("{error}");
         self.failures.send_modify(|failures| {
@@ -121,11 +144,13 @@ impl Watchdog {
         });
     }
 
-    /// The id of the newest manifest that SlateDB has read or written. Its reader shows only that of its checkpoint.
+    /// The id of the newest manifest that SlateDB has read or written. A reader of SlateDB shows only the
+    /// manifest of its checkpoint, which may be older.
     pub(super) fn manifest_id(&self) -> u64 {
         self.manifest_id.load(Ordering::Relaxed)
     }
 
+    /// Raises `manifest_id` if `path` names a newer manifest.
     fn note_manifest(&self, path: &Path) {
         if Boundary::MANIFESTS.applies_to(path)
             && let Some(id) = id_of(path)
@@ -134,41 +159,54 @@ impl Watchdog {
         }
     }
 
-    /// Counts a get of `path`, and fails if a boundary makes SlateDB read that object without end.
+    /// Counts a get of `path`, if its folder has a boundary. After [`GETS_PER_CHECK`] gets it checks the
+    /// folder, and fails if no object above the boundary is left.
     async fn check_boundary(&self, path: &Path) -> Result<()> {
         let Some(index) = Boundary::ALL.iter().position(|boundary| boundary.applies_to(path)) else {
             return Ok(());
         };
-        let BoundaryState { unchecked_gets: gets, cached } = &self.boundaries[index];
-        if gets.fetch_add(1, Ordering::Relaxed) < GETS_PER_CHECK {
+        let BoundaryState { unchecked_gets, cached } = &self.boundaries[index];
+        let earlier_gets = unchecked_gets.fetch_add(1, Ordering::Relaxed);
+        if earlier_gets < GETS_PER_CHECK {
             return Ok(());
         }
-        let cached = Some(cached.load(Ordering::Relaxed)).filter(|cached| *cached > 0);
-        if let Some(damage) = Box::pin(Boundary::ALL[index].find_damage(&self.location, cached)).await {
+        let cached_boundary = match cached.load(Ordering::Relaxed) {
+            0 => None,
+            boundary => Some(boundary),
+        };
+        if let Some(damage) =
+            Box::pin(Boundary::ALL[index].find_damage(&self.location, cached_boundary)).await
+        {
+            // The count is not reset, so the next get in this folder repeats the check.
             self.record(damage.clone());
             let source = Box::new(NonRetryable(damage.into()));
             return Err(object_store::Error::Generic { store: "watchdog", source });
         }
-        gets.store(0, Ordering::Relaxed);
+        unchecked_gets.store(0, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Notes the value of a boundary on its way to SlateDB.
-    async fn note_boundary(&self, index: usize, mut found: GetResult) -> Result<GetResult> {
-        let body = GetResult {
-            payload: found.payload,
-            meta: found.meta.clone(),
-            range: found.range.clone(),
-            attributes: found.attributes.clone(),
-            extensions: found.extensions.clone(),
+    /// Records the value in `response`, which answers SlateDB's get of the boundary `Boundary::ALL[index]`.
+    /// Returns an equal response for SlateDB.
+    async fn note_boundary(&self, index: usize, mut response: GetResult) -> Result<GetResult> {
+        // Reading the bytes consumes a `GetResult`. So a copy takes the payload, and `response` gets the
+        // bytes back as a new payload.
+        let copy = GetResult {
+            payload: response.payload,
+            meta: response.meta.clone(),
+            range: response.range.clone(),
+            attributes: response.attributes.clone(),
+            extensions: response.extensions.clone(),
         };
-        let bytes = self.observe(body.bytes().await)?;
-        self.boundaries[index].cached.fetch_max(Boundary::parse(&bytes).unwrap_or(0), Ordering::Relaxed);
-        found.payload = GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed());
-        Ok(found)
+        let bytes = self.observe(copy.bytes().await)?;
+        let boundary = Boundary::parse(&bytes).unwrap_or(0);
+        self.boundaries[index].cached.fetch_max(boundary, Ordering::Relaxed);
+        response.payload = GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed());
+        Ok(response)
     }
 
-    /// Returns `result`, and counts it as a failure if it shows an outage or a changed object.
+    /// Returns `result` unchanged. Counts a failure if the result shows an outage, or an encrypted object
+    /// that fails its authentication. Other errors, such as a missing object, do not count.
     fn observe<T>(&self, result: Result<T>) -> Result<T> {
         match &result {
             Err(error) if should_retry(error) => {
@@ -182,6 +220,7 @@ impl Watchdog {
         result
     }
 
+    /// Passes each item of a stream through [`Watchdog::observe`].
     fn observe_all<T: 'static>(
         &self,
         results: BoxStream<'static, Result<T>>,
@@ -217,22 +256,29 @@ impl ObjectStore for Watchdog {
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         let tag = ObjectStoreCallTag::from_extensions(&options.extensions);
         let result = self.observe(self.location.objects.get_opts(path, options).await);
-        // Other readers of tables report damage themselves. A retry follows a failed checksum.
-        if let Some(ObjectStoreCallTag { kind: TableStoreKind::Compactor, retry, .. }) = tag
-            && (retry.is_some() || matches!(result, Err(object_store::Error::NotFound { .. })))
-        {
-            self.record(damaged(format!("compaction fails because the table {path} is damaged or missing")));
+        // The compactor does not report a bad table, unlike the other readers of tables.
+        if let Some(ObjectStoreCallTag { kind: TableStoreKind::Compactor, retry, .. }) = tag {
+            // SlateDB tags a get as a retry after a failed checksum.
+            let is_damaged = retry.is_some();
+            let is_missing = matches!(result, Err(object_store::Error::NotFound { .. }));
+            if is_damaged || is_missing {
+                self.record(damaged(format!(
+                    "compaction fails because the table {path} is damaged or missing"
+                )));
+            }
         }
-        let mut result = result?;
+        let mut response = result?;
         if let Some(index) = Boundary::ALL.iter().position(|boundary| boundary.is_at(path)) {
-            return Box::pin(self.note_boundary(index, result)).await;
+            // SlateDB reads the object that stores a boundary.
+            return Box::pin(self.note_boundary(index, response)).await;
         }
         self.check_boundary(path).await?;
         self.note_manifest(path);
-        if let GetResultPayload::Stream(body) = result.payload {
-            result.payload = GetResultPayload::Stream(self.observe_all(body));
+        // The download of the body can still fail.
+        if let GetResultPayload::Stream(body) = response.payload {
+            response.payload = GetResultPayload::Stream(self.observe_all(body));
         }
-        Ok(result)
+        Ok(response)
     }
 
     fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
@@ -260,6 +306,7 @@ impl ObjectStore for Watchdog {
     }
 }
 
+/// A multipart upload whose failures the watchdog counts.
 #[derive(Debug)]
 struct Upload {
     parts: Box<dyn MultipartUpload>,

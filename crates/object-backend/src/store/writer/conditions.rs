@@ -1,6 +1,10 @@
-//! Evaluates the conditions and the quota of a batch.
+//! Evaluates the conditions of a batch, and its *quota*: the limit that the batch sets on the number of keys.
 //!
-//! Invariant: a condition sees the earlier commits of its group, and no operation of its own batch.
+//! `Writer::apply` evaluates all conditions before the first operation, and checks the quota after the last
+//! operation. A key is *live* if it has not expired; the conditions and the quota see only live keys.
+//!
+//! Invariant: a condition sees the earlier commits in the writer's transaction, and no operation of its own
+//! batch.
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -15,21 +19,26 @@ use crate::store::layout::{Entry, Space};
 use crate::store::reading;
 
 impl Writer<'_> {
-    /// Whether all conditions among `steps` hold, each in its namespace. Their requests run concurrently.
-    pub(super) async fn all_hold(&mut self, steps: &[Step], spaces: &[Space]) -> Result<bool> {
+    /// Whether all conditions among `steps` hold. `spaces` has the namespace of each step.
+    ///
+    /// Each lookup can cost a request to the object store, so several conditions are evaluated concurrently.
+    pub(super) async fn all_conditions_hold(&mut self, steps: &[Step], spaces: &[Space]) -> Result<bool> {
         let is_condition = |step: &Step| matches!(step, Step::When { .. } | Step::WhenRange { .. });
         let conditions = Vec::from_iter(steps.iter().zip(spaces).filter(|(step, _)| is_condition(step)));
-        for conditions in conditions.chunks(STEPS_MAX) {
-            self.prefetch(self.rows_of(conditions.iter().copied())).await?;
-            let checks = Vec::from_iter(conditions.iter().map(|(step, space)| self.holds(**space, step)));
-            if !stream::iter(checks).buffered(reading::LANES).try_all(std::future::ready).await? {
+        for chunk in conditions.chunks(STEPS_MAX) {
+            let row_keys = self.rows_of(chunk.iter().copied());
+            self.prefetch(row_keys).await?;
+            let checks = Vec::from_iter(chunk.iter().map(|(step, space)| self.holds(**space, step)));
+            let verdicts = stream::iter(checks).buffered(reading::LANES);
+            let all_hold = verdicts.try_all(std::future::ready).await?;
+            if !all_hold {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// Whether `step` holds in `space`. An operation always does.
+    /// Whether the condition `step` holds in `space`. True for a step that is no condition.
     async fn holds(&self, space: Space, step: &Step) -> Result<bool> {
         match step {
             Step::When { key, expect } => self.key_holds(space, key, expect).await,
@@ -48,15 +57,17 @@ impl Writer<'_> {
         }
     }
 
+    /// Whether `key` is in the state `expect`.
     async fn key_holds(&self, space: Space, key: &Bytes, expect: &Expect) -> Result<bool> {
-        let Some(found) = self.live_merged(space, key).await? else { return Ok(*expect == Expect::Absent) };
+        let Some(entry) = self.live_merged(space, key).await? else { return Ok(*expect == Expect::Absent) };
         Ok(match expect {
             Expect::Absent => false,
             Expect::Present => true,
-            Expect::Unmodified(sequence) => found.position.sequence == *sequence,
+            Expect::Unmodified(sequence) => entry.position.sequence == *sequence,
             Expect::Value(value) => {
-                found.value.length() == value.len() as u64
-                    && reading::value(self.rows, &found.value).await? == *value
+                // The lengths are compared first, because reading a long value costs requests.
+                entry.value.length() == value.len() as u64
+                    && reading::value(self.rows, &entry.value).await? == *value
             }
         })
     }
@@ -64,10 +75,10 @@ impl Writer<'_> {
     /// Whether `range` has exactly `keys` live keys, and no commit after `since` has written one of them.
     async fn range_holds(&self, space: Space, range: &KeyRange, keys: u64, since: u64) -> Result<bool> {
         let Some(bounds) = reading::rows_of_keys(space, range) else { return Ok(keys == 0) };
-        let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending).await?;
+        let mut scan = reading::scan(self.rows, bounds, IterationOrder::Ascending).await?;
         let mut count = 0;
-        while let Some((_, entry)) = reading::next(&mut found).await? {
-            let entry = Entry::from_bytes(entry)?;
+        while let Some((_, encoded)) = reading::next(&mut scan).await? {
+            let entry = Entry::from_bytes(encoded)?;
             if entry.is_live(self.now_ns) {
                 count += 1;
                 if count > keys || entry.position.sequence > since {
@@ -78,15 +89,17 @@ impl Writer<'_> {
         Ok(count == keys)
     }
 
-    pub(super) async fn live_entries(&self, space: Space) -> Result<u64> {
+    /// The number of entries in `space` that have not expired.
+    pub(super) async fn count_live_entries(&self, space: Space) -> Result<u64> {
         ExpiredCounts::default().live(self.rows, &self.state, space, self.now_ns).await
     }
 
-    /// Refuses a batch that leaves more than `keys_max` keys in `space`, and more than the `before` keys that
-    /// it found there.
-    pub(super) async fn check_quota(&self, space: Space, keys_max: u64, before: u64) -> Result<()> {
-        let keys = self.live_entries(space).await?;
-        if keys <= keys_max.max(before) {
+    /// Refuses a batch that has left more than `keys_max` keys in `space`. `keys_before` is the number before
+    /// the batch. A batch that does not raise the number passes, so a keyspace above its limit can still
+    /// shrink.
+    pub(super) async fn check_quota(&self, space: Space, keys_max: u64, keys_before: u64) -> Result<()> {
+        let keys = self.count_live_entries(space).await?;
+        if keys <= keys_max.max(keys_before) {
             return Ok(());
         }
         let text =

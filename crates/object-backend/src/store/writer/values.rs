@@ -1,5 +1,17 @@
 //! Stores long values in pieces, and counts the entries and commits that refer to them.
 //!
+//! A short value is *inline*: it stands in the row of its entry. A *long value* has an id, and rows of its
+//! own in SlateDB:
+//!
+//! | kind of row | contents |
+//! | --- | --- |
+//! | `PIECE` | up to 1 MiB of the value |
+//! | `REFERENCES` | how many entries, and commits in the batch log, refer to the value |
+//! | `UNFINISHED` | the mark of a *staged* value: a stream has written pieces, but no commit has put it |
+//!
+//! A put calls [`Writer::store_value`]. A rename or a new deadline adds references, and copies no piece. The
+//! removal of an entry, or of a commit from the batch log, removes a reference.
+//!
 //! Invariant: the write that removes the last reference removes the pieces.
 
 use std::sync::atomic::Ordering;
@@ -23,12 +35,14 @@ pub(super) const ENTRY_AND_LOG: u32 = 2;
 pub(super) const ENTRY_ONLY: u32 = 1;
 
 impl Writer<'_> {
-    /// Writes the pieces of a long value, with this number of references. Returns the value and its checksum.
-    pub(super) async fn keep(&mut self, content: &Content, references: u32) -> Result<(Stored, u32)> {
+    /// Prepares the value of a put. Returns the form in which an entry holds the value, and its checksum. A
+    /// long value gets `references` references, and its pieces are written unless it is staged.
+    pub(super) async fn store_value(&mut self, content: &Content, references: u32) -> Result<(Stored, u32)> {
         let bytes = match content {
-            Content::Staged(staged) => {
-                let staged = Staged::of_receipt(staged, self.ids)?;
-                return Ok((self.adopt(staged, references).await?, staged.checksum));
+            Content::Staged(receipt) => {
+                let staged = Staged::of_receipt(receipt, self.ids)?;
+                let value = self.adopt_staged(staged, references).await?;
+                return Ok((value, staged.checksum));
             }
             Content::Bytes(bytes) => bytes,
         };
@@ -40,72 +54,79 @@ impl Writer<'_> {
         for (number, piece) in (0_u32..).zip(bytes.chunks(PIECE_BYTES)) {
             self.put_row(&piece_row(long.id, number), piece)?;
         }
-        self.refer(long, references)?;
+        self.write_reference_count(long, references)?;
         Ok((Stored::Long(long), checksum))
     }
 
-    /// Adds references to a staged value. Its clones can be put more than once.
-    async fn adopt(&mut self, staged: &Staged, references: u32) -> Result<Stored> {
+    /// Adds references to a staged value. The user may hold clones of it, and so put it more than once.
+    async fn adopt_staged(&mut self, staged: &Staged, references: u32) -> Result<Stored> {
         if let Some(short) = &staged.short {
             return Ok(Stored::Inline(short.clone()));
         }
         let value = Stored::Long(staged.long);
-        let unfinished = layout::numbered(layout::UNFINISHED, staged.long.id);
-        if reading::get(self.rows, &unfinished).await?.is_some() {
-            self.refer(staged.long, references)?;
-            self.delete_row(&unfinished)?;
+
+        // The first put replaces the mark by a reference count.
+        let unfinished_row = layout::numbered(layout::UNFINISHED, staged.long.id);
+        let is_first_put = reading::get(self.rows, &unfinished_row).await?.is_some();
+        if is_first_put {
+            self.write_reference_count(staged.long, references)?;
+            self.delete_row(&unfinished_row)?;
             return Ok(value);
         }
-        let reference_count = layout::numbered(layout::REFERENCES, staged.long.id);
-        if reading::get(self.rows, &reference_count).await?.is_some() {
-            self.share(&value, references).await?;
-        } else {
+
+        // A later put shares the pieces, unless they have lost their last reference meanwhile.
+        let count_row = layout::numbered(layout::REFERENCES, staged.long.id);
+        let is_removed = reading::get(self.rows, &count_row).await?.is_none();
+        if is_removed {
             let text = "the staged value was put before and has been removed since; nothing was written";
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
+        self.add_references(&value, references).await?;
         Ok(value)
     }
 
     /// Records how many entries and commits refer to a long value.
-    fn refer(&mut self, long: Long, references: u32) -> Result<()> {
+    fn write_reference_count(&mut self, long: Long, references: u32) -> Result<()> {
         self.put_row(&layout::numbered(layout::REFERENCES, long.id), &references.to_le_bytes())
     }
 
-    async fn references(&self, long: Long) -> Result<u32> {
+    /// How many entries and commits refer to a long value. A missing count is damage.
+    async fn read_reference_count(&self, long: Long) -> Result<u32> {
         let row = self.row(&layout::numbered(layout::REFERENCES, long.id)).await?;
         let row =
             row.ok_or_else(|| layout::damaged(format!("nothing refers to the long value {}", long.id)))?;
         layout::Fields(row).u32()
     }
 
-    /// Removes a reference to a value. If that was the last reference, it also removes the pieces.
-    pub(super) async fn release(&mut self, value: &Stored) -> Result<()> {
+    /// Removes one reference to a long value, and the pieces with the last reference. Does nothing for an
+    /// inline value.
+    pub(super) async fn remove_reference(&mut self, value: &Stored) -> Result<()> {
         let Stored::Long(long) = value else { return Ok(()) };
-        match self.references(*long).await? {
+        match self.read_reference_count(*long).await? {
             0 | 1 => {
                 self.delete_row(&layout::numbered(layout::REFERENCES, long.id))?;
-                for number in 0..pieces_of(long.length) {
+                for number in 0..piece_count(long.length) {
                     self.delete_row(&piece_row(long.id, number))?;
                 }
                 Ok(())
             }
-            references => self.refer(*long, references - 1),
+            references => self.write_reference_count(*long, references - 1),
         }
     }
 
-    /// Adds references to a stored value.
-    pub(super) async fn share(&mut self, value: &Stored, references: u32) -> Result<()> {
+    /// Adds references to a long value that has a reference count. Does nothing for an inline value.
+    pub(super) async fn add_references(&mut self, value: &Stored, references: u32) -> Result<()> {
         let Stored::Long(long) = value else { return Ok(()) };
-        let present = self.references(*long).await?;
-        self.refer(*long, present + references)
+        let count = self.read_reference_count(*long).await?;
+        self.write_reference_count(*long, count + references)
     }
 }
 
-/// The row of a piece of a long value.
+/// The key of the row with the piece `number` of the long value `id`.
 pub(in crate::store) fn piece_row(id: u64, number: u32) -> Vec<u8> {
     layout::row(layout::PIECE, &[&id.to_be_bytes(), &number.to_be_bytes()])
 }
 
-fn pieces_of(length: u64) -> u32 {
+fn piece_count(length: u64) -> u32 {
     u32::try_from(length.div_ceil(PIECE_BYTES as u64)).unwrap_or(u32::MAX)
 }
