@@ -1,4 +1,11 @@
-//! `Batch`: a builder for conditional transactions.
+//! `Batch`: a builder for conditional transactions, which [`Keys::commit`](crate::Keys::commit) sends.
+//!
+//! A batch wraps the message [`Write`]. That message has two separate lists, the conditions and the
+//! operations, and most methods append to one of them.
+//!
+//! [`Expect`] and [`Expiry`] each exist in three forms: the public enum here, the enum of `pentad_keyspace`,
+//! and the message. The builder converts the public form to that of the keyspace. The functions at the end of
+//! the file convert that form to the message; they also serve the batches of a keyspace.
 
 use std::time::Duration;
 
@@ -64,10 +71,13 @@ impl Batch {
         Self::default()
     }
 
-    /// A compare-and-swap: sets `key` to `new` if its value is `expected`; with `None`, if it is absent or
-    /// expired.
+    /// A compare-and-swap: sets `key` to `new` if its value is `expected`. If `expected` is `None`, the key
+    /// must be absent or expired.
     pub fn swapping(key: &[u8], expected: Option<&[u8]>, new: &[u8]) -> Self {
-        let expect = expected.map_or(Expect::Absent, |value| Expect::Value(bytes(value)));
+        let expect = match expected {
+            Some(value) => Expect::Value(bytes(value)),
+            None => Expect::Absent,
+        };
         let mut batch = Self::new();
         batch.require(key, expect).put(key, new);
         batch
@@ -88,18 +98,19 @@ impl Batch {
         self.put_bytes(bytes(key), bytes(value), expiry.to_keyspace())
     }
 
+    /// Adds a put without copying the key or the value.
     pub(crate) fn put_bytes(&mut self, key: Bytes, value: Bytes, expiry: keyspace::Expiry) -> &mut Self {
-        self.operation(operation::Kind::Put(wire::Put { key, value, expiry: expiry_of(expiry) }))
+        self.push_operation(operation::Kind::Put(wire::Put { key, value, expiry: expiry_of(expiry) }))
     }
 
     /// Deletes `key` if it exists.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        self.operation(operation::Kind::Delete(wire::Delete { key: bytes(key) }))
+        self.push_operation(operation::Kind::Delete(wire::Delete { key: bytes(key) }))
     }
 
     /// Deletes every key in `bounds`.
     pub fn delete_range(&mut self, bounds: wire::Bounds) -> &mut Self {
-        self.operation(operation::Kind::DeleteRange(wire::DeleteRange { bounds: Some(bounds) }))
+        self.push_operation(operation::Kind::DeleteRange(wire::DeleteRange { bounds: Some(bounds) }))
     }
 
     /// Deletes every key that starts with `prefix`.
@@ -110,18 +121,18 @@ impl Batch {
     /// Adds `delta` to the decimal number at `key`, saturating. A missing key counts as 0. The result has the
     /// sum in `counter`.
     pub fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> &mut Self {
-        self.operation(operation::Kind::Increment(wire::Increment { key: bytes(key), delta }))
+        self.push_operation(operation::Kind::Increment(wire::Increment { key: bytes(key), delta }))
     }
 
     /// Sets the deadline of `key` and keeps its value.
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
         let set = wire::SetExpiry { key: bytes(key), expiry: expiry_of(expiry.to_keyspace()) };
-        self.operation(operation::Kind::SetExpiry(set))
+        self.push_operation(operation::Kind::SetExpiry(set))
     }
 
     /// Moves the entry of `from` to `to` with its deadline, and replaces an existing entry at `to`.
     pub fn rename(&mut self, from: impl AsRef<[u8]>, to: impl AsRef<[u8]>) -> &mut Self {
-        self.operation(operation::Kind::Rename(wire::Rename { from: bytes(from), to: bytes(to) }))
+        self.push_operation(operation::Kind::Rename(wire::Rename { from: bytes(from), to: bytes(to) }))
     }
 
     /// Applies the following operations and conditions to the namespace `name`, which must exist; an empty
@@ -130,21 +141,23 @@ impl Batch {
     /// it.
     pub fn in_namespace(&mut self, name: &str) -> &mut Self {
         let namespace = wire::Namespace { name: name.to_owned() };
-        let within = condition::Expect::Within(namespace.clone());
-        self.write.conditions.push(Condition { key: Bytes::new(), expect: Some(within) });
-        self.operation(operation::Kind::Within(namespace))
+        // Conditions and operations are separate lists, so each list gets an element that selects the
+        // namespace.
+        let selection = condition::Expect::Within(namespace.clone());
+        self.write.conditions.push(Condition { key: Bytes::new(), expect: Some(selection) });
+        self.push_operation(operation::Kind::Within(namespace))
     }
 
     /// Creates a namespace if it does not exist. This happens before everything else, also if the conditions
     /// fail, and takes no sequence.
     pub fn make_namespace(&mut self, name: &str) -> &mut Self {
-        self.operation(operation::Kind::MakeNamespace(wire::Namespace { name: name.to_owned() }))
+        self.push_operation(operation::Kind::MakeNamespace(wire::Namespace { name: name.to_owned() }))
     }
 
     /// Drops a namespace with its contents. If it existed, it counts as one in `deleted` of the result. Later
     /// operations of the batch must not use it.
     pub fn drop_namespace(&mut self, name: &str) -> &mut Self {
-        self.operation(operation::Kind::DropNamespace(wire::Namespace { name: name.to_owned() }))
+        self.push_operation(operation::Kind::DropNamespace(wire::Namespace { name: name.to_owned() }))
     }
 
     /// Applies the batch only if `key` was in the state `expect` before it.
@@ -158,6 +171,7 @@ impl Batch {
         self.condition(bytes(key), expect)
     }
 
+    /// Adds a condition without copying the key.
     pub(crate) fn condition(&mut self, key: Bytes, expect: keyspace::Expect) -> &mut Self {
         self.write.conditions.push(Condition { key, expect: Some(expect_of(expect)) });
         self
@@ -183,8 +197,8 @@ impl Batch {
 
     /// The number of operations. Calls of [`Batch::in_namespace`] do not count.
     pub fn len(&self) -> usize {
-        let is_one = |operation: &&Operation| !matches!(operation.kind, Some(operation::Kind::Within(_)));
-        self.write.operations.iter().filter(is_one).count()
+        let is_selection = |operation: &Operation| matches!(operation.kind, Some(operation::Kind::Within(_)));
+        self.write.operations.iter().filter(|operation| !is_selection(operation)).count()
     }
 
     /// Whether there are no operations.
@@ -192,7 +206,7 @@ impl Batch {
         self.len() == 0
     }
 
-    fn operation(&mut self, kind: operation::Kind) -> &mut Self {
+    fn push_operation(&mut self, kind: operation::Kind) -> &mut Self {
         self.write.operations.push(Operation { kind: Some(kind) });
         self
     }
@@ -217,6 +231,7 @@ impl wire::Bounds {
 
     /// The keys from `start` to `end`, both inclusive. Without `end` there is no upper bound.
     pub fn inclusive(start: impl AsRef<[u8]>, end: Option<impl AsRef<[u8]>>) -> Self {
+        // In the message, an empty end that is not inclusive means no upper bound.
         let end_inclusive = end.is_some();
         Self {
             start: bytes(start),
@@ -227,6 +242,7 @@ impl wire::Bounds {
     }
 }
 
+/// The message for a condition.
 pub(crate) fn expect_of(expect: keyspace::Expect) -> condition::Expect {
     match expect {
         keyspace::Expect::Absent => condition::Expect::Absent(wire::Nothing {}),
@@ -236,6 +252,7 @@ pub(crate) fn expect_of(expect: keyspace::Expect) -> condition::Expect {
     }
 }
 
+/// The message for a deadline. An entry that never expires has no such message.
 pub(crate) fn expiry_of(expiry: keyspace::Expiry) -> Option<wire::Expiry> {
     let when = match expiry {
         keyspace::Expiry::Never => return None,
@@ -245,6 +262,7 @@ pub(crate) fn expiry_of(expiry: keyspace::Expiry) -> Option<wire::Expiry> {
     Some(wire::Expiry { when: Some(when) })
 }
 
+/// Copies a key or a value for a message.
 pub(crate) fn bytes(bytes: impl AsRef<[u8]>) -> Bytes {
     Bytes::copy_from_slice(bytes.as_ref())
 }

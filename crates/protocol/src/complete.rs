@@ -1,5 +1,15 @@
-//! Calls in the form of [`wire::complete`](crate::wire::complete), which client and node use inside, and their
-//! conversions from and to the released forms.
+//! Calls in their complete form, and the conversions from and to the released form.
+//!
+//! Many messages have two Rust types with the same encoding. The *released* type in [`wire`] is public and
+//! never changes. The *complete* type in [`wire::complete`](crate::wire::complete) has every field and
+//! variant of this version, and clients and nodes use it inside. So a released call takes this way:
+//!
+//! 1. It is widened to the complete form, which cannot fail.
+//! 2. [`CompleteCaller::call_complete`] executes it.
+//! 3. The reply is narrowed to the released form, which drops the newer fields.
+//!
+//! In this file, `call`, `condition`, `operation` and `reply` are the complete modules; the released modules
+//! have the prefix `wire::`.
 //!
 //! Invariant: a conversion moves keys and values, and copies none.
 
@@ -7,13 +17,15 @@ use crate::staging;
 use crate::wire::complete::{self, call, condition, operation, reply};
 use crate::wire::{self, Consistency, Failure, FailureKind};
 
-/// As [`Caller`](crate::Caller), for every call of the protocol. For the other crates of Pentad.
+/// Executes every call of the protocol, while a [`Caller`](crate::Caller) knows only the released calls. For
+/// the other crates of Pentad.
 #[doc(hidden)]
 pub trait CompleteCaller: Send + Sync {
     /// Executes one call. The reply has the kind of the call.
     fn call_complete(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send;
 
-    /// Executes a call in its released form. Stages a write that does not fit into a message.
+    /// Executes a call in its released form. A write that does not fit into one message is uploaded in
+    /// several steps, and then committed at once.
     fn call_released(
         &self,
         kind: wire::call::Kind,
@@ -21,7 +33,8 @@ pub trait CompleteCaller: Send + Sync {
         async move {
             match kind.into() {
                 call::Kind::Write(request) => {
-                    Ok(wire::reply::Kind::Write(staging::write(self, request).await?.into()))
+                    let result = staging::write(self, request).await?;
+                    Ok(wire::reply::Kind::Write(result.into()))
                 }
                 kind => self.call_complete(kind).await?.try_into(),
             }
@@ -46,20 +59,23 @@ impl call::Kind {
             Self::Batch(request) => request.consistency(),
             Self::Namespaces(request) => request.consistency(),
             Self::View(request) => request.consistency(),
-            Self::Within(request) => request
-                .kind
-                .as_ref()
-                .map_or(Consistency::Linearizable, wire::within_request::Kind::consistency),
+            // `Within` wraps a read in a namespace.
+            Self::Within(request) => match &request.kind {
+                Some(read) => read.consistency(),
+                None => Consistency::Linearizable,
+            },
             Self::Write(_) | Self::PruneBatches(_) | Self::Turn(_) => Consistency::Linearizable,
         }
     }
 }
 
-/// Converts a released enum to the complete one, variant by variant.
+/// Implements `From` for pairs of a released and a complete enum. Each listed variant becomes the variant of
+/// the same name.
 macro_rules! widen {
     ($($from:ty => $to:ty { $($variant:ident),* })*) => {$(
         impl From<$from> for $to {
             fn from(released: $from) -> Self {
+                // A pattern cannot begin with `$from::`, so the type needs an alias.
                 type Released = $from;
                 match released {
                     $(Released::$variant(inner) => Self::$variant(inner.into()),)*
@@ -142,54 +158,71 @@ impl TryFrom<reply::Kind> for wire::reply::Kind {
             reply::Kind::Batch(response) => Self::Batch(response),
             reply::Kind::PruneBatches(result) => Self::PruneBatches(result),
             reply::Kind::Namespaces(response) => Self::Namespaces(response),
-            reply::Kind::View(_) | reply::Kind::Turn(_) => return Err(Failure::wrong_reply(false)),
+            // No released call gets these replies.
+            reply::Kind::View(_) | reply::Kind::Turn(_) => {
+                let is_write = false;
+                return Err(Failure::wrong_reply(is_write));
+            }
         })
     }
 }
 
 impl From<complete::Reply> for wire::Reply {
     fn from(complete::Reply { number, kind }: complete::Reply) -> Self {
-        Self { number, kind: kind.map(|kind| kind.try_into().unwrap_or_else(wire::reply::Kind::Failure)) }
+        // A reply without a released form becomes a failure.
+        let kind = kind.map(|kind| kind.try_into().unwrap_or_else(wire::reply::Kind::Failure));
+        Self { number, kind }
     }
 }
 
 impl complete::Write {
-    /// The level of commands that every member must know for this write.
+    /// The *level* of this write: the highest level among its conditions and operations. Level 0 is the first
+    /// protocol, and level 1 has the later additions. The leader accepts a write only if every member of the
+    /// cluster knows its level.
     pub fn level(&self) -> u32 {
-        use operation::Kind;
-        let of_conditions = self.conditions.iter().filter_map(|condition| condition.expect.as_ref());
-        let of_conditions = of_conditions.map(|expect| match expect {
-            condition::Expect::Absent(_)
-            | condition::Expect::Present(_)
-            | condition::Expect::Value(_)
-            | condition::Expect::UnmodifiedSince(_)
-            | condition::Expect::Within(_) => 0,
-            condition::Expect::Range(_) | condition::Expect::StagedValue(_) => 1,
-        });
-        let of_operations = self.kinds().map(|kind| match kind {
-            Kind::Put(_)
-            | Kind::Delete(_)
-            | Kind::DeleteRange(_)
-            | Kind::Increment(_)
-            | Kind::SetExpiry(_)
-            | Kind::Rename(_)
-            | Kind::Within(_)
-            | Kind::MakeNamespace(_)
-            | Kind::DropNamespace(_) => 0,
-            Kind::PutHashed(_)
-            | Kind::DeleteWithHashed(_)
-            | Kind::DeleteHashed(_)
-            | Kind::PutStaged(_)
-            | Kind::Stage(_)
-            | Kind::StagedWrite(_)
-            | Kind::Tail(_) => 1,
-        });
-        of_conditions.chain(of_operations).max().unwrap_or(0)
+        let expectations = self.conditions.iter().filter_map(|condition| condition.expect.as_ref());
+        let condition_levels = expectations.map(condition_level);
+        let operation_levels = self.kinds().map(operation_level);
+        condition_levels.chain(operation_levels).max().unwrap_or(0)
     }
 
-    /// The operations of a known kind.
+    /// The kind of each operation. It skips an operation whose kind this version cannot decode.
     pub fn kinds(&self) -> impl Iterator<Item = &operation::Kind> {
         self.operations.iter().filter_map(|operation| operation.kind.as_ref())
+    }
+}
+
+fn condition_level(expect: &condition::Expect) -> u32 {
+    use condition::Expect;
+    match expect {
+        Expect::Absent(_)
+        | Expect::Present(_)
+        | Expect::Value(_)
+        | Expect::UnmodifiedSince(_)
+        | Expect::Within(_) => 0,
+        Expect::Range(_) | Expect::StagedValue(_) => 1,
+    }
+}
+
+fn operation_level(kind: &operation::Kind) -> u32 {
+    use operation::Kind;
+    match kind {
+        Kind::Put(_)
+        | Kind::Delete(_)
+        | Kind::DeleteRange(_)
+        | Kind::Increment(_)
+        | Kind::SetExpiry(_)
+        | Kind::Rename(_)
+        | Kind::Within(_)
+        | Kind::MakeNamespace(_)
+        | Kind::DropNamespace(_) => 0,
+        Kind::PutHashed(_)
+        | Kind::DeleteWithHashed(_)
+        | Kind::DeleteHashed(_)
+        | Kind::PutStaged(_)
+        | Kind::Stage(_)
+        | Kind::StagedWrite(_)
+        | Kind::Tail(_) => 1,
     }
 }
 
@@ -201,7 +234,8 @@ impl Failure {
         Self::new(FailureKind::Unsupported, text).with_action(format!("upgrade {node}"))
     }
 
-    /// Whether the answering node does not know a kind in the call. Older nodes say this only in the message.
+    /// Whether the call failed because the answering node does not know a kind of call, condition or
+    /// operation in it. Older nodes say this only in the text of the failure.
     pub fn is_of_older_node(&self) -> bool {
         self.kind() == FailureKind::Unsupported && self.message.contains("is the client newer")
     }

@@ -1,5 +1,18 @@
 //! `Keys`: typed methods for the calls that `ClientApi` and `KvBackend` lack.
 //!
+//! Most methods build one request, send it through a [`Caller`], and unwrap the reply.
+//!
+//! Reads in a [`View`] take more work. A view is a commit and a store time. A node reads the commit at the
+//! time of that commit, but the view may have been taken later, because an expiry makes no commit:
+//!
+//! ```text
+//! time 10    commit 7 puts "a" with the deadline 15
+//! time 20    the view is taken: commit 7, time 20
+//! ```
+//!
+//! The node still returns `a`, although it has expired in the view. So the methods with the suffix
+//! `_at_commit` return the node's answer, and their callers fetch the deadlines and drop such keys.
+//!
 //! Invariant: one method reads one consistent view. Only [`Keys::rows`] may read several.
 
 use bytes::Bytes;
@@ -17,12 +30,13 @@ use crate::wire::{
     PruneBatches, PruneBatchesRequest, RangeRequest, Row, WriteRequest, WriteResult, call, reply,
 };
 
-/// How many calls for deadlines are in flight at a time.
+/// How many calls [`Keys::get_many`] has in flight at a time when it asks for the deadlines of its keys.
 const DESCRIBES_MAX: usize = 256;
-/// How often a scan begins, if its view is dropped before the last page.
+/// The most attempts of a scan. A scan starts over if its commit is pruned before the last page.
 const SCAN_ATTEMPTS_MAX: u32 = 4;
 
-/// Makes a call, and takes the reply of the same kind.
+/// `ask!(keys, Get(request))` sends a call of the kind `Get`, and evaluates to the reply of the same kind, or
+/// to a failure. If the caller itself fails, the macro returns from the enclosing function.
 macro_rules! ask {
     ($keys:ident, $kind:ident($request:expr)) => {{
         let call = call::Kind::$kind($request);
@@ -37,8 +51,8 @@ macro_rules! ask {
 
 /// Reads and writes of keys over a [`Caller`]. `Client::keys` returns them for a client.
 ///
-/// **New programs use `pentad_any::AsyncStore` or `pentad_any::Store`**, which also have transactions and tables. Open
-/// `pentad://host:port` there, or pass `Client::keyspace` to their `new`.
+/// **New programs use `pentad_any::AsyncStore` or `pentad_any::Store`**, which also have transactions and
+/// tables. Open `pentad://host:port` there, or pass `Client::keyspace` to their `new`.
 ///
 /// Reads are linearizable and see the latest commit, unless [`Keys::reading`], [`Keys::at`] or
 /// [`Keys::in_view`] change that. Writes are durable on a majority when they return.
@@ -56,6 +70,7 @@ macro_rules! ask {
 pub struct Keys<C> {
     pub(crate) caller: C,
     consistency: Consistency,
+    /// The state that reads see; `None` for the latest commit.
     view: Option<View>,
 }
 
@@ -202,16 +217,18 @@ impl<C: Caller> Keys<C> {
     ///
     /// # Errors
     ///
-    /// The failure of the caller, as for all methods here.
+    /// The failure that the [`Caller`] reports, as for all methods here.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Failure> {
         let key = bytes(key);
-        if !self.view.is_some_and(View::has_own_time) {
+        if !self.view_has_own_time() {
             return self.get_at_commit(key).await;
         }
-        let (value, live) = try_join(self.get_at_commit(key.clone()), self.describe(key)).await?;
-        Ok(live.and(value))
+        // `describe` returns `None` for a key that has expired in the view.
+        let (value, metadata) = try_join(self.get_at_commit(key.clone()), self.describe(key)).await?;
+        Ok(metadata.and(value))
     }
 
+    /// The value of `key` as the node reads it: at the time of the commit.
     async fn get_at_commit(&self, key: Bytes) -> Result<Option<Bytes>, Failure> {
         let get = GetRequest { key, consistency: self.consistency.into(), at_sequence: self.sequence() };
         Ok(ask!(self, Get(get))?.value)
@@ -231,25 +248,27 @@ impl<C: Caller> Keys<C> {
             return self.get_many_at_commit(keys).await;
         }
         let values = self.get_many_at_commit(keys.clone()).await?;
-        let live = keys.into_iter().zip(values).map(|(key, value)| self.unless_expired(key, value));
-        stream::iter(live.collect::<Vec<_>>()).buffered(DESCRIBES_MAX).try_collect().await
+        let checks: Vec<_> =
+            keys.into_iter().zip(values).map(|(key, value)| self.unless_expired(key, value)).collect();
+        stream::iter(checks).buffered(DESCRIBES_MAX).try_collect().await
     }
 
+    /// Returns `value`, unless its `key` has expired in the view.
     async fn unless_expired(&self, key: Bytes, value: Option<Bytes>) -> Result<Option<Bytes>, Failure> {
-        match value {
-            Some(value) => Ok(self.describe(key).await?.map(|_| value)),
-            None => Ok(None),
-        }
+        let Some(value) = value else { return Ok(None) };
+        let is_live = self.describe(key).await?.is_some();
+        Ok(is_live.then_some(value))
     }
 
+    /// The values of `keys` as the node reads them: at the time of the commit.
     async fn get_many_at_commit(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>, Failure> {
-        let asked = keys.len();
+        let key_count = keys.len();
         let get =
             GetMultiRequest { keys, consistency: self.consistency.into(), at_sequence: self.sequence() };
         let values = ask!(self, GetMulti(get))?.values;
-        if values.len() != asked {
+        if values.len() != key_count {
             return Err(Failure::malformed(format!(
-                "the reply has {} values for {asked} keys",
+                "the reply has {} values for {key_count} keys",
                 values.len()
             )));
         }
@@ -279,7 +298,8 @@ impl<C: Caller> Keys<C> {
             limit,
             descending,
             keys_only,
-            deadlines: deadlines || self.view.is_some_and(View::has_own_time),
+            // The deadlines also show which rows have expired in the view.
+            deadlines: deadlines || self.view_has_own_time(),
             token: token.unwrap_or_default(),
             one_view,
             ..self.range_request()
@@ -300,11 +320,13 @@ impl<C: Caller> Keys<C> {
     /// The rows of `request`. The stream fetches further pages as the rows are consumed. Each page has its
     /// own view, unless [`PageRequest::one_view`] is set. The stream ends after an error.
     pub fn rows(&self, request: PageRequest) -> impl Stream<Item = Result<Row, Failure>> + Send + '_ {
+        // The state is the request for the next page, or `None` after the last page.
         let pages = stream::try_unfold(Some(request), async move |request| {
             let Some(request) = request else { return Ok::<_, Failure>(None) };
             let page = self.page(request.clone()).await?;
-            let next = page.next.map(|token| PageRequest { token: Some(token), ..request });
-            Ok(Some((stream::iter(page.rows.into_iter().map(Ok)), next)))
+            let next_request = page.next.map(|token| PageRequest { token: Some(token), ..request });
+            let rows = stream::iter(page.rows.into_iter().map(Ok));
+            Ok(Some((rows, next_request)))
         });
         pages.try_flatten()
     }
@@ -315,9 +337,11 @@ impl<C: Caller> Keys<C> {
     ///
     /// As [`Keys::page`]; `LIMIT_EXCEEDED` if the keys and values have more than `bytes_max` bytes.
     pub async fn scan_prefix(&self, prefix: &[u8], bytes_max: usize) -> Result<ScanResult, Failure> {
-        self.collect_prefix(prefix, false, bytes_max).await
+        let keys_only = false;
+        self.collect_prefix(prefix, keys_only, bytes_max).await
     }
 
+    /// Collects all pages of the keys with `prefix` from one view. With `keys_only` the values are empty.
     pub(crate) async fn collect_prefix(
         &self,
         prefix: &[u8],
@@ -327,22 +351,22 @@ impl<C: Caller> Keys<C> {
         let mut request =
             PageRequest { keys_only, one_view: true, ..PageRequest::new(Bounds::prefix(prefix)) };
         let mut entries = Vec::new();
-        let mut bytes = 0;
+        let mut collected_bytes = 0;
         let mut attempts = 1;
         loop {
             let page = match self.page(request.clone()).await {
                 Err(failure) if failure.kind() == FailureKind::Pruned && attempts < SCAN_ATTEMPTS_MAX => {
                     // The view is gone, so the scan starts over.
                     entries = Vec::new();
-                    bytes = 0;
+                    collected_bytes = 0;
                     request.token = None;
                     attempts += 1;
                     continue;
                 }
                 page => page?,
             };
-            bytes += page.rows.iter().map(|row| row.key.len() + row.value.len()).sum::<usize>();
-            if bytes > bytes_max {
+            collected_bytes += page.rows.iter().map(|row| row.key.len() + row.value.len()).sum::<usize>();
+            if collected_bytes > bytes_max {
                 let text = format!("the scan exceeds the limit of {bytes_max} bytes: use a longer prefix");
                 return Err(Failure::new(FailureKind::LimitExceeded, text));
             }
@@ -352,14 +376,15 @@ impl<C: Caller> Keys<C> {
         }
     }
 
-    /// The number of keys in `bounds`, in one call. A large range of a bucket can outlast the deadline of that call;
-    /// a view of `Client::keyspace` counts it page by page.
+    /// The number of keys in `bounds`, in one call. A large range of a bucket can outlast the deadline of
+    /// that call; a view of `Client::keyspace` counts it page by page.
     ///
     /// # Errors
     ///
     /// As [`Keys::get`].
     pub async fn count(&self, bounds: Bounds) -> Result<u64, Failure> {
         if self.may_have_expired(bounds.start.clone()).await? {
+            // The node's count could include keys that have expired in the view, so the keys are listed.
             let rows = self.rows(PageRequest { keys_only: true, ..PageRequest::new(bounds) });
             return rows.try_fold(0, |count, _| std::future::ready(Ok(count + 1))).await;
         }
@@ -375,8 +400,14 @@ impl<C: Caller> Keys<C> {
     /// As [`Keys::get`]; `UNSUPPORTED` if the node is too old for estimates.
     pub async fn estimate(&self, bounds: Bounds) -> Result<Estimate, Failure> {
         // An older node ignores `estimate_only`, and lists at most this one row.
-        let asked = RangeRequest { estimate_only: true, keys_only: true, limit: 1, ..self.range_request() };
-        let answer = ask!(self, Range(RangeRequest { bounds: Some(bounds), ..asked }))?;
+        let range = RangeRequest {
+            bounds: Some(bounds),
+            estimate_only: true,
+            keys_only: true,
+            limit: 1,
+            ..self.range_request()
+        };
+        let answer = ask!(self, Range(range))?;
         answer.estimate.ok_or_else(|| {
             Failure::new(FailureKind::Unsupported, "the node is too old to estimate the size of a range")
         })
@@ -396,6 +427,7 @@ impl<C: Caller> Keys<C> {
         Ok(answer.found.then_some(answer))
     }
 
+    /// The metadata of `key` as the node reads it: at the time of the commit.
     #[doc(hidden)]
     pub async fn describe_at_commit(&self, key: Bytes) -> Result<DescribeResponse, Failure> {
         let consistency = self.consistency.into();
@@ -403,12 +435,22 @@ impl<C: Caller> Keys<C> {
         ask!(self, Describe(describe))
     }
 
-    /// Whether the view is later than the time at which the nodes read its commit. `key` is any key that the
-    /// caller may read.
-    async fn may_have_expired(&self, key: Bytes) -> Result<bool, Failure> {
-        match self.view.filter(|view| view.has_own_time()) {
-            Some(view) => Ok(self.describe_at_commit(key).await?.now_ns < view.time_ns()),
-            None => Ok(false),
+    /// Whether the reads use a view whose time may be later than the time of its commit.
+    fn view_has_own_time(&self) -> bool {
+        self.view.is_some_and(View::has_own_time)
+    }
+
+    /// Whether keys may have expired between the commit of the view and the time of the view.
+    ///
+    /// The node reports the time of the commit in its reply to a describe. So this describes `any_key`, which
+    /// can be any key that the client may read.
+    async fn may_have_expired(&self, any_key: Bytes) -> Result<bool, Failure> {
+        match self.view {
+            Some(view) if view.has_own_time() => {
+                let commit_time_ns = self.describe_at_commit(any_key).await?.now_ns;
+                Ok(commit_time_ns < view.time_ns())
+            }
+            _ => Ok(false),
         }
     }
 
@@ -430,7 +472,10 @@ impl<C: Caller> Keys<C> {
     pub async fn batch(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>, Failure> {
         let batch = BatchRequest { sequence, consistency: self.consistency.into() };
         let answer = ask!(self, Batch(batch))?;
-        Ok(answer.found.then(|| answer.pairs.into_iter().map(|row| (row.key, row.value)).collect()))
+        if !answer.found {
+            return Ok(None);
+        }
+        Ok(Some(answer.pairs.into_iter().map(|row| (row.key, row.value)).collect()))
     }
 
     /// Drops the commits before `before` from the batch log on all nodes and returns their number.
@@ -443,11 +488,12 @@ impl<C: Caller> Keys<C> {
         Ok(ask!(self, PruneBatches(prune))?.dropped)
     }
 
-    /// The commit that reads name; `None` for the newest one.
+    /// The commit at which the node reads; `None` for the newest commit.
     fn sequence(&self) -> Option<u64> {
         self.view.map(View::sequence)
     }
 
+    /// A request for a range that has only the consistency and the commit of these reads.
     fn range_request(&self) -> RangeRequest {
         let consistency = self.consistency.into();
         RangeRequest { consistency, at_sequence: self.sequence(), ..RangeRequest::default() }

@@ -1,4 +1,7 @@
-//! Limits on the size of messages, keys and values.
+//! Limits on the size of messages, keys and values, and the check of a write against them.
+//!
+//! Most limits apply to one message. A longer value or write is *staged*: the client uploads it in several
+//! messages, and a last message commits it.
 //!
 //! Invariant: client and node check the same numbers. The client refuses an oversized write before it is
 //! sent, and the node refuses it before it enters any log.
@@ -10,18 +13,20 @@ use crate::wire::complete::{self as wire, Failure, Write, condition, operation};
 /// Maximum length of a message with its framing: 64 MiB. It limits writes and responses.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Longest value in one message: 63 MiB. Its key and the framing need the rest. A longer value, of up to 1 GiB, is
-/// staged in pieces.
+/// Longest value in one message: 63 MiB. Its key and the framing need the rest. A longer value, of up to 1
+/// GiB, is staged in pieces.
 pub const VALUE_BYTES_MAX: usize = 63 << 20;
 
-/// Maximum bytes of all keys and values in one message: the longest value and the longest key. A longer write, of
-/// up to 1 GiB, is staged in parts.
+/// Maximum bytes of all keys and values in one message: the longest value and the longest key. A longer
+/// write, of up to 1 GiB, is staged in parts.
 pub const WRITE_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX;
 
-/// Maximum length of an encoded call or write. Many small operations reach this limit first.
+/// Maximum length of an encoded call or write: 256 KiB less than a message. The encoding adds bytes to each
+/// operation, so a write of many small operations reaches this limit before [`WRITE_BYTES_MAX`].
 pub const CALL_BYTES_MAX: usize = MESSAGE_BYTES_MAX - (256 << 10);
 
-/// Longest value of a put, and maximum bytes of all keys and values in a write: 1 GiB, as in a directory.
+/// Longest staged value, and maximum bytes of all keys and values in a staged write: 1 GiB, as for a store in
+/// a local directory.
 pub(crate) const STAGED_BYTES_MAX: usize = 1 << 30;
 
 /// Longest key in bytes.
@@ -37,25 +42,28 @@ pub const PAGE_BYTES_MAX: usize = 1 << 20;
 pub const PROTOCOL_VERSION: u32 = 1;
 
 impl crate::wire::Write {
-    /// Refuses a write that does not fit into one message. The message gives the limit and the actual size.
+    /// Refuses a write that does not fit into one message. The failure names the limit and the actual size.
     ///
     /// # Errors
     ///
     /// `INVALID_INPUT`.
     pub fn check_limits(&self) -> Result<(), Failure> {
+        // This is the released form of the message. The check is written for the complete form.
         Write::from(self.clone()).check_limits()
     }
 }
 
 impl Write {
-    /// Refuses too many operations. The request for the tail is none.
+    /// Refuses too many operations. A final `Tail` does not count, because it only asks for the end of the
+    /// log.
     pub(crate) fn check_operations(&self) -> Result<(), Failure> {
-        let is_tail =
+        let ends_with_tail =
             matches!(self.operations.last(), Some(wire::Operation { kind: Some(operation::Kind::Tail(_)) }));
-        check("operations", self.operations.len() - usize::from(is_tail), OPERATIONS_MAX)
+        let count = self.operations.len() - usize::from(ends_with_tail);
+        check("operations", count, OPERATIONS_MAX)
     }
 
-    /// Refuses a write beyond a limit. The message gives the limit and the actual size.
+    /// Refuses a write beyond a limit. The failure names the limit and the actual size.
     ///
     /// # Errors
     ///
@@ -64,54 +72,63 @@ impl Write {
         self.check_operations()?;
         let mut bytes = 0;
         for condition in &self.conditions {
-            check_key(&condition.key)?;
-            bytes += condition.key.len();
-            if let Some(condition::Expect::Value(value)) = &condition.expect {
-                check("bytes in the value that is expected", value.len(), VALUE_BYTES_MAX)?;
-                bytes += value.len();
-            }
+            bytes += check_condition(condition)?;
         }
-        for operation in &self.operations {
-            match &operation.kind {
-                Some(operation::Kind::Put(put)) => {
-                    check_key(&put.key)?;
-                    check("bytes in a value", put.value.len(), VALUE_BYTES_MAX)?;
-                    bytes += put.key.len() + put.value.len();
-                }
-                Some(operation::Kind::Delete(wire::Delete { key }))
-                | Some(operation::Kind::DeleteWithHashed(wire::Delete { key }))
-                | Some(operation::Kind::PutStaged(wire::PutStaged { key, .. }))
-                | Some(operation::Kind::Increment(wire::Increment { key, .. }))
-                | Some(operation::Kind::SetExpiry(wire::SetExpiry { key, .. })) => {
-                    check_key(key)?;
-                    bytes += key.len();
-                }
-                Some(operation::Kind::Rename(rename)) => {
-                    check_key(&rename.from)?;
-                    check_key(&rename.to)?;
-                    bytes += rename.from.len() + rename.to.len();
-                }
-                Some(
-                    operation::Kind::Within(namespace)
-                    | operation::Kind::MakeNamespace(namespace)
-                    | operation::Kind::DropNamespace(namespace),
-                ) => bytes += namespace.name.len(),
-                Some(operation::Kind::PutHashed(put)) => {
-                    check("bytes in a value", put.value.len(), VALUE_BYTES_MAX)?;
-                    bytes += put.value.len();
-                }
-                Some(
-                    operation::Kind::DeleteRange(_)
-                    | operation::Kind::DeleteHashed(_)
-                    | operation::Kind::Stage(_)
-                    | operation::Kind::StagedWrite(_)
-                    | operation::Kind::Tail(_),
-                )
-                | None => {}
-            }
+        for kind in self.kinds() {
+            bytes += check_operation(kind)?;
         }
         check("bytes of keys and values in a write", bytes, WRITE_BYTES_MAX)?;
         check("bytes in a write as a message", self.encoded_len(), CALL_BYTES_MAX)
+    }
+}
+
+/// Checks the key and the expected value of a condition, and returns their length together.
+#[inline]
+fn check_condition(condition: &wire::Condition) -> Result<usize, Failure> {
+    check_key(&condition.key)?;
+    let mut bytes = condition.key.len();
+    if let Some(condition::Expect::Value(value)) = &condition.expect {
+        check("bytes in the value that is expected", value.len(), VALUE_BYTES_MAX)?;
+        bytes += value.len();
+    }
+    Ok(bytes)
+}
+
+/// Checks the keys and the value of an operation. Returns the bytes that count towards [`WRITE_BYTES_MAX`].
+#[inline]
+fn check_operation(kind: &operation::Kind) -> Result<usize, Failure> {
+    use operation::Kind;
+    match kind {
+        Kind::Put(put) => {
+            check_key(&put.key)?;
+            check("bytes in a value", put.value.len(), VALUE_BYTES_MAX)?;
+            Ok(put.key.len() + put.value.len())
+        }
+        Kind::Delete(wire::Delete { key })
+        | Kind::DeleteWithHashed(wire::Delete { key })
+        | Kind::PutStaged(wire::PutStaged { key, .. })
+        | Kind::Increment(wire::Increment { key, .. })
+        | Kind::SetExpiry(wire::SetExpiry { key, .. }) => {
+            check_key(key)?;
+            Ok(key.len())
+        }
+        Kind::Rename(rename) => {
+            check_key(&rename.from)?;
+            check_key(&rename.to)?;
+            Ok(rename.from.len() + rename.to.len())
+        }
+        Kind::Within(namespace) | Kind::MakeNamespace(namespace) | Kind::DropNamespace(namespace) => {
+            Ok(namespace.name.len())
+        }
+        Kind::PutHashed(put) => {
+            check("bytes in a value", put.value.len(), VALUE_BYTES_MAX)?;
+            Ok(put.value.len())
+        }
+        Kind::DeleteRange(_)
+        | Kind::DeleteHashed(_)
+        | Kind::Stage(_)
+        | Kind::StagedWrite(_)
+        | Kind::Tail(_) => Ok(0),
     }
 }
 
@@ -119,6 +136,7 @@ fn check_key(key: &[u8]) -> Result<(), Failure> {
     check("bytes in a key", key.len(), KEY_BYTES_MAX)
 }
 
+/// Fails if `actual` exceeds `limit`. `what` names the counted things in the failure.
 fn check(what: &str, actual: usize, limit: usize) -> Result<(), Failure> {
     if actual <= limit {
         return Ok(());
@@ -132,6 +150,7 @@ mod tests {
     use crate::wire::Write;
     use crate::{Batch, Expect};
 
+    /// The text with which the batch that `fill` builds is refused.
     fn refusal(fill: impl FnOnce(&mut Batch) -> &mut Batch) -> String {
         let mut batch = Batch::new();
         fill(&mut batch);
@@ -140,22 +159,29 @@ mod tests {
 
     #[test]
     fn f14_what_is_beyond_a_limit_is_refused_with_limit_and_size() {
-        let long = vec![0; KEY_BYTES_MAX + 1];
-        let large = vec![0; VALUE_BYTES_MAX + 1];
+        let long_key = vec![0; KEY_BYTES_MAX + 1];
+        let long_value = vec![0; VALUE_BYTES_MAX + 1];
+
+        // Keys are checked in operations and in conditions.
         for text in [
-            refusal(|batch| batch.put(&long, "")),
-            refusal(|batch| batch.delete(&long)),
-            refusal(|batch| batch.rename("a", &long)),
-            refusal(|batch| batch.require(&long, Expect::Absent)),
+            refusal(|batch| batch.put(&long_key, "")),
+            refusal(|batch| batch.delete(&long_key)),
+            refusal(|batch| batch.rename("a", &long_key)),
+            refusal(|batch| batch.require(&long_key, Expect::Absent)),
         ] {
             assert!(text.contains("65536") && text.contains("65535"), "{text}");
         }
-        let text = refusal(|batch| batch.put("k", &large));
+
+        // The value has one byte more than 63 MiB.
+        let text = refusal(|batch| batch.put("k", &long_value));
         assert!(text.contains("66060289") && text.contains("66060288"), "{text}");
-        let text = refusal(|batch| batch.put("a", &large[..40 << 20]).put("b", &large[..40 << 20]));
+
+        // Two values of 40 MiB and their keys of one byte exceed `WRITE_BYTES_MAX` together.
+        let text = refusal(|batch| batch.put("a", &long_value[..40 << 20]).put("b", &long_value[..40 << 20]));
         assert!(text.contains("83886082") && text.contains("66125823"), "{text}");
+
         let mut batch = Batch::new();
-        batch.put(&long[1..], &large[1..]);
+        batch.put(&long_key[1..], &long_value[1..]);
         Write::from(batch).check_limits().expect("the longest key and value fit together");
     }
 }

@@ -1,7 +1,18 @@
 //! Stages values and writes that do not fit into one message.
 //!
-//! Invariants: a write that fits is sent as it is, so older nodes take it. Any other write is still one commit,
-//! and nothing of it is visible before.
+//! To *stage* bytes is to send them in advance, as an *upload*. An upload has a random id, and grows by
+//! *steps*. Each step is a small write of its own, which changes no key. It carries a *piece* of a value, or
+//! a *part* of a write.
+//!
+//! The function `write` sends a write of any permitted size. If the write is too large for one message:
+//!
+//! 1. Each long value becomes an upload of pieces, and the write refers to that upload.
+//! 2. If the write is still too large, it becomes an upload of parts.
+//! 3. A last write refers to the uploads, and commits everything.
+//! 4. If that write is not applied, the uploads are discarded, or else they expire.
+//!
+//! Invariants: a write that fits is sent as it is, so older nodes take it. Any other write is still one
+//! commit, and nothing of it is visible before that commit.
 
 use bytes::Bytes;
 use prost::Message;
@@ -14,25 +25,34 @@ use crate::wire::complete::{
     operation::Kind, reply, stage::Step,
 };
 
-/// The bytes of a piece, and of a part with more than one operation. Other writers wait for one at most.
+/// The most bytes of a piece, and of a part with more than one operation. Steps are this small, so that other
+/// writers never wait long behind one.
 pub(crate) const PIECE_BYTES: usize = 2 << 20;
-/// The most operations or conditions of a part. Short ones take far more memory decoded than encoded.
+/// The most operations or conditions of a part. The limit on bytes is not enough, because short operations
+/// take far more memory decoded than encoded.
 const PART_ITEMS_MAX: usize = 32_768;
 /// In a write that does not fit into a message, longer values get uploads of their own.
 const INLINE_BYTES_MAX: usize = 8 << 20;
+/// The length of the random id of an upload.
+const UPLOAD_ID_BYTES: usize = 16;
+/// The bytes that a hash counts as, in place of a key.
+const HASH_BYTES: usize = 8;
 
 /// An upload, as far as the cluster has acknowledged it.
 #[derive(Clone, Debug)]
 pub(crate) struct Staging {
     id: Bytes,
+    /// The bytes of all acknowledged steps, which is the offset of the next step.
     pub(crate) length: u64,
 }
 
 impl Staging {
+    /// An upload without steps. The cluster learns of it with its first step.
     pub(crate) fn new() -> Result<Self, Failure> {
-        Ok(Self { id: Bytes::copy_from_slice(&random_bytes::<16>()?), length: 0 })
+        Ok(Self { id: Bytes::copy_from_slice(&random_bytes::<UPLOAD_ID_BYTES>()?), length: 0 })
     }
 
+    /// Sends the next step, and waits until the cluster has acknowledged it.
     pub(crate) async fn step(
         &mut self,
         caller: &(impl CompleteCaller + ?Sized),
@@ -43,39 +63,48 @@ impl Staging {
             Step::Discard(_) => 0,
         };
         let stage = wire::Stage { upload: self.id.clone(), offset: self.length, step: Some(step) };
-        let request = WriteRequest { write: Some(alone(Kind::Stage(stage))), ..WriteRequest::default() };
-        // A step changes no key, whatever became of it.
-        send(caller, request).await.map_err(|failure| match failure.outcome_unknown {
-            true => Failure::new(
-                FailureKind::Unavailable,
-                format!("an upload was interrupted, and no key was changed: {}", failure.message),
-            ),
-            false => failure,
-        })?;
+        let request =
+            WriteRequest { write: Some(single_operation(Kind::Stage(stage))), ..WriteRequest::default() };
+        if let Err(failure) = send(caller, request).await {
+            // A step changes no key, so the user need not wonder whether it took place.
+            if failure.outcome_unknown {
+                let text = format!("an upload was interrupted, and no key was changed: {}", failure.message);
+                return Err(Failure::new(FailureKind::Unavailable, text));
+            }
+            return Err(failure);
+        }
         self.length += length;
         Ok(())
     }
 
+    /// Asks the cluster to remove the upload.
     pub(crate) async fn discard(&mut self, caller: &(impl CompleteCaller + ?Sized)) -> Result<(), Failure> {
         self.step(caller, Step::Discard(wire::Nothing {})).await
     }
 
-    pub(crate) fn reference(&self, keep: bool) -> wire::Staged {
-        wire::Staged { upload: self.id.clone(), length: self.length, keep }
+    /// The reference by which a write names this upload. It does not set `keep`, so the commit of that write
+    /// removes the upload.
+    pub(crate) fn reference(&self) -> wire::Staged {
+        wire::Staged { upload: self.id.clone(), length: self.length, keep: false }
     }
 }
 
-fn alone(kind: Kind) -> Write {
+/// A write that has only this operation.
+fn single_operation(kind: Kind) -> Write {
     Write { operations: vec![kind.into()], ..Write::default() }
 }
 
+/// Sends a write as one message.
 async fn send(
     caller: &(impl CompleteCaller + ?Sized),
     request: WriteRequest,
 ) -> Result<WriteResult, Failure> {
     match caller.call_complete(call::Kind::Write(request)).await? {
         reply::Kind::Write(result) => Ok(result),
-        _ => Err(Failure::wrong_reply(true)),
+        _ => {
+            let is_write = true;
+            Err(Failure::wrong_reply(is_write))
+        }
     }
 }
 
@@ -84,17 +113,19 @@ pub(crate) async fn write(
     caller: &(impl CompleteCaller + ?Sized),
     request: WriteRequest,
 ) -> Result<WriteResult, Failure> {
-    if request.write.as_ref().is_none_or(fits) {
+    if request.write.as_ref().is_none_or(fits_one_message) {
         return send(caller, request).await;
     }
     // Boxed, because the future of every write is as large as its largest path.
     Box::pin(write_staged(caller, request)).await
 }
 
-fn fits(write: &Write) -> bool {
+/// Whether `write` needs no staging. The first test spares all but the largest writes the full check.
+fn fits_one_message(write: &Write) -> bool {
     write.encoded_len() <= VALUE_BYTES_MAX || write.check_limits().is_ok()
 }
 
+/// Stages a write that is too large for one message, and commits it.
 async fn write_staged(
     caller: &(impl CompleteCaller + ?Sized),
     request: WriteRequest,
@@ -102,51 +133,58 @@ async fn write_staged(
     let mut write = request.write.unwrap_or_default();
     check_totals(&write)?;
     let mut uploads = Vec::new();
-    let written = async {
+    // The block catches each `?`, so that the uploads can be discarded after a failure.
+    let stage_and_commit = async {
         stage_values(caller, &mut write, &mut uploads).await?;
-        if !fits(&write) {
-            // The leader has to see a fence, and it does not read the parts.
+        if !fits_one_message(&write) {
+            // A fence is the condition that marks a commit under a lock. The leader has to see it, and does
+            // not read the parts. So the fence stays in the last write, and so does `merges_hashes`, which
+            // means nothing in a part.
             let conditions = write.take_fences();
             let merges_hashes = std::mem::take(&mut write.merges_hashes);
             let steps = write.into_parts().map(Step::Part);
             let staged = stage(caller, steps, &mut uploads).await?;
-            write = Write { conditions, merges_hashes, ..alone(Kind::StagedWrite(staged)) };
+            write = Write { conditions, merges_hashes, ..single_operation(Kind::StagedWrite(staged)) };
         }
         send(caller, WriteRequest { write: Some(write), ..request }).await
     };
-    let written = written.await;
-    let should_discard = match &written {
+    let outcome = stage_and_commit.await;
+
+    // An applied write has removed its uploads. A cluster that does not answer is not asked again.
+    let should_discard = match &outcome {
         Ok(result) => !result.applied,
         Err(failure) => !matches!(failure.kind(), FailureKind::Unavailable | FailureKind::TimedOut),
     };
     if should_discard {
         for upload in uploads.iter_mut().filter(|upload| upload.length > 0) {
-            // The leader discards the others when they expire.
-            if upload.discard(caller).await.is_err() {
+            let discarded = upload.discard(caller).await;
+            if discarded.is_err() {
+                // The leader discards the remaining uploads when they expire.
                 break;
             }
         }
     }
-    written
+    outcome
 }
 
-/// Refuses a write that a directory would refuse, before anything is sent.
+/// Refuses a write that is too large even for staging, before anything is sent. The limits are those of a
+/// store in a local directory.
 fn check_totals(write: &Write) -> Result<(), Failure> {
     write.check_operations()?;
-    let mut longest = 0;
-    let mut total = 0;
-    let mut count = 0;
+    let mut longest_value = 0;
+    let mut total_bytes = 0;
+    let mut operation_count = 0;
     for kind in write.kinds() {
-        let (key, value) = match kind {
+        let (key_bytes, value_bytes) = match kind {
             Kind::Put(put) => (put.key.len(), put.value.len()),
-            Kind::PutHashed(put) => (8, put.value.len()),
+            Kind::PutHashed(put) => (HASH_BYTES, put.value.len()),
             Kind::Delete(wire::Delete { key })
             | Kind::DeleteWithHashed(wire::Delete { key })
             | Kind::PutStaged(wire::PutStaged { key, .. })
             | Kind::Increment(wire::Increment { key, .. })
             | Kind::SetExpiry(wire::SetExpiry { key, .. }) => (key.len(), 0),
             Kind::Rename(rename) => (rename.from.len() + rename.to.len(), 0),
-            Kind::DeleteHashed(_) => (8, 0),
+            Kind::DeleteHashed(_) => (HASH_BYTES, 0),
             Kind::DeleteRange(_) | Kind::DropNamespace(_) => (0, 0),
             Kind::Within(_)
             | Kind::MakeNamespace(_)
@@ -154,15 +192,15 @@ fn check_totals(write: &Write) -> Result<(), Failure> {
             | Kind::StagedWrite(_)
             | Kind::Tail(_) => continue,
         };
-        longest = longest.max(value);
-        total += key + value;
-        count += 1;
+        longest_value = longest_value.max(value_bytes);
+        total_bytes += key_bytes + value_bytes;
+        operation_count += 1;
     }
-    let (measure, actual) = if longest > STAGED_BYTES_MAX {
-        ("the value's length in bytes", longest)
-    } else if count > 1 && total > STAGED_BYTES_MAX {
+    let (measure, actual) = if longest_value > STAGED_BYTES_MAX {
+        ("the value's length in bytes", longest_value)
+    } else if operation_count > 1 && total_bytes > STAGED_BYTES_MAX {
         // A single value of the greatest length is allowed, whatever the length of its key.
-        ("the batch's length in bytes", total)
+        ("the batch's length in bytes", total_bytes)
     } else {
         return Ok(());
     };
@@ -171,25 +209,30 @@ fn check_totals(write: &Write) -> Result<(), Failure> {
     )))
 }
 
-/// Sends a new upload, and adds it to `uploads` even if a step fails.
+/// Sends `steps` as a new upload, and returns the reference to it. The upload is added to `uploads` first, so
+/// that the caller can discard it if a step fails.
 async fn stage(
     caller: &(impl CompleteCaller + ?Sized),
     steps: impl Iterator<Item = Step>,
     uploads: &mut Vec<Staging>,
 ) -> Result<wire::Staged, Failure> {
-    let at = uploads.len();
+    let index = uploads.len();
     uploads.push(Staging::new()?);
     for step in steps {
-        uploads[at].step(caller, step).await?;
+        uploads[index].step(caller, step).await?;
     }
-    Ok(uploads[at].reference(false))
+    Ok(uploads[index].reference())
 }
 
-/// Takes `value` as the steps of an upload.
-fn pieces(value: &mut Bytes) -> impl Iterator<Item = Step> + use<> {
-    let mut rest = std::mem::take(value);
+/// Empties `value`, and returns its bytes as the pieces of an upload.
+fn take_pieces(value: &mut Bytes) -> impl Iterator<Item = Step> + use<> {
+    let mut remaining = std::mem::take(value);
     std::iter::from_fn(move || {
-        (!rest.is_empty()).then(|| Step::Piece(rest.split_to(rest.len().min(PIECE_BYTES))))
+        if remaining.is_empty() {
+            return None;
+        }
+        let length = remaining.len().min(PIECE_BYTES);
+        Some(Step::Piece(remaining.split_to(length)))
     })
 }
 
@@ -203,19 +246,20 @@ async fn stage_values(
         if let Some(Expect::Value(value)) = &mut condition.expect
             && value.len() > INLINE_BYTES_MAX
         {
-            condition.expect = Some(Expect::StagedValue(stage(caller, pieces(value), uploads).await?));
+            let staged = stage(caller, take_pieces(value), uploads).await?;
+            condition.expect = Some(Expect::StagedValue(staged));
         }
     }
     for operation in &mut write.operations {
         match &mut operation.kind {
             Some(Kind::Put(put)) if put.value.len() > INLINE_BYTES_MAX => {
-                let value = Some(stage(caller, pieces(&mut put.value), uploads).await?);
-                *operation =
-                    Kind::PutStaged(wire::PutStaged { key: put.key.clone(), value, expiry: put.expiry })
-                        .into();
+                let staged = stage(caller, take_pieces(&mut put.value), uploads).await?;
+                let put_staged =
+                    wire::PutStaged { key: put.key.clone(), value: Some(staged), expiry: put.expiry };
+                *operation = Kind::PutStaged(put_staged).into();
             }
             Some(Kind::PutHashed(put)) if put.value.len() > INLINE_BYTES_MAX => {
-                put.staged = Some(stage(caller, pieces(&mut put.value), uploads).await?);
+                put.staged = Some(stage(caller, take_pieces(&mut put.value), uploads).await?);
             }
             _ => {}
         }
@@ -227,19 +271,22 @@ impl Write {
     /// The encoded parts of a staged write, of about 2 MiB each. The iterator builds one at a time.
     #[doc(hidden)]
     pub fn into_parts(mut self) -> impl Iterator<Item = Bytes> + Send {
-        let conditions =
-            split(std::mem::take(&mut self.conditions), |it| matches!(it.expect, Some(Expect::Within(_))));
-        let operations =
-            split(std::mem::take(&mut self.operations), |it| matches!(it.kind, Some(Kind::Within(_))));
+        let condition_lists = split(std::mem::take(&mut self.conditions), |condition| {
+            matches!(condition.expect, Some(Expect::Within(_)))
+        });
+        let operation_lists = split(std::mem::take(&mut self.operations), |operation| {
+            matches!(operation.kind, Some(Kind::Within(_)))
+        });
+        // Only the flags of the write are left in `self`, and each part repeats them.
         let flags = self.clone();
-        conditions
-            .map(move |conditions| Self { conditions, ..flags.clone() })
-            .chain(operations.map(move |operations| Self { operations, ..self.clone() }))
-            .map(|part| part.encode_to_vec().into())
+        let condition_parts = condition_lists.map(move |conditions| Self { conditions, ..flags.clone() });
+        let operation_parts = operation_lists.map(move |operations| Self { operations, ..self.clone() });
+        condition_parts.chain(operation_parts).map(|part| part.encode_to_vec().into())
     }
 }
 
-/// Decodes a part of a staged write. The result shares the bytes.
+/// Decodes a part of a staged write. Its keys and values share the memory of `part`. Refuses a part that
+/// itself stages something.
 pub fn decode_part(part: &Bytes) -> Result<Write, Failure> {
     let part = Write::decode(part.clone())
         .map_err(|error| Failure::invalid(format!("a part of a staged write cannot be decoded: {error}")))?;
@@ -252,23 +299,27 @@ pub fn not_alone() -> Failure {
     Failure::invalid("a step of an upload and a staged write must each be a write of their own")
 }
 
-/// Divides conditions or operations into parts of about [`PIECE_BYTES`]. Each part begins in the default keyspace, so
-/// it repeats the last item that `selects` a namespace.
-fn split<T: Message + Clone>(items: Vec<T>, selects: fn(&T) -> bool) -> impl Iterator<Item = Vec<T>> {
+/// Divides conditions or operations into parts of about [`PIECE_BYTES`].
+///
+/// An item for which `is_selection` holds selects the namespace of the items after it. Each part begins in
+/// the default keyspace, so it starts with a copy of the latest selection.
+fn split<T: Message + Clone>(items: Vec<T>, is_selection: fn(&T) -> bool) -> impl Iterator<Item = Vec<T>> {
     let mut items = items.into_iter().map(|item| (item.encoded_len(), item)).peekable();
-    let mut selection = None;
+    let mut latest_selection = None;
     std::iter::from_fn(move || {
+        // Without a further item there is no further part.
         items.peek()?;
-        let mut part = Vec::from_iter(selection.clone());
-        let mut bytes = 0;
+        let mut part = Vec::from_iter(latest_selection.clone());
+        let mut part_bytes = 0;
+        // An empty part takes an item of any length.
         while part.len() < PART_ITEMS_MAX
             && let Some((length, item)) =
-                items.next_if(|(length, _)| bytes == 0 || bytes + length <= PIECE_BYTES)
+                items.next_if(|(length, _)| part_bytes == 0 || part_bytes + length <= PIECE_BYTES)
         {
-            if selects(&item) {
-                selection = Some(item.clone());
+            if is_selection(&item) {
+                latest_selection = Some(item.clone());
             }
-            bytes += length;
+            part_bytes += length;
             part.push(item);
         }
         Some(part)

@@ -1,7 +1,20 @@
 //! Asks the leader for a turn, renews and releases it, and finds the fences of its write.
 //!
-//! A request for a turn has a random ticket. The client repeats it until the turn begins, and keeps its
-//! position. With an older leader it gets a shorter turn and no lock, or it pauses for a random time.
+//! A transaction that has lost a conflict asks for a *turn* on its keys. During the turn the leader holds
+//! back other writes to these keys, so the next attempt can commit. A [`Claim`] describes the keys and the
+//! length of the turn.
+//!
+//! 1. The transaction queues in [`OwnTurns`], behind the transactions of the same handle on the same keys.
+//! 2. It sends a request with a random *ticket*. It repeats the request until the turn begins; the ticket
+//!    keeps its position in the leader's queue.
+//! 3. For an exclusive transaction, a task renews the turn twice per second.
+//! 4. The commit ends the turn, or else the drop of the [`Turn`] releases it.
+//!
+//! An older leader grants a shorter turn and no lock. If the leader grants no turn at all, the transaction
+//! pauses for a random time, and goes on without a turn.
+//!
+//! A turn may be a *lock*. Its commit may then have a *fence*: a condition that can never hold, and that the
+//! leader removes only if no other write has changed a key of the turn.
 //!
 //! The request fails at the client's deadline. The transactions in the handle's queue then fail too, each
 //! when it has waited for that long.
@@ -23,24 +36,29 @@ use crate::wire::complete::{
     reply,
 };
 
-/// The pause without a turn is a random number of up to 255 of these steps.
+/// A transaction that gets no turn pauses for a random number of these steps, below `PAUSE_STEP_COUNT`.
 const PAUSE_STEP: Duration = Duration::from_micros(80);
+const PAUSE_STEP_COUNT: u32 = 256;
+/// The pause between the renewals of an exclusive turn.
 const RENEWAL_PERIOD: Duration = Duration::from_millis(500);
 
-/// The transactions of one handle that wait for turns. Only the first on each key asks the leader. So a burst costs
-/// the leader nothing, and other clients do not wait behind all of it.
+/// The transactions of one handle that wait for turns. Only the first transaction on each key asks the
+/// leader. So a burst of transactions costs the leader nothing, and other clients do not wait behind the
+/// whole burst.
 #[derive(Debug, Default)]
 pub struct OwnTurns {
     queue: Queue,
-    /// Reports that the leader has not served a request in time.
+    /// Tells the queued transactions that a request has failed because the leader was unavailable or too
+    /// slow.
     unserved: Notify,
 }
 
 impl OwnTurns {
-    /// [`Keyspace::claim`](pentad_keyspace::Keyspace::claim). The timers and the release run on `runtime`.
+    /// Implements [`Keyspace::claim`](pentad_keyspace::Keyspace::claim): returns the turn and whether it is a
+    /// lock, or `None` if the leader grants no turn. The timers and the release run on `runtime`.
     ///
-    /// The leader has `deadline` to grant the turn. The time behind the handle's other transactions counts too, as
-    /// soon as the leader fails one of them.
+    /// The leader has the time `deadline` to grant the turn. The wait behind the handle's other transactions
+    /// counts towards that time only after the leader has failed to serve one of them.
     pub async fn claim<C: CompleteCaller + Clone + 'static>(
         &self,
         caller: &C,
@@ -48,11 +66,12 @@ impl OwnTurns {
         claim: &Claim,
         deadline: Duration,
     ) -> Result<Option<(Turn, bool)>> {
-        self.claim_with(runtime, claim, deadline, Box::pin(ask(caller, runtime, claim, deadline))).await
+        let request = Box::pin(ask_leader(caller, runtime, claim, deadline));
+        self.claim_with(runtime, claim, deadline, request).await
     }
 
-    /// As [`OwnTurns::claim`], with any way to `ask` for the turn. The future `ask` is polled when the transaction is
-    /// the first on its keys.
+    /// Queues like [`OwnTurns::claim`], but gets the turn from the future `ask`. That future is polled only
+    /// when the transaction is the first of this handle on its keys.
     pub async fn claim_with(
         &self,
         runtime: &Handle,
@@ -60,22 +79,24 @@ impl OwnTurns {
         deadline: Duration,
         ask: impl Future<Output = Result<Option<(Turn, bool)>>>,
     ) -> Result<Option<(Turn, bool)>> {
-        let time_out = |began: Instant| async move {
-            wait_until(runtime, began + deadline).await;
+        let time_out_from = |start: Instant| async move {
+            wait_until(runtime, start + deadline).await;
             Err(no_turn_within(deadline))
         };
-        let began = Instant::now();
+        let queued_at = Instant::now();
         let unserved = self.unserved.notified();
         let give_up = async {
             unserved.await;
-            time_out(began).await
+            time_out_from(queued_at).await
         };
         let request = async {
-            let first = self.queue.turn(&claim.clone().with_lease(None));
-            if let Some(first) = &first {
-                first.ready().await;
+            // The handle's own queue takes the claim as an ordinary turn; only the leader gets its lease. If
+            // that queue is full, the transaction asks the leader at once.
+            let local_ticket = self.queue.turn(&claim.clone().with_lease(None));
+            if let Some(ticket) = &local_ticket {
+                ticket.ready().await;
             }
-            let answer = race(ask, time_out(Instant::now())).await;
+            let answer = race(ask, time_out_from(Instant::now())).await;
             if answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable) {
                 self.unserved.notify_waiters();
             }
@@ -85,13 +106,14 @@ impl OwnTurns {
     }
 }
 
-/// The result that comes first.
+/// The result of the future that ends first. The other future is dropped.
 async fn race<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
     let (result, _slower) = select(pin!(one), pin!(other)).await.factor_first();
     result
 }
 
-/// Sleeps in a task, because a timer panics if it is polled after its runtime has stopped.
+/// Sleeps until `end`. The timer runs in a task of `runtime`, because a timer panics if it is polled after
+/// its runtime has stopped.
 async fn wait_until(runtime: &Handle, end: Instant) {
     let mut timer = tokio::task::JoinSet::new();
     timer.spawn_on(async move { sleep_until(end).await }, runtime);
@@ -106,11 +128,13 @@ fn no_turn_within(deadline: Duration) -> Error {
     Failure::new(FailureKind::Overloaded, text).into()
 }
 
+/// The request for the turn of `claim`, with a new random ticket.
 fn request_for(claim: &Claim) -> Result<TurnRequest> {
     let mut namespaces = claim.namespaces().map(|(name, spans)| TurnKeys {
         namespace: name.to_owned(),
         ranges: spans.iter().map(|span| KeyRange::of(span.clone()).into()).collect(),
     });
+    // The request has its first namespace in fields of its own, and all further namespaces in `others`.
     let TurnKeys { namespace, ranges } = namespaces.next().unwrap_or_default();
     Ok(TurnRequest {
         namespace,
@@ -124,24 +148,31 @@ fn request_for(claim: &Claim) -> Result<TurnRequest> {
     })
 }
 
-/// Repeats the request until the leader grants or refuses the turn.
-async fn ask<C: CompleteCaller + Clone + 'static>(
+/// Repeats the request until the leader grants or refuses the turn. The flag in the result says whether the
+/// turn is a lock. `deadline` limits only the renewals; the caller limits the wait.
+async fn ask_leader<C: CompleteCaller + Clone + 'static>(
     caller: &C,
     runtime: &Handle,
     claim: &Claim,
     deadline: Duration,
 ) -> Result<Option<(Turn, bool)>> {
     let request = request_for(claim)?;
-    // The guard exists before the wait, so a caller that gives up leaves the queue.
+    // The guard exists before the wait, so a transaction that gives up removes its ticket from the leader's
+    // queue.
     let mut release =
         Release { caller: caller.clone(), runtime: runtime.clone(), id: request.ticket, renewing: None };
     let length = claim.length().min(Claim::SERVED_LENGTH_MAX);
     loop {
+        // Only an exclusive transaction has a lease. `Renewals` has to note the time before the request is
+        // sent.
         let renewals = claim.lease().map(|lease| Renewals::new(lease, length));
         match caller.call_complete(call::Kind::Turn(request.clone())).await {
             Ok(reply::Kind::Turn(TurnResponse { id: Some(id), is_lock, is_held, .. })) => {
-                // An older leader knows no tickets.
+                // The release names the turn by its id from here on, because an older leader knows no
+                // tickets.
                 release.id = Some(id);
+                // `is_held` is absent if the node is too old for exclusive turns. Such a turn has a fixed
+                // length.
                 if is_held == Some(true)
                     && let Some(mut renewals) = renewals
                 {
@@ -151,6 +182,7 @@ async fn ask<C: CompleteCaller + Clone + 'static>(
                 }
                 return Ok(Some((Turn { id, guard: Box::new(release) }, is_lock)));
             }
+            // The ticket is still in the leader's queue.
             Ok(reply::Kind::Turn(TurnResponse { is_waiting: true, .. })) => {}
             Err(failure)
                 if !matches!(failure.kind(), FailureKind::Unsupported | FailureKind::InvalidInput) =>
@@ -161,26 +193,34 @@ async fn ask<C: CompleteCaller + Clone + 'static>(
             Ok(_) | Err(_) => break,
         }
     }
-    // The pause separates the rivals. Without randomness or a runtime they only meet more often.
-    let pause = PAUSE_STEP * (getrandom::u32().unwrap_or(0) % 256);
+    // A random pause keeps the conflicting transactions from running at the same time again. Without
+    // randomness or a runtime there is no pause, and they only conflict more often.
+    let pause = PAUSE_STEP * (getrandom::u32().unwrap_or(0) % PAUSE_STEP_COUNT);
     wait_until(runtime, Instant::now() + pause).await;
     Ok(None)
 }
 
-/// Reports the calls of a holder to the leader, until the lock is lost or no leader has answered for `deadline`.
+/// Renews the exclusive turn `id`. Each renewal tells the leader whether the transaction has made a call
+/// since the last renewal, and the reply says whether the turn still holds.
+///
+/// The task ends when the turn is lost, or when the renewals have failed for `deadline`, but at least for the
+/// longest turn. The drop of `renewals` then marks the lock as lost for the transaction.
 async fn renew(caller: impl CompleteCaller, id: u64, mut renewals: Renewals, deadline: Duration) {
-    let mut first_failure = None::<Instant>;
-    while first_failure.is_none_or(|at| at.elapsed() < deadline.max(Claim::SERVED_LENGTH_MAX)) {
+    let failing_time_max = deadline.max(Claim::SERVED_LENGTH_MAX);
+    let mut failing_since: Option<Instant> = None;
+    while failing_since.is_none_or(|since| since.elapsed() < failing_time_max) {
         sleep(RENEWAL_PERIOD).await;
-        let request = TurnRequest { renew: Some(id), is_idle: !renewals.begin(), ..TurnRequest::default() };
+        let was_active = renewals.begin();
+        let request = TurnRequest { renew: Some(id), is_idle: !was_active, ..TurnRequest::default() };
         match timeout(Claim::SERVED_LENGTH_MAX, caller.call_complete(call::Kind::Turn(request))).await {
             Ok(Ok(reply::Kind::Turn(TurnResponse { is_held: Some(false), .. }))) => return,
             Ok(Ok(reply::Kind::Turn(TurnResponse { is_held: Some(true), .. }))) => {
                 renewals.confirm();
-                first_failure = None;
+                failing_since = None;
             }
+            // The call has failed or timed out, or the node knows no leader.
             Ok(_) | Err(_) => {
-                first_failure.get_or_insert_with(Instant::now);
+                failing_since.get_or_insert_with(Instant::now);
             }
         }
     }
@@ -190,7 +230,9 @@ async fn renew(caller: impl CompleteCaller, id: u64, mut renewals: Renewals, dea
 struct Release<C: CompleteCaller + Clone + 'static> {
     caller: C,
     runtime: Handle,
+    /// The ticket of the request, or the id of the turn once it is granted.
     id: Option<u64>,
+    /// The task that renews an exclusive turn.
     renewing: Option<AbortHandle>,
 }
 
@@ -210,6 +252,7 @@ fn is_fence(condition: &Condition) -> bool {
     condition.expect == Some(Expect::UnmodifiedSince(FENCE))
 }
 
+/// Whether `condition` only selects the namespace of the conditions that follow it.
 fn is_selection(condition: &Condition) -> bool {
     matches!(condition.expect, Some(Expect::Within(_)))
 }
@@ -220,12 +263,15 @@ impl Write {
         self.conditions.iter().any(is_fence)
     }
 
-    /// Removes all fences. Returns the first, after the condition that selects its namespace.
+    /// Removes all fences from the conditions. Returns the conditions that another write needs to be fenced
+    /// alike: the selection of the first fence's namespace, if there is one, and that fence.
     pub fn take_fences(&mut self) -> Vec<Condition> {
-        let Some(first) = self.conditions.iter().position(is_fence) else { return Vec::new() };
-        let selection = self.conditions[..first].iter().rfind(|condition| is_selection(condition));
-        let taken = selection.into_iter().chain([&self.conditions[first]]).cloned().collect();
+        let Some(first_index) = self.conditions.iter().position(is_fence) else { return Vec::new() };
+        let first_fence = &self.conditions[first_index];
+        let selection = self.conditions[..first_index].iter().rfind(|condition| is_selection(condition));
+        let taken = selection.into_iter().chain([first_fence]).cloned().collect();
         self.conditions.retain(|condition| !is_fence(condition));
+        // Selections are useless without a condition that follows them.
         if self.conditions.iter().all(is_selection) {
             self.conditions.clear();
         }

@@ -1,6 +1,15 @@
 //! Commits the batches of a keyspace through a [`CompleteCaller`].
 //!
-//! Invariant: a batch uses commands of level 1 only for steps that need them, so older nodes take all others.
+//! A batch is one list of steps, but the message `Write` has one list of conditions and one of operations.
+//! [`commit`] works in three steps:
+//!
+//! 1. It sorts the steps into these two lists. Each list selects its namespaces itself.
+//! 2. It sends the write, and converts the result.
+//! 3. A put may name an *upload*: a value that the cluster has received in advance. A *lease* keeps each
+//!    upload from expiring. If the commit has removed an upload, its lease is ended.
+//!
+//! Invariant: a write uses the newer conditions and operations, those of *level 1*, only for steps that need
+//! them. So older nodes take all other batches.
 
 use std::sync::Arc;
 
@@ -29,7 +38,7 @@ pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch
         merges_hashes,
         ..Write::default()
     };
-    let mut conversion = Conversion { keyspace, write, selection: None, leases: Vec::new() };
+    let mut conversion = Conversion { keyspace, write, pending_selection: None, leases: Vec::new() };
     if !keyspace.name().is_empty() {
         conversion.select(keyspace.name().to_owned());
     }
@@ -37,13 +46,17 @@ pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch
         conversion.add(step)?;
     }
     if tail {
+        // This operation changes nothing. It asks for the end of the log in the result.
         conversion.write.operations.push(Kind::Tail(wire::Nothing {}).into());
     }
-    let (write, used_up) = conversion.finish();
+    let (write, last_used_leases) = conversion.finish();
+
+    // A batch that names no turn commits under the turn that this thread holds, if any.
+    let turn = turn.or_else(turn_of_thread);
     let WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, .. } =
-        send(caller, write, turn.or_else(turn_of_thread)).await?;
+        send(caller, write, turn).await?;
     if applied {
-        for lease in &used_up {
+        for lease in &last_used_leases {
             lease.end();
         }
     }
@@ -51,38 +64,46 @@ pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch
     Outcome { applied, sequence, tail, deleted, renewed, counter, previous }.ensured(is_ensured)
 }
 
-/// Sends a write. If a member is too old for deletes that cover prehashed entries, this sends them as deletes by key
-/// alone. Such a cluster has taken no prehashed write, so both do the same there.
+/// Sends a write. If a member is too old for it, this sends its fallback, if it has one.
 async fn send(caller: &impl CompleteCaller, write: Write, turn: Option<u64>) -> Result<WriteResult, Failure> {
-    let has_deletes = write.kinds().any(|kind| matches!(kind, Kind::DeleteWithHashed(_)));
-    let mut plain = None;
-    if has_deletes {
-        let mut narrowed = write.clone();
-        narrowed.narrow_to_keys();
-        plain = (narrowed.level() == 0).then_some(narrowed);
-    }
+    let fallback = fallback_for_older_members(&write);
     let request = |write| WriteRequest { write: Some(write), turn, ..WriteRequest::default() };
-    match (staging::write(caller, request(write)).await, plain) {
-        (Err(failure), Some(plain))
+    match (staging::write(caller, request(write)).await, fallback) {
+        (Err(failure), Some(fallback))
             if failure.kind() == FailureKind::Unsupported && !failure.outcome_unknown =>
         {
-            Box::pin(staging::write(caller, request(plain))).await
+            Box::pin(staging::write(caller, request(fallback))).await
         }
         (result, _) => result,
     }
 }
 
-/// A batch on its way to a write.
+/// A copy of `write` with plain deletes in place of `DeleteWithHashed`, which also deletes the entry under
+/// the hash of its key. `None` if the write has no such delete, or needs level 1 for another step.
+///
+/// A cluster with a member below level 1 has never stored an entry under a hash, so both deletes do the same
+/// there.
+fn fallback_for_older_members(write: &Write) -> Option<Write> {
+    if !write.kinds().any(|kind| matches!(kind, Kind::DeleteWithHashed(_))) {
+        return None;
+    }
+    let mut narrowed = write.clone();
+    narrowed.narrow_to_keys();
+    (narrowed.level() == 0).then_some(narrowed)
+}
+
+/// Builds a write from the steps of a batch.
 struct Conversion<'k> {
     keyspace: &'k dyn Keyspace,
     write: Write,
-    /// The namespace that the next condition has to select.
-    selection: Option<wire::Namespace>,
-    /// The uploads that the write puts, each once.
+    /// The namespace that the operations have selected, but the conditions have not yet.
+    pending_selection: Option<wire::Namespace>,
+    /// The leases of the uploads that the write puts, each once.
     leases: Vec<Arc<Lease>>,
 }
 
 impl Conversion<'_> {
+    /// Appends `step` to the conditions or to the operations.
     fn add(&mut self, step: Step) -> Result<()> {
         let kind = match step {
             Step::InNamespace(name) => {
@@ -98,12 +119,17 @@ impl Conversion<'_> {
                 self.require(Bytes::new(), condition::Expect::Range(range));
                 return Ok(());
             }
-            Step::Put { key, value, expiry } => match self.value(value)? {
-                (value, None) => Kind::Put(wire::Put { key, value, expiry: expiry_of(expiry) }),
-                (_, value) => Kind::PutStaged(wire::PutStaged { key, value, expiry: expiry_of(expiry) }),
-            },
+            Step::Put { key, value, expiry } => {
+                let (value, staged) = self.bytes_or_upload(value)?;
+                let expiry = expiry_of(expiry);
+                if staged.is_some() {
+                    Kind::PutStaged(wire::PutStaged { key, value: staged, expiry })
+                } else {
+                    Kind::Put(wire::Put { key, value, expiry })
+                }
+            }
             Step::PutHashed { hash, value } => {
-                let (value, staged) = self.value(value)?;
+                let (value, staged) = self.bytes_or_upload(value)?;
                 Kind::PutHashed(wire::PutHashed { hash, value, staged })
             }
             Step::Delete { key } => Kind::Delete(wire::Delete { key }),
@@ -123,21 +149,25 @@ impl Conversion<'_> {
         Ok(())
     }
 
+    /// Selects the namespace of the next steps. The conditions select it only if a condition follows, so that
+    /// a write without conditions keeps an empty list.
     fn select(&mut self, name: String) {
-        self.selection = Some(wire::Namespace { name: name.clone() });
+        self.pending_selection = Some(wire::Namespace { name: name.clone() });
         self.write.operations.push(Kind::Within(wire::Namespace { name }).into());
     }
 
+    /// Appends a condition, after the selection of its namespace if that is still pending.
     fn require(&mut self, key: Bytes, expect: condition::Expect) {
-        if let Some(namespace) = self.selection.take() {
+        if let Some(namespace) = self.pending_selection.take() {
             let within = Some(condition::Expect::Within(namespace));
             self.write.conditions.push(wire::Condition { key: Bytes::new(), expect: within });
         }
         self.write.conditions.push(wire::Condition { key, expect: Some(expect) });
     }
 
-    /// The bytes of a value, or its upload.
-    fn value(&mut self, content: Content) -> Result<(Bytes, Option<wire::Staged>)> {
+    /// The bytes of a value, or else empty bytes and the reference to its upload. Keeps the lease of an
+    /// upload.
+    fn bytes_or_upload(&mut self, content: Content) -> Result<(Bytes, Option<wire::Staged>)> {
         let value = match content {
             Content::Bytes(bytes) => Value::Bytes(bytes),
             Content::Staged(staged) => Value::of(&staged, self.keyspace)?,
@@ -145,7 +175,7 @@ impl Conversion<'_> {
         Ok(match value {
             Value::Bytes(bytes) => (bytes, None),
             Value::Uploaded(staged, lease) => {
-                if !self.leases.iter().any(|known| Arc::ptr_eq(known, &lease)) {
+                if !self.leases.iter().any(|kept| Arc::ptr_eq(kept, &lease)) {
                     self.leases.push(lease);
                 }
                 (Bytes::new(), Some(staged))
@@ -153,8 +183,10 @@ impl Conversion<'_> {
         })
     }
 
-    /// The write, and the uploads that it removes, because no clone of their values is left.
+    /// Returns the write, and the leases of the uploads that its commit removes. An upload is removed if the
+    /// user has no clone of its value left, and so cannot put it again.
     fn finish(mut self) -> (Write, Vec<Arc<Lease>>) {
+        // The steps of the batch are consumed, so any further owner of a lease is a clone outside the batch.
         self.leases.retain(|lease| Arc::strong_count(lease) == 1);
         if !self.leases.is_empty() {
             for operation in &mut self.write.operations {
@@ -163,7 +195,8 @@ impl Conversion<'_> {
                     | Kind::PutHashed(wire::PutHashed { staged: Some(staged), .. }),
                 ) = &mut operation.kind
                 {
-                    staged.keep = !self.leases.iter().any(|lease| lease.id == staged.upload);
+                    let is_last_use = self.leases.iter().any(|lease| lease.id == staged.upload);
+                    staged.keep = !is_last_use;
                 }
             }
         }
