@@ -1,4 +1,8 @@
-//! Constructors of failures. The kind determines the code, so the two never contradict each other.
+//! Constructors of [`Failure`], the error of a call, and its text for an operator.
+//!
+//! A failure is classified twice. Its *kind* is Pentad's own class, to which programs react. Its *code* is
+//! the `ErrorCode` that the trait `ClientApi` reports. [`Failure::new`] derives the code from the kind, so
+//! the two agree. [`Failure::with_code`] replaces the code where a more precise code exists.
 
 use std::fmt;
 
@@ -22,7 +26,8 @@ impl Failure {
         Self { code: ErrorCode::InvalidResponse.into(), message: message.into(), ..Self::default() }
     }
 
-    /// The reply has another kind than its call. A write with a reply may have been applied.
+    /// The reply has another kind than its call. If the call was a write, the node may have applied it, so
+    /// the outcome is unknown.
     #[doc(hidden)]
     pub fn wrong_reply(is_write: bool) -> Self {
         Self { outcome_unknown: is_write, ..Self::malformed("the kind of the reply does not match the call") }
@@ -33,7 +38,7 @@ impl Failure {
         Self { outcome_unknown: true, ..Self::new(FailureKind::TimedOut, message) }
     }
 
-    /// Replaces the code.
+    /// Replaces the code that was derived from the kind.
     #[must_use]
     pub fn with_code(mut self, code: ErrorCode) -> Self {
         self.code = code.into();
@@ -77,7 +82,7 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// The `ClientApi` code of a kind, unless the failure sets another.
+/// The `ClientApi` code that a new failure of `kind` gets.
 fn code_of(kind: FailureKind) -> ErrorCode {
     match kind {
         FailureKind::Unspecified => ErrorCode::General,

@@ -1,17 +1,33 @@
-//! Converts a failure to the error types of the traits.
+//! Converts a [`Failure`], the error of a call, to the errors of `ClientApi`, `KvBackend` and a keyspace.
+//!
+//! A failure has a *kind*, which selects the error of `KvBackend` and of a keyspace. It also has a numeric
+//! *code*, whose thousands select the variant of `ClientApiError`:
+//!
+//! | code | variant |
+//! | --- | --- |
+//! | 1xxx | `Network` |
+//! | 2xxx | `Protocol` |
+//! | 3xxx | `Storage` |
+//! | 4xxx | `Business` |
+//! | others | `General` |
+//!
+//! A code 4xxx has two exceptions. A failure with a leader or a retry time becomes `Network`, the only
+//! variant with fields for them. A node that shuts down is `Network` too, as the trait demands. But the trait
+//! also demands `Business` for `NotLeader`, so there the leader goes into the required action.
 //!
 //! Invariant: a write with an unknown outcome becomes `Network` with `ConnectionTimeout` in `ClientApi`,
 //! whatever the failure's code is. In `KvBackend` the text of `Storage` says that the outcome is unknown.
-//!
-//! The class of the code selects the variant of `ClientApiError`: 1xxx is `Network`, 2xxx `Protocol`, 3xxx
-//! `Storage`, 4xxx `Business`, and all others are `General`. A refusal with a leader or a retry time also
-//! becomes `Network`, the only variant with fields for them. The trait fixes two cases: a node that shuts down is
-//! `Network`, and a node that does not lead is `Business`, with the leader in the required action.
 
 use pentad_keyspace::ErrorKind;
 use pentad_traits::{ClientApiError, ErrorCode, KvError, LeaderHint};
 
 use crate::wire::{Failure, FailureKind};
+
+// The classes of codes. The class is the code divided by 1,000.
+const NETWORK_CLASS: i32 = 1;
+const PROTOCOL_CLASS: i32 = 2;
+const STORAGE_CLASS: i32 = 3;
+const BUSINESS_CLASS: i32 = 4;
 
 impl From<Failure> for ClientApiError {
     fn from(failure: Failure) -> Self {
@@ -26,19 +42,22 @@ impl From<Failure> for ClientApiError {
             return network(ErrorCode::ConnectionTimeout, message, leader_hint);
         }
         let has_hint = leader_hint.is_some() || retry_after_ms.is_some();
-        match i32::from(code) / 1000 {
-            1 => network(code, message, leader_hint),
-            2 => {
+        let class = i32::from(code) / 1000;
+        match class {
+            NETWORK_CLASS => network(code, message, leader_hint),
+            PROTOCOL_CLASS => {
                 let versions = (!supported_versions.is_empty()).then_some(supported_versions);
                 Self::Protocol { code, message, supported_versions: versions }
             }
-            3 => Self::Storage { code, message },
-            4 if code == ErrorCode::NotLeader => {
-                let ask = |leader: LeaderHint| format!("ask node {} at {}", leader.leader_id, leader.address);
-                Self::Business { code, message, required_action: required_action.or(leader_hint.map(ask)) }
+            STORAGE_CLASS => Self::Storage { code, message },
+            BUSINESS_CLASS if code == ErrorCode::NotLeader => {
+                let ask_leader =
+                    |leader: LeaderHint| format!("ask node {} at {}", leader.leader_id, leader.address);
+                let required_action = required_action.or(leader_hint.map(ask_leader));
+                Self::Business { code, message, required_action }
             }
-            4 if has_hint || is_stopped => network(code, message, leader_hint),
-            4 => Self::Business { code, message, required_action },
+            BUSINESS_CLASS if has_hint || is_stopped => network(code, message, leader_hint),
+            BUSINESS_CLASS => Self::Business { code, message, required_action },
             _ => Self::General { code, message, required_action },
         }
     }
@@ -55,8 +74,9 @@ impl From<Failure> for KvError {
 }
 
 impl From<Failure> for pentad_keyspace::Error {
-    /// [`cause`](Self::cause) returns the failure.
+    /// Wraps the failure, so that [`cause`](Self::cause) returns it.
     fn from(failure: Failure) -> Self {
+        // A denied permission has no kind of its own, so only the code shows it.
         let is_denied = failure.code == i32::from(ErrorCode::StoragePermissionDenied);
         let kind = match failure.kind() {
             FailureKind::InvalidInput => ErrorKind::InvalidInput,
@@ -86,7 +106,8 @@ impl From<Failure> for pentad_keyspace::Error {
 }
 
 impl From<pentad_keyspace::Error> for Failure {
-    /// The failure behind the error, or else one with its message and its `ClientApi` code.
+    /// Returns the failure from which `error` was made. Any other error becomes a new failure with the
+    /// error's message and `ClientApi` code.
     fn from(error: pentad_keyspace::Error) -> Self {
         if let Some(failure) = error.cause::<Self>() {
             return failure.clone();
@@ -115,8 +136,9 @@ mod tests {
         assert!(matches!(error(FailureKind::Io), ClientApiError::Storage { .. }));
         assert!(matches!(error(FailureKind::InvalidInput), ClientApiError::Business { .. }));
         assert!(matches!(error(FailureKind::Unspecified), ClientApiError::General { .. }));
-        let unheard_of = Failure { code: 12, ..Failure::default() };
-        assert_eq!(ClientApiError::from(unheard_of).code(), ErrorCode::Uncategorized);
+        // No `ErrorCode` has the number 12.
+        let unknown_code = Failure { code: 12, ..Failure::default() };
+        assert_eq!(ClientApiError::from(unknown_code).code(), ErrorCode::Uncategorized);
     }
 
     #[test]
@@ -138,17 +160,17 @@ mod tests {
         let failure =
             Failure::new(FailureKind::Unavailable, "").with_leader(Some(leader)).with_retry_after_ms(50);
         let hint = LeaderHint { leader_id: 3, address: "host:1".to_owned() };
-        let wanted = ClientApiError::Network {
+        let expected = ClientApiError::Network {
             code: ErrorCode::ClusterUnavailable,
             message: String::new(),
             retry_after_ms: Some(50),
             leader_hint: Some(hint),
         };
-        assert_eq!(ClientApiError::from(failure), wanted);
+        assert_eq!(ClientApiError::from(failure), expected);
     }
 
-    /// Regression: both had the other variant, so a program that was written for the trait gave up on a node that
-    /// restarted.
+    /// The trait fixes the variants of these two failures. A program that was written for the trait would
+    /// otherwise give up on a node that restarts.
     #[test]
     fn shutting_down_is_of_the_network_and_not_leading_is_of_the_business() {
         let error = |failure| ClientApiError::from(pentad_keyspace::Error::from(failure));
@@ -157,12 +179,13 @@ mod tests {
             matches!(stopped, ClientApiError::Network { code: ErrorCode::RetryRequired, .. }),
             "{stopped}"
         );
+
         let leader = Some(crate::wire::LeaderHint { id: 3, address: "host:1".to_owned() });
         let follower =
             error(Failure::new(FailureKind::NotLeader, "").with_leader(leader).with_retry_after_ms(50));
         let required_action = Some("ask node 3 at host:1".to_owned());
-        let wanted =
+        let expected =
             ClientApiError::Business { code: ErrorCode::NotLeader, message: String::new(), required_action };
-        assert_eq!(follower, wanted);
+        assert_eq!(follower, expected);
     }
 }

@@ -1,8 +1,18 @@
-//! Encodes a failure in a gRPC status. The status code is an approximation for generic gRPC clients; the
-//! details hold the complete failure.
+//! Encodes a [`Failure`] in a gRPC status on a node, and decodes it in a client.
 //!
-//! The details are a `google.rpc.Status` that contains the failure, as gRPC libraries expect it. Its two
-//! message types are declared here, because nothing else of that package is needed.
+//! The status code is only an approximation, for generic gRPC clients. The failure itself travels in the
+//! details of the status, wrapped as gRPC libraries expect it:
+//!
+//! ```text
+//! tonic::Status    code, message, details
+//! └ Details        google.rpc.Status: code, message, a list of packed messages
+//!   └ Packed       google.protobuf.Any: TYPE_URL, and the encoded Failure
+//! ```
+//!
+//! The two wrapper messages are declared here, because nothing else of their packages is needed.
+//!
+//! A status without such details comes from the transport or from a proxy. The failure is then derived from
+//! the code and the message of the status.
 
 use std::error::Error as _;
 
@@ -50,11 +60,8 @@ impl From<Failure> for Status {
         let text = shortened(&failure.to_string());
         // The details travel in a header too, so a long message must not exceed the other side's limit.
         failure.message = shortened(&failure.message);
-        let details = Details {
-            code: code.into(),
-            message: text.clone(),
-            details: vec![Packed { type_url: TYPE_URL.to_owned(), value: failure.encode_to_vec().into() }],
-        };
+        let packed = Packed { type_url: TYPE_URL.to_owned(), value: failure.encode_to_vec().into() };
+        let details = Details { code: code.into(), message: text.clone(), details: vec![packed] };
         Self::with_details(code, text, details.encode_to_vec().into())
     }
 }
@@ -66,7 +73,8 @@ impl From<Status> for Failure {
         if let Some(failure) = from_details(&status) {
             return failure;
         }
-        if status.code() == Code::PermissionDenied && status.message().contains(H2_ERROR) {
+        let lacks_encryption = status.code() == Code::PermissionDenied && status.message().contains(H2_ERROR);
+        if lacks_encryption {
             let text = "the node takes encrypted connections only; name a directory of certificates with --certs or PENTAD_CERTS";
             return Self::new(FailureKind::Unspecified, text);
         }
@@ -88,14 +96,14 @@ impl Failure {
     /// The failure of a membership change. A status without details means that the connection was lost. The
     /// outcome is then unknown, unless the node was never reached.
     pub fn of_change(status: Status) -> Self {
-        let is_open = from_details(&status).is_none() && !never_left(&status);
+        let is_answer_lost = from_details(&status).is_none() && !never_left(&status);
         let failure = Self::from(status);
-        Self { outcome_unknown: failure.outcome_unknown || is_open, ..failure }
+        Self { outcome_unknown: failure.outcome_unknown || is_answer_lost, ..failure }
     }
 }
 
-/// The failure of a request from a client. Certificates that do not match become a mismatch; those of another
-/// node may match.
+/// The failure of a client's request. A TLS handshake that failed, for example on a certificate, becomes the
+/// kind `Mismatch` with the explanation of the fault. Another node may still accept the client.
 pub fn failure_of_request(status: Status) -> Failure {
     match Fault::of(&status) {
         Some(fault) => Failure::new(FailureKind::Mismatch, fault.to_string()),
@@ -110,7 +118,7 @@ fn from_details(status: &Status) -> Option<Failure> {
     Failure::decode(packed.value).ok()
 }
 
-/// Whether the request was never sent because no connection existed.
+/// Whether the request was never sent, because no connection could be made.
 pub fn never_left(status: &Status) -> bool {
     let mut source = status.source();
     while let Some(error) = source {
@@ -122,6 +130,7 @@ pub fn never_left(status: &Status) -> bool {
     false
 }
 
+/// The gRPC code that comes closest to the kind of `failure`.
 fn grpc_code(failure: &Failure) -> Code {
     match failure.kind() {
         FailureKind::Unspecified => Code::Unknown,
@@ -144,6 +153,7 @@ fn grpc_code(failure: &Failure) -> Code {
     }
 }
 
+/// Cuts `text` to `TEXT_BYTES_MAX` bytes, and marks a cut with an ellipsis.
 fn shortened(text: &str) -> String {
     if text.len() <= TEXT_BYTES_MAX {
         return text.to_owned();
@@ -167,7 +177,7 @@ mod tests {
         assert_eq!(Failure::from(status), failure);
     }
 
-    /// Regression: a membership change whose connection broke was reported as not made.
+    /// If the connection breaks during a membership change, the change may have been made.
     #[test]
     fn f19_a_change_whose_answer_was_lost_is_of_unknown_outcome() {
         assert!(Failure::of_change(Status::unavailable("the connection was reset")).outcome_unknown);
@@ -190,7 +200,11 @@ mod tests {
     fn f24_a_long_text_is_cut_and_details_of_others_are_passed_over() {
         let failure = Failure::new(FailureKind::Pruned, "ä".repeat(100_000));
         let status = Status::from(failure);
+        // The status has 512 bytes of the text. The details have them twice: as their message, and in the
+        // failure.
         assert!(status.message().len() < 1000 && status.details().len() < 3000);
+
+        // Details that are invalid or empty are ignored, and the failure is derived from the status.
         for details in [&b"\xff\xff\xff"[..], b""] {
             let status = Status::with_details(Code::Unavailable, "gone", Bytes::copy_from_slice(details));
             let failure = Failure::from(status);
