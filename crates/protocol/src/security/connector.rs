@@ -1,9 +1,17 @@
 //! Encrypted connections to nodes, in the form that the gRPC transport takes.
 //!
-//! Invariant: the other side has accepted every connection that the connector returns. In TLS 1.3 a client
-//! finishes its handshake before the server has checked the client's certificate, so a refusal would show up
-//! as an unexplained failure of the first request. The connector therefore waits for the first bytes of the
-//! server; HTTP/2 servers send some without being asked.
+//! Clients and nodes give a [`Connector`] to the transport, which calls it for each new connection:
+//!
+//! 1. It opens a TCP connection.
+//! 2. It runs the TLS handshake, with the current certificates.
+//! 3. It waits for the first bytes of the server, and keeps them for the transport. HTTP/2 servers send some
+//!    bytes without being asked.
+//!
+//! The third step is needed because in TLS 1.3 a client finishes its handshake before the server has checked
+//! the client's certificate. A refusal would otherwise show up as an unexplained failure of the first
+//! request.
+//!
+//! Invariant: the other side has accepted every connection that the connector returns.
 
 use std::io;
 use std::net::IpAddr;
@@ -26,10 +34,13 @@ use super::credentials::Credentials;
 use super::fault::{Fault, explain};
 
 /// Timeout for the TLS handshake and the first bytes of the server.
-const HANDSHAKE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of bytes that the connector reads before it returns the connection.
 const FIRST_BYTES: usize = 64;
+
+/// A connection that is idle for this long gets TCP keepalive probes.
+const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(10);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -45,10 +56,11 @@ impl Connector {
     /// the TCP connection.
     pub fn new(credentials: Arc<Credentials>, from: Option<IpAddr>, limit: Duration) -> Self {
         let mut tcp = HttpConnector::new();
+        // This connector only opens the TCP connection, so it has to accept a URI of any scheme.
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(limit));
-        tcp.set_keepalive(Some(Duration::from_secs(10)));
+        tcp.set_keepalive(Some(KEEPALIVE_IDLE_TIME));
         tcp.set_local_address(from);
         Self { tcp, credentials }
     }
@@ -64,6 +76,7 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
+        // A URI has an IPv6 address in brackets, and a certificate has it without.
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let connecting = self.tcp.call(uri);
         let credentials = Arc::clone(&self.credentials);
@@ -71,20 +84,15 @@ impl Service<Uri> for Connector {
             let tcp = connecting.await?.into_inner();
             let name = ServerName::try_from(host)
                 .map_err(|error| Fault::new(format!("no certificate can have this name: {error}")))?;
-            let current = credentials.current();
-            let connector = TlsConnector::from(Arc::clone(&current.outgoing));
-            let begun = async {
-                let mut stream = BufReader::with_capacity(FIRST_BYTES, connector.connect(name, tcp).await?);
-                match stream.fill_buf().await? {
-                    [] => Err(io::ErrorKind::UnexpectedEof.into()),
-                    _ => Ok(Encrypted { stream: Box::new(stream) }),
-                }
-            };
-            let begun = tokio::time::timeout(HANDSHAKE, begun).await;
-            match begun.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            let configs = credentials.current();
+            let connector = TlsConnector::from(Arc::clone(&configs.outgoing));
+            let in_time = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(&connector, name, tcp)).await;
+            match in_time.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(encrypted) => Ok(TokioIo::new(encrypted)),
-                Err(error) if is_of_tls(&error) => {
-                    Err(Fault::new(explain(&error, &current.ca, current.shown.as_deref())).into())
+                Err(error) if is_tls_error(&error) => {
+                    let explanation =
+                        explain(&error, &configs.ca_path, configs.node_certificate_path.as_deref());
+                    Err(Fault::new(explanation).into())
                 }
                 // The node is stopping or accepts no more connections; no certificate is at fault.
                 Err(error) => Err(error.into()),
@@ -93,14 +101,31 @@ impl Service<Uri> for Connector {
     }
 }
 
-fn is_of_tls(error: &io::Error) -> bool {
+/// Runs the TLS handshake, and waits until the first bytes of the server show that it has accepted the
+/// connection.
+async fn handshake(
+    connector: &TlsConnector,
+    name: ServerName<'static>,
+    tcp: TcpStream,
+) -> io::Result<Encrypted> {
+    let mut stream = BufReader::with_capacity(FIRST_BYTES, connector.connect(name, tcp).await?);
+    let first_bytes = stream.fill_buf().await?;
+    if first_bytes.is_empty() {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(Encrypted { stream: Box::new(stream) })
+}
+
+/// Whether `error` comes from the TLS library, and not from the network.
+fn is_tls_error(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|error| error.is::<rustls::Error>())
 }
 
 /// An encrypted connection, and the first bytes that were read from it.
 #[derive(Debug)]
 pub struct Encrypted {
-    /// Longer reads bypass the buffer.
+    /// The small buffer keeps the first bytes for the transport. Reads that are longer than the buffer bypass
+    /// it.
     stream: Box<BufReader<TlsStream<TcpStream>>>,
 }
 

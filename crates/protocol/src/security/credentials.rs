@@ -1,5 +1,15 @@
 //! `Credentials`: the TLS configurations made from the certificate files, and their replacement.
 //!
+//! A client has one configuration, for its outgoing connections. A node has two more, for incoming
+//! connections from clients and from other nodes. Two CAs are in use: `ca.crt` verifies the certificate that
+//! a node presents to clients, and `node-ca.crt` verifies the certificates among nodes.
+//!
+//! 1. [`Credentials::load`] reads the files and builds the configurations.
+//! 2. Each new connection takes the current configuration.
+//! 3. [`Credentials::refresh`] reads the files again, and replaces all configurations if the files have
+//!    changed and are valid. A node calls it itself. A client refreshes when it needs its credentials and the
+//!    last read is older than a second.
+//!
 //! Invariant: there is a complete configuration at any time. New files replace it only when all of them
 //! match, so a half-finished rotation or a bad file changes nothing. A certificate that others would refuse
 //! never replaces one that they accept.
@@ -24,8 +34,18 @@ use super::secrets::redact;
 use super::settings::Security;
 use super::validity::not_after;
 
-/// The maximum age of the files' contents when a client connects.
+/// A client reads the files again if its last read is this old.
 const FILES_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The only TLS version in use; all TLS libraries have supported it for years.
+const TLS_VERSIONS: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
+
+/// The ALPN protocol of nodes. A connection that asks for it in its handshake has to present the certificate
+/// of a node.
+pub const NODE_PROTOCOL: &[u8] = b"pentad-node";
+
+/// The ALPN protocol of clients: plain HTTP/2.
+pub const CLIENT_PROTOCOL: &[u8] = b"h2";
 
 /// The role of the program that uses the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +58,7 @@ pub enum Role {
 
 /// The TLS configurations of a program, replaced when their files change.
 pub struct Credentials {
+    /// The directory with the certificates.
     certs: PathBuf,
     security: Security,
     role: Role,
@@ -45,12 +66,26 @@ pub struct Credentials {
 }
 
 struct State {
-    /// The number of replacements.
+    /// How often `current` has been replaced.
     generation: u64,
     current: Arc<TlsConfigs>,
+    /// The contents of the files from which `current` was made.
     files: Files,
     refused: Option<RefusedFiles>,
+    /// When the files were last read, with any result.
     last_read: Instant,
+}
+
+impl State {
+    /// Remembers that `files` are invalid, and returns whether that should be reported. The first read of the
+    /// same invalid files reports nothing, the second read reports them, and later reads stay silent.
+    fn note_refusal(&mut self, files: Files) -> bool {
+        let earlier = self.refused.as_ref().filter(|refused| refused.files == files);
+        let is_repeated = earlier.is_some();
+        let should_report = earlier.is_some_and(|refused| !refused.was_reported);
+        self.refused = Some(RefusedFiles { files, was_reported: is_repeated });
+        should_report
+    }
 }
 
 /// The files that were invalid at the last read.
@@ -67,17 +102,18 @@ pub(super) struct TlsConfigs {
     pub(super) from_clients: Option<Arc<ServerConfig>>,
     /// For connections from nodes; only in a node.
     pub(super) from_nodes: Option<Arc<ServerConfig>>,
-    /// Only in a node.
+    /// The CAs that identify a client by its certificate; only in a node.
     issuers: Option<Arc<Issuers>>,
-    /// The path of the CA that verifies the other side.
-    pub(super) ca: String,
-    /// The path of the certificate that is presented to the other side.
-    pub(super) shown: Option<String>,
+    /// The path of the CA that verifies the other side of an outgoing connection, for error messages.
+    pub(super) ca_path: String,
+    /// The path of `node.crt` if outgoing connections present it, for error messages.
+    pub(super) node_certificate_path: Option<String>,
+    /// The token as a request header; only in a client.
     pub(super) bearer: Option<MetadataValue<Ascii>>,
-    /// The certificates for clients and for nodes; only in a node.
+    /// The certificates that this node presents to clients and to nodes, in that order; only in a node.
     presented: Option<[PresentedCertificate; 2]>,
-    /// The certificate files, each with the expiry of its first certificate.
-    expires: Vec<(PathBuf, u64)>,
+    /// The certificate files, each with the expiry of its first certificate in seconds since 1970.
+    expiries: Vec<(PathBuf, u64)>,
 }
 
 /// The result of reading changed files.
@@ -104,6 +140,7 @@ impl Credentials {
                 _ => Ok(None),
             };
         };
+        // The errors name paths, and a user may have given a secret in place of a path.
         let files = Files::read(certs, security).map_err(|why| redact(&why))?;
         let current = Arc::new(TlsConfigs::of(&files, role).map_err(|why| redact(&why))?);
         let state = State { generation: 0, current, files, refused: None, last_read: Instant::now() };
@@ -130,7 +167,9 @@ impl Credentials {
             state.refused = None;
             return None;
         }
-        match TlsConfigs::of(&files, self.role).and_then(|new| new.in_place_of(&state.current)) {
+        let replacement =
+            TlsConfigs::of(&files, self.role).and_then(|new| new.check_may_replace(&state.current));
+        match replacement {
             Ok(current) => {
                 state.current = Arc::new(current);
                 state.generation += 1;
@@ -139,17 +178,13 @@ impl Credentials {
                 Some(News::Replaced)
             }
             Err(why) => {
-                // The first read of bad files reports nothing, the second one reports them, and later ones stay silent.
-                let earlier = state.refused.as_ref().filter(|refused| refused.files == files);
-                let is_repeated = earlier.is_some();
-                let is_news = earlier.is_some_and(|refused| !refused.was_reported);
-                state.refused = Some(RefusedFiles { files, was_reported: is_repeated });
-                is_news.then_some(News::Refused(why))
+                let should_report = state.note_refusal(files);
+                should_report.then_some(News::Refused(why))
             }
         }
     }
 
-    /// The configuration for a new connection.
+    /// The configurations for a new connection. A client first refreshes them if its last read is too old.
     pub(super) fn current(&self) -> Arc<TlsConfigs> {
         let state = self.state();
         // Nodes refresh the files themselves and report errors.
@@ -157,8 +192,8 @@ impl Credentials {
             return Arc::clone(&state.current);
         }
         drop(state);
-        // Errors in new files concern their operator; the old files may still work.
-        let _not_for_a_client_to_say = self.refresh();
+        // A client does not report invalid new files, because the old files may still work.
+        let _unreported_news = self.refresh();
         Arc::clone(&self.state().current)
     }
 
@@ -174,8 +209,10 @@ impl Credentials {
         if connection.is_handshaking() {
             return None;
         }
-        let (own, chain) = connection.peer_certificates()?.split_first()?;
-        Some(self.current().issuers.as_ref()?.identify(own, chain))
+        let (certificate, intermediates) = connection.peer_certificates()?.split_first()?;
+        let configs = self.current();
+        let issuers = configs.issuers.as_ref()?;
+        Some(issuers.identify(certificate, intermediates))
     }
 
     /// The token in the form of a request header.
@@ -184,17 +221,18 @@ impl Credentials {
         self.current().bearer.clone()
     }
 
-    /// The number of replacements. A stream opened before the last one uses a token that may have been
-    /// revoked.
+    /// How often the configurations have been replaced. A stream that was opened before the last replacement
+    /// uses a token that may have been revoked.
     #[doc(hidden)]
     pub fn generation(&self) -> u64 {
-        let _looks_at_the_files = self.current();
+        // In a client, `current` refreshes the files if that is due.
+        let _refreshed = self.current();
         self.state().generation
     }
 
     /// The certificate files in use, each with its expiry in seconds since 1970-01-01 UTC.
     pub fn expiries(&self) -> Vec<(PathBuf, u64)> {
-        self.state().current.expires.clone()
+        self.state().current.expiries.clone()
     }
 
     /// Why clients refuse the certificate of this node now: it has expired, or the CA in `ca.crt` has not
@@ -227,23 +265,27 @@ impl fmt::Debug for Credentials {
 }
 
 impl TlsConfigs {
+    /// Builds all configurations of `role`, or returns the first fault in the files.
     fn of(files: &Files, role: Role) -> Result<Self, String> {
-        let passes_for_node = role == Role::Node || (files.token.is_none() && files.node.is_there());
+        // A client without a token that has `node.crt` authenticates as a node.
+        let connects_as_node = role == Role::Node || (files.token.is_none() && files.node.exists());
         let bearer = match (&files.token, role) {
-            (Some(token), Role::Client) => Some(bearer(token)?),
+            (Some(token), Role::Client) => Some(bearer_header(token)?),
             _ => None,
         };
-        let mut expires = Vec::new();
+
+        let mut expiries = Vec::new();
         let mut from_clients = None;
         let mut from_nodes = None;
         let mut issuers = None;
         if role == Role::Node {
             for ca in [&files.ca, &files.client_ca] {
-                if ca.is_there() {
-                    note_expiry(&mut expires, ca)?;
+                if ca.exists() {
+                    note_expiry(&mut expiries, ca)?;
                 }
             }
-            note_expiry(&mut expires, &files.server)?;
+            note_expiry(&mut expiries, &files.server)?;
+            // A client may connect without a certificate. A node needs one from the CA of nodes.
             let verifier = Arc::new(Issuers::of(files)?);
             let protocols = [CLIENT_PROTOCOL, b"http/1.1"];
             from_clients =
@@ -253,33 +295,8 @@ impl TlsConfigs {
             issuers = Some(verifier);
         }
 
-        let trusted = if passes_for_node { &files.node_ca } else { &files.ca };
-        note_expiry(&mut expires, trusted)?;
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(VERSIONS)
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(roots(trusted)?);
-        let shown = if passes_for_node {
-            Some((&files.node, &files.node_key))
-        } else if files.token.is_none() && files.client.is_there() {
-            Some((&files.client, &files.client_key))
-        } else {
-            None
-        };
-        let mut outgoing = match shown {
-            Some((certificate, its_key)) => {
-                note_expiry(&mut expires, certificate)?;
-                let own = builder.with_client_auth_cert(certificates(certificate)?, key(its_key)?);
-                own.map_err(|error| unfit(certificate, its_key, &error))?
-            }
-            None => builder.with_no_client_auth(),
-        };
-        outgoing.alpn_protocols = match passes_for_node {
-            true => vec![NODE_PROTOCOL.to_vec(), CLIENT_PROTOCOL.to_vec()],
-            false => vec![CLIENT_PROTOCOL.to_vec()],
-        };
-        // A resumed session would skip the check of the certificate.
-        outgoing.resumption = Resumption::disabled();
+        let trusted_ca = if connects_as_node { &files.node_ca } else { &files.ca };
+        let outgoing = outgoing_config(files, trusted_ca, connects_as_node, &mut expiries)?;
         let presented = match role {
             Role::Client => None,
             Role::Node => Some([
@@ -292,20 +309,22 @@ impl TlsConfigs {
             from_clients,
             from_nodes,
             issuers,
-            ca: trusted.path.display().to_string(),
-            shown: passes_for_node.then(|| files.node.path.display().to_string()),
+            ca_path: trusted_ca.path.display().to_string(),
+            node_certificate_path: connects_as_node.then(|| files.node.path.display().to_string()),
             bearer,
             presented,
-            expires,
+            expiries,
         })
     }
 
-    /// Refuses to replace a certificate that others accept by one that they would refuse.
-    fn in_place_of(self, old: &Self) -> Result<Self, String> {
+    /// Returns `self`, unless it would replace a certificate that others accept by one that they refuse.
+    fn check_may_replace(self, old: &Self) -> Result<Self, String> {
         let now = UnixTime::now();
-        for (new, old) in self.presented.iter().flatten().zip(old.presented.iter().flatten()) {
-            if let Some(fault) = new.fault(now)
-                && old.fault(now).is_none()
+        let new_certificates = self.presented.iter().flatten();
+        let old_certificates = old.presented.iter().flatten();
+        for (new_certificate, old_certificate) in new_certificates.zip(old_certificates) {
+            if let Some(fault) = new_certificate.fault(now)
+                && old_certificate.fault(now).is_none()
             {
                 return Err(fault);
             }
@@ -314,18 +333,54 @@ impl TlsConfigs {
     }
 }
 
-/// Adds the expiry of the first certificate in `file` to `expires`.
-fn note_expiry(expires: &mut Vec<(PathBuf, u64)>, file: &CertFile) -> Result<(), String> {
+/// The configuration for outgoing connections, which verifies the other side with `trusted_ca`. Adds the
+/// expiries of the certificates that it uses to `expiries`.
+fn outgoing_config(
+    files: &Files,
+    trusted_ca: &CertFile,
+    connects_as_node: bool,
+    expiries: &mut Vec<(PathBuf, u64)>,
+) -> Result<ClientConfig, String> {
+    note_expiry(expiries, trusted_ca)?;
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(TLS_VERSIONS)
+        .map_err(|error| error.to_string())?
+        .with_root_certificates(roots(trusted_ca)?);
+    // A client with a token presents no certificate.
+    let own_files = if connects_as_node {
+        Some((&files.node, &files.node_key))
+    } else if files.token.is_none() && files.client.exists() {
+        Some((&files.client, &files.client_key))
+    } else {
+        None
+    };
+    let mut config = match own_files {
+        Some((certificate, key)) => {
+            note_expiry(expiries, certificate)?;
+            let built = builder.with_client_auth_cert(certificates(certificate)?, private_key(key)?);
+            built.map_err(|error| unusable_pair(certificate, key, &error))?
+        }
+        None => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols = if connects_as_node {
+        vec![NODE_PROTOCOL.to_vec(), CLIENT_PROTOCOL.to_vec()]
+    } else {
+        vec![CLIENT_PROTOCOL.to_vec()]
+    };
+    // A resumed session would skip the check of the certificate.
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+/// Adds the expiry of the first certificate in `file` to `expiries`.
+fn note_expiry(expiries: &mut Vec<(PathBuf, u64)>, file: &CertFile) -> Result<(), String> {
     if let Some(first) = certificates(file)?.first()
         && let Some(end) = not_after(first)
     {
-        expires.push((file.path.clone(), end));
+        expiries.push((file.path.clone(), end));
     }
     Ok(())
 }
-
-/// The only TLS version in use; all TLS libraries have supported it for years.
-const VERSIONS: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
 
 /// The cryptography provider for TLS.
 #[expect(deprecated, reason = "the one with algorithms against quantum computers takes minutes to build")]
@@ -333,25 +388,28 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// The configuration for incoming connections.
+/// A configuration for incoming connections. It presents `certificate`, checks the other side with
+/// `verifier`, and offers the ALPN `protocols`.
 fn server_config(
     certificate: &CertFile,
-    its_key: &CertFile,
+    key: &CertFile,
     verifier: Arc<dyn ClientCertVerifier>,
     protocols: &[&[u8]],
 ) -> Result<Arc<ServerConfig>, String> {
     let builder = ServerConfig::builder_with_provider(provider())
-        .with_protocol_versions(VERSIONS)
+        .with_protocol_versions(TLS_VERSIONS)
         .map_err(|error| error.to_string())?
         .with_client_cert_verifier(verifier);
-    let config = builder.with_single_cert(certificates(certificate)?, key(its_key)?);
-    let mut config = config.map_err(|error| unfit(certificate, its_key, &error))?;
+    let config = builder.with_single_cert(certificates(certificate)?, private_key(key)?);
+    let mut config = config.map_err(|error| unusable_pair(certificate, key, &error))?;
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+    // Without tickets no session is resumed, so each connection has its certificate checked.
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
 }
 
-fn bearer(token: &str) -> Result<MetadataValue<Ascii>, String> {
+/// The value of the authorization header for `token`.
+fn bearer_header(token: &str) -> Result<MetadataValue<Ascii>, String> {
     let value = MetadataValue::try_from(format!("Bearer {token}"));
     let mut value = value.map_err(|_| "the token contains invalid characters".to_owned())?;
     // Keeps the token out of HPACK compression and debug output.
@@ -361,15 +419,15 @@ fn bearer(token: &str) -> Result<MetadataValue<Ascii>, String> {
 
 /// The certificates in a PEM file: a single one, or a chain that starts with the node's own.
 pub(super) fn certificates(file: &CertFile) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(file.bytes()?).collect();
-    let found = found.map_err(|error| format!("{} is not a PEM file: {error}", file.path.display()))?;
-    match found.is_empty() {
-        true => Err(format!("there is no certificate in {}; it must be in PEM form", file.path.display())),
-        false => Ok(found),
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(file.bytes()?).collect();
+    let chain = parsed.map_err(|error| format!("{} is not a PEM file: {error}", file.path.display()))?;
+    if chain.is_empty() {
+        return Err(format!("there is no certificate in {}; it must be in PEM form", file.path.display()));
     }
+    Ok(chain)
 }
 
-fn key(file: &CertFile) -> Result<PrivateKeyDer<'static>, String> {
+fn private_key(file: &CertFile) -> Result<PrivateKeyDer<'static>, String> {
     let key = PrivateKeyDer::from_pem_slice(file.bytes()?);
     key.map_err(|error| {
         format!(
@@ -379,6 +437,7 @@ fn key(file: &CertFile) -> Result<PrivateKeyDer<'static>, String> {
     })
 }
 
+/// The certificates in a PEM file, as the CAs that a verifier trusts.
 pub(super) fn roots(file: &CertFile) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(file)? {
@@ -389,7 +448,8 @@ pub(super) fn roots(file: &CertFile) -> Result<RootCertStore, String> {
     Ok(roots)
 }
 
-fn unfit(certificate: &CertFile, key: &CertFile, error: &rustls::Error) -> String {
+/// The message for a certificate and a key that the TLS library refuses.
+fn unusable_pair(certificate: &CertFile, key: &CertFile, error: &rustls::Error) -> String {
     let certificate = certificate.path.display();
     let key = key.path.display();
     match error {
@@ -397,9 +457,3 @@ fn unfit(certificate: &CertFile, key: &CertFile, error: &rustls::Error) -> Strin
         error => format!("{certificate} and {key} cannot be used: {error}"),
     }
 }
-
-/// The ALPN protocol of nodes, which then have to present a certificate.
-pub const NODE_PROTOCOL: &[u8] = b"pentad-node";
-
-/// The ALPN protocol of clients: plain HTTP/2.
-pub const CLIENT_PROTOCOL: &[u8] = b"h2";

@@ -1,7 +1,11 @@
 //! Explains why a TLS handshake failed, and how to fix it.
 //!
 //! The TLS library reports the defect of a certificate. An operator also needs to know whose certificate it
-//! is, and which command replaces it.
+//! is, and which command replaces it. [`explain`] writes that text. It tells two main cases apart: this side
+//! has refused the other side's certificate, or the other side has refused this side with an *alert*.
+//!
+//! The connector wraps the text in a [`Fault`]. The gRPC transport wraps the fault in errors of its own, and
+//! [`Fault::of`] finds it there again.
 
 use std::error::Error;
 use std::fmt;
@@ -20,7 +24,7 @@ impl Fault {
         Self(text.into())
     }
 
-    /// The fault that caused a failed request, if there is one.
+    /// The fault that caused a failed request: `error` itself, or one of its sources.
     pub fn of<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e Self> {
         let mut next = Some(error);
         while let Some(error) = next {
@@ -41,15 +45,16 @@ impl fmt::Display for Fault {
 
 impl Error for Fault {}
 
-/// Explains `error`, which occurred in a handshake. `ca` is the file that verifies the other side's
-/// certificate, `ours` the certificate that was presented to the other side.
+/// Explains `error`, which occurred in a handshake. `ca` is the path of the file that verifies the other
+/// side's certificate. `ours` is the path of the node certificate that this side has presented, if any.
 pub fn explain(error: &io::Error, ca: &str, ours: Option<&str>) -> String {
     let Some(error) = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>()) else {
         return format!("the connection could not be encrypted: {error}");
     };
     match error {
-        rustls::Error::InvalidCertificate(wrong) => wrong_certificate(wrong, ca),
-        rustls::Error::AlertReceived(alert) => refused(*alert, ours),
+        rustls::Error::InvalidCertificate(defect) => explain_certificate(defect, ca),
+        rustls::Error::AlertReceived(alert) => explain_alert(*alert, ours),
+        // The first bytes of the answer are no TLS record.
         rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the node answers without encryption: it was started with --insecure. Leave the directory of certificates out, or start the \
              node with --certs"
@@ -60,8 +65,9 @@ pub fn explain(error: &io::Error, ca: &str, ours: Option<&str>) -> String {
     }
 }
 
-fn wrong_certificate(wrong: &CertificateError, ca: &str) -> String {
-    match wrong {
+/// Explains why this side has refused the other side's certificate.
+fn explain_certificate(defect: &CertificateError, ca: &str) -> String {
+    match defect {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             format!(
                 "its certificate is not signed by the CA in {ca}; that file must be the one of this cluster"
@@ -82,10 +88,7 @@ fn wrong_certificate(wrong: &CertificateError, ca: &str) -> String {
             "its certificate is not valid for {}, but for {}; use one of these names, or make a certificate for that one with `pentad certs \
              node`",
             expected.to_str(),
-            match presented.is_empty() {
-                true => "no name at all".to_owned(),
-                false => presented.iter().map(|name| plain_name(name)).collect::<Vec<_>>().join(", "),
-            }
+            name_list(presented)
         ),
         CertificateError::NotValidForName => {
             "its certificate is not valid for this address; make one with `pentad certs node`".to_owned()
@@ -98,14 +101,24 @@ fn wrong_certificate(wrong: &CertificateError, ca: &str) -> String {
     }
 }
 
+/// The names in a certificate, separated by commas.
+fn name_list(names: &[String]) -> String {
+    if names.is_empty() {
+        return "no name at all".to_owned();
+    }
+    let plain_names: Vec<_> = names.iter().map(|name| plain_name(name)).collect();
+    plain_names.join(", ")
+}
+
 /// The bare name in `DnsName("a")` or `IpAddress(10.0.0.1)`, the form that the TLS library prints.
 fn plain_name(name: &str) -> &str {
     let inner = name.split_once('(').and_then(|(_, rest)| rest.strip_suffix(')'));
     inner.unwrap_or(name).trim_matches('"')
 }
 
-/// Explains an alert from the other side.
-fn refused(alert: AlertDescription, ours: Option<&str>) -> String {
+/// Explains the alert with which the other side has aborted the handshake. `ours` is the path of the node
+/// certificate that this side has presented, if any.
+fn explain_alert(alert: AlertDescription, ours: Option<&str>) -> String {
     let Some(ours) = ours else {
         return format!("the other side aborted the handshake ({alert:?})");
     };
@@ -128,26 +141,29 @@ fn refused(alert: AlertDescription, ours: Option<&str>) -> String {
 mod tests {
     use super::*;
 
+    /// The explanation of `error` for a program that connects as a node.
     fn explained(error: rustls::Error) -> String {
         explain(&io::Error::new(io::ErrorKind::InvalidData, error), "certs/ca.crt", Some("certs/node.crt"))
     }
 
     #[test]
     fn each_fault_names_its_cause_and_its_remedy() {
-        let wrong = |wrong| explained(rustls::Error::InvalidCertificate(wrong));
-        assert!(wrong(CertificateError::UnknownIssuer).contains("not signed by the CA in certs/ca.crt"));
-        assert!(wrong(CertificateError::Expired).contains("`pentad certs node`"));
-        let alert = |alert| explained(rustls::Error::AlertReceived(alert));
-        assert!(alert(AlertDescription::UnknownCA).contains("does not accept certs/node.crt"));
-        assert!(alert(AlertDescription::CertificateExpired).contains("expired"));
+        let explain_defect = |defect| explained(rustls::Error::InvalidCertificate(defect));
+        assert!(
+            explain_defect(CertificateError::UnknownIssuer).contains("not signed by the CA in certs/ca.crt")
+        );
+        assert!(explain_defect(CertificateError::Expired).contains("`pentad certs node`"));
+        let explain_received = |alert| explained(rustls::Error::AlertReceived(alert));
+        assert!(explain_received(AlertDescription::UnknownCA).contains("does not accept certs/node.crt"));
+        assert!(explain_received(AlertDescription::CertificateExpired).contains("expired"));
         let plain = explained(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType));
         assert!(plain.contains("--insecure"), "{plain}");
     }
 
     #[test]
     fn a_fault_is_found_below_other_errors() {
-        let below = Fault::new("its certificate has expired");
-        let status = tonic::Status::from_error(Box::new(tonic::ConnectError(Box::new(below))));
+        let fault = Fault::new("its certificate has expired");
+        let status = tonic::Status::from_error(Box::new(tonic::ConnectError(Box::new(fault))));
         assert!(Fault::of(&status).is_some());
         assert!(Fault::of(&tonic::Status::unavailable("gone")).is_none());
     }

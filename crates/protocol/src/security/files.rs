@@ -1,4 +1,10 @@
-//! The files in a directory of certificates.
+//! The names and the contents of the files in a directory of certificates.
+//!
+//! `Files::read` takes a snapshot of the directory. The credentials build their TLS configurations from a
+//! snapshot, and compare two snapshots to notice replaced files.
+//!
+//! Most programs need only some of the files. So a certificate or key that cannot be read is no error at
+//! first: its `CertFile` keeps the error, and reports it only if the contents are needed.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -35,6 +41,7 @@ pub const TOKEN: &str = "token";
 /// The contents of the files at one time. Equal contents produce the same configuration.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Files {
+    /// The directory. Each of the next fields holds the file that the constant of the same name names.
     certs: PathBuf,
     pub(super) ca: CertFile,
     pub(super) server: CertFile,
@@ -45,6 +52,7 @@ pub(super) struct Files {
     pub(super) client_ca: CertFile,
     pub(super) client: CertFile,
     pub(super) client_key: CertFile,
+    /// The token from the settings, from the token file that they name, or else from the file `token`.
     pub(super) token: Option<String>,
 }
 
@@ -52,12 +60,32 @@ pub(super) struct Files {
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct CertFile {
     pub(super) path: PathBuf,
-    bytes: Result<Vec<u8>, (ErrorKind, String)>,
+    bytes: Result<Vec<u8>, ReadError>,
+}
+
+/// Why a file cannot be read. Unlike an `io::Error`, it can be cloned and compared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ReadError {
+    kind: ErrorKind,
+    message: String,
+}
+
+impl ReadError {
+    fn invalid_data(message: &str) -> Self {
+        Self { kind: ErrorKind::InvalidData, message: message.to_owned() }
+    }
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>, ReadError> {
+    fs::read(path).map_err(|error| ReadError { kind: error.kind(), message: error.to_string() })
 }
 
 impl Default for CertFile {
     fn default() -> Self {
-        Self { path: PathBuf::new(), bytes: Err((ErrorKind::NotFound, String::new())) }
+        Self {
+            path: PathBuf::new(),
+            bytes: Err(ReadError { kind: ErrorKind::NotFound, message: String::new() }),
+        }
     }
 }
 
@@ -66,18 +94,18 @@ impl Files {
     ///
     /// # Errors
     ///
-    /// If the given token file cannot be read.
+    /// If the token file cannot be read. The file `token` may be missing if `security` does not name it.
     pub(super) fn read(certs: &Path, security: &Security) -> Result<Self, String> {
         let read = |name: &str| CertFile::of(certs.join(name));
         let token = match security.token_source() {
             Some(TokenSource::Given(token)) => Some(token.trim().to_owned()),
             Some(TokenSource::File(path)) => {
-                Some(first_line(path).map_err(|(_, why)| unread_token(path, &why))?)
+                Some(first_line(path).map_err(|error| cannot_read_token(path, &error.message))?)
             }
             None => match first_line(&certs.join(TOKEN)) {
                 Ok(token) => Some(token),
-                Err((ErrorKind::NotFound, _)) => None,
-                Err((_, why)) => return Err(unread(&certs.join(TOKEN), &why)),
+                Err(ReadError { kind: ErrorKind::NotFound, .. }) => None,
+                Err(error) => return Err(cannot_read(&certs.join(TOKEN), &error.message)),
             },
         };
         Ok(Self {
@@ -97,14 +125,15 @@ impl Files {
 }
 
 impl CertFile {
+    /// Reads the file at `path`, and keeps the contents or the error.
     pub(super) fn of(path: PathBuf) -> Self {
-        let bytes = fs::read(&path).map_err(|error| (error.kind(), error.to_string()));
+        let bytes = read_file(&path);
         Self { path, bytes }
     }
 
     /// Whether the file exists, readable or not.
-    pub(super) fn is_there(&self) -> bool {
-        !matches!(self.bytes, Err((ErrorKind::NotFound, _)))
+    pub(super) fn exists(&self) -> bool {
+        !matches!(self.bytes, Err(ReadError { kind: ErrorKind::NotFound, .. }))
     }
 
     /// The contents of the file.
@@ -115,29 +144,31 @@ impl CertFile {
     pub(super) fn bytes(&self) -> Result<&[u8], String> {
         match &self.bytes {
             Ok(bytes) => Ok(bytes),
-            Err((ErrorKind::NotFound, _)) => Err(format!(
+            Err(ReadError { kind: ErrorKind::NotFound, .. }) => Err(format!(
                 "there is no {}; `pentad certs node` makes the files of a node, and a client needs a copy of {CA}",
                 self.path.display()
             )),
-            Err((ErrorKind::PermissionDenied, _)) => Err(format!(
+            Err(ReadError { kind: ErrorKind::PermissionDenied, .. }) => Err(format!(
                 "this user may not read {}; use a token and a directory with {CA} alone, or run as the user of the node",
                 self.path.display()
             )),
-            Err((_, why)) => Err(unread(&self.path, why)),
+            Err(error) => Err(cannot_read(&self.path, &error.message)),
         }
     }
 }
 
-fn unread(path: &Path, why: &str) -> String {
+fn cannot_read(path: &Path, why: &str) -> String {
     format!("cannot read {}: {why}", path.display())
 }
 
 /// The message for a token file that cannot be read. A bare word that names no file is more likely the secret
 /// itself, so the message does not repeat it.
-fn unread_token(path: &Path, why: &str) -> String {
+fn cannot_read_token(path: &Path, why: &str) -> String {
     let name = path.to_string_lossy();
-    if path.exists() || (name.contains(['/', '.']) && redact(&name) == name) {
-        return unread(path, why);
+    let looks_like_path = name.contains(['/', '.']);
+    let has_no_secret = redact(&name) == name;
+    if path.exists() || (looks_like_path && has_no_secret) {
+        return cannot_read(path, why);
     }
     format!(
         "cannot read the token file: {why}. Its name is not shown, because it may be a secret; --token-file and \
@@ -145,22 +176,29 @@ fn unread_token(path: &Path, why: &str) -> String {
     )
 }
 
-/// The first line of a file, trimmed.
-fn first_line(path: &Path) -> Result<String, (ErrorKind, String)> {
-    let bytes = fs::read(path).map_err(|error| (error.kind(), error.to_string()))?;
-    // The `>` of Windows PowerShell writes UTF-16.
-    let text = match bytes.as_chunks() {
-        (units @ [[0xff, 0xfe], ..], []) => {
-            String::from_utf16(&Vec::from_iter(units.iter().map(|unit| u16::from_le_bytes(*unit)))).ok()
-        }
-        _ => String::from_utf8(bytes).ok(),
+/// The first line of a file that is not blank, trimmed.
+fn first_line(path: &Path) -> Result<String, ReadError> {
+    const BYTE_ORDER_MARK: char = '\u{feff}';
+    let Some(text) = decode_text(read_file(path)?) else {
+        return Err(ReadError::invalid_data("the file is neither UTF-8 nor UTF-16"));
     };
-    let text = text.ok_or((ErrorKind::InvalidData, "the file is neither UTF-8 nor UTF-16".to_owned()))?;
-    let line = text.trim_start_matches('\u{feff}').trim_start().lines().next().unwrap_or_default().trim();
-    match line.is_empty() {
-        true => Err((ErrorKind::InvalidData, "the file is empty".to_owned())),
-        false => Ok(line.to_owned()),
+    let text = text.trim_start_matches(BYTE_ORDER_MARK).trim_start();
+    let line = text.lines().next().unwrap_or_default().trim();
+    if line.is_empty() {
+        return Err(ReadError::invalid_data("the file is empty"));
     }
+    Ok(line.to_owned())
+}
+
+/// Decodes UTF-8, or the little-endian UTF-16 that the `>` of Windows PowerShell writes.
+fn decode_text(bytes: Vec<u8>) -> Option<String> {
+    // Such UTF-16 has an even length, and begins with the byte order mark 0xff 0xfe.
+    let (pairs, odd_byte) = bytes.as_chunks::<2>();
+    if pairs.first() == Some(&[0xff, 0xfe]) && odd_byte.is_empty() {
+        let units = Vec::from_iter(pairs.iter().map(|pair| u16::from_le_bytes(*pair)));
+        return String::from_utf16(&units).ok();
+    }
+    String::from_utf8(bytes).ok()
 }
 
 /// The secret files that every user of this machine can read.
@@ -177,7 +215,8 @@ pub(super) fn open_to_all(certs: &Path, security: &Security) -> Vec<PathBuf> {
 #[cfg(unix)]
 fn is_open_to_all(path: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt as _;
-    fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o004 != 0)
+    const READABLE_BY_OTHERS: u32 = 0o004;
+    fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & READABLE_BY_OTHERS != 0)
 }
 
 #[cfg(not(unix))]
@@ -190,6 +229,7 @@ mod tests {
     #[test]
     fn a_token_file_of_windows_is_read() {
         let file = tempfile::NamedTempFile::new().unwrap();
+        // A byte order mark and a Windows line end, first in UTF-8 and then in UTF-16.
         let text = "\u{feff}token\r\n";
         for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
             std::fs::write(&file, bytes).unwrap();

@@ -1,7 +1,13 @@
-//! Identifies a client by its certificate.
+//! Identifies a client by its certificate, in two steps.
 //!
-//! Invariant: the handshake proves only that the client owns the key of its certificate. [`Issuers::identify`]
-//! checks the rest afterwards. So a client with an unrelated certificate can still send a token.
+//! 1. During the TLS handshake, `Issuers` is the node's verifier of client certificates. It accepts any
+//!    certificate, or none. It checks only that the client owns the key of its certificate.
+//! 2. After the handshake, [`Issuers::identify`] checks who has signed the certificate: the CA of nodes, the
+//!    CA of clients, or neither.
+//!
+//! So a client with an unrelated certificate can still connect, and send a token.
+//!
+//! Invariant: a completed handshake grants no right. Only `identify` turns a certificate into an identity.
 
 use std::sync::Arc;
 
@@ -18,52 +24,68 @@ use super::validity::common_name;
 /// The owner of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
-    /// The nodes' CA has signed it, so its owner is an administrator.
+    /// The CA of nodes has signed the certificate, so its owner is an administrator.
     Node,
-    /// The clients' CA has signed it, for this common name.
+    /// The CA of clients has signed the certificate, which has this common name.
     Client(String),
-    /// It proves nothing, for this reason.
+    /// The certificate proves nothing, for this reason.
     Refused(String),
 }
 
 /// The CAs whose certificates identify a client.
 #[derive(Debug)]
 pub(super) struct Issuers {
+    /// The verifier for the certificates of nodes.
     pub(super) nodes: Arc<dyn ClientCertVerifier>,
-    /// The verifier for the certificates of clients, and the name of its CA's file.
+    /// The verifier for the certificates of clients, and the name of its CA's file. `None` if the node has no
+    /// such file.
     clients: Option<(Arc<dyn ClientCertVerifier>, &'static str)>,
 }
 
 impl Issuers {
+    /// Builds the verifiers from the CAs in `files`.
     pub(super) fn of(files: &Files) -> Result<Self, String> {
-        let verifier = |ca: &CertFile| {
-            let built = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider()).build();
-            built.map_err(|error| format!("{}: {error}", ca.path.display()))
+        let clients = if files.client_ca.exists() {
+            Some((verifier_of(&files.client_ca)?, CLIENT_CA))
+        } else if files.ca.exists() {
+            Some((verifier_of(&files.ca)?, CA))
+        } else {
+            None
         };
-        let found =
-            [(&files.client_ca, CLIENT_CA), (&files.ca, CA)].into_iter().find(|(ca, _)| ca.is_there());
-        let clients = found.map(|(ca, name)| verifier(ca).map(|verifier| (verifier, name))).transpose()?;
-        Ok(Self { nodes: verifier(&files.node_ca)?, clients })
+        Ok(Self { nodes: verifier_of(&files.node_ca)?, clients })
     }
 
-    pub(super) fn identify(&self, own: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> Identity {
+    /// The owner of `certificate`. `intermediates` are the further certificates that the client has sent.
+    pub(super) fn identify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Identity {
         let now = UnixTime::now();
-        if self.nodes.verify_client_cert(own, chain, now).is_ok() {
+        if self.nodes.verify_client_cert(certificate, intermediates, now).is_ok() {
             return Identity::Node;
         }
-        let Some((clients, file)) = &self.clients else {
+        let Some((clients, ca_file)) = &self.clients else {
             return Identity::Refused(format!("the node has neither {CLIENT_CA} nor {CA}"));
         };
-        match (clients.verify_client_cert(own, chain, now), common_name(own)) {
+        match (clients.verify_client_cert(certificate, intermediates, now), common_name(certificate)) {
             (Ok(_), Some(name)) => Identity::Client(name),
             (Ok(_), None) => Identity::Refused("it must have exactly one common name".to_owned()),
             (Err(error), _) => {
-                Identity::Refused(format!("its check against the node's {file} failed: {error}"))
+                Identity::Refused(format!("its check against the node's {ca_file} failed: {error}"))
             }
         }
     }
 }
 
+/// A verifier that accepts the certificates which a CA in the file `ca` has signed.
+fn verifier_of(ca: &CertFile) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    let built = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider()).build();
+    built.map_err(|error| format!("{}: {error}", ca.path.display()))
+}
+
+/// The verifier of the handshake. The checks of signatures depend on no CA, so they borrow the verifier of
+/// nodes.
 impl ClientCertVerifier for Issuers {
     fn client_auth_mandatory(&self) -> bool {
         false
@@ -73,6 +95,7 @@ impl ClientCertVerifier for Issuers {
         &[]
     }
 
+    /// Accepts every certificate. `identify` checks it after the handshake.
     fn verify_client_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -97,7 +120,9 @@ impl ClientCertVerifier for Issuers {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // `identify` begins with the same parser, so it refuses such a certificate, for example one of X.509 v1.
+        // The signature cannot be checked if the certificate cannot be parsed, as with X.509 v1. Such a
+        // client may still connect with a token. This is safe, because `identify` begins with the same
+        // parser, and so refuses the certificate.
         if ParsedCertificate::try_from(certificate).is_err() {
             return Ok(HandshakeSignatureValid::assertion());
         }

@@ -1,11 +1,18 @@
 //! Removes secrets from messages.
 //!
 //! A message repeats the path or address that it is about. A user may have put a token or a key there by
-//! mistake, and messages end up in logs.
+//! mistake, and messages end up in logs. [`redact`] tests at each character whether one of these begins:
+//!
+//! | text | result |
+//! | --- | --- |
+//! | a token, `pentad_ID_SECRET` | `pentad_ID_[secret]` |
+//! | an encryption key, `pentad_key_SECRET` | `pentad_key_[secret]` |
+//! | a private key in PEM form | `[secret]` |
 
-/// Stands where a secret was.
+/// The text that replaces a secret.
 const HIDDEN: &str = "[secret]";
-/// The least number of digits in both parts of a token. A token that was cut short is still worth hiding.
+/// The least number of hexadecimal digits that count as an id or a secret. Real ones are longer, but a token
+/// that was cut short is still worth hiding.
 const DIGITS_MIN: usize = 8;
 
 /// `text` without the secrets of tokens, encryption keys and private keys. The id of a token stays.
@@ -16,15 +23,16 @@ const DIGITS_MIN: usize = 8;
 /// ```
 pub fn redact(text: &str) -> String {
     let mut redacted = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(first) = rest.chars().next() {
-        let plain_letter = Split { kept: first.len_utf8(), hidden: 0 };
-        let Split { kept, hidden } = token_at(rest).or_else(|| key_at(rest)).unwrap_or(plain_letter);
-        redacted.push_str(&rest[..kept]);
+    let mut remaining = text;
+    while let Some(first) = remaining.chars().next() {
+        let plain_character = Split { kept: first.len_utf8(), hidden: 0 };
+        let Split { kept, hidden } =
+            token_at(remaining).or_else(|| private_key_at(remaining)).unwrap_or(plain_character);
+        redacted.push_str(&remaining[..kept]);
         if hidden > 0 {
             redacted.push_str(HIDDEN);
         }
-        rest = &rest[kept + hidden..];
+        remaining = &remaining[kept + hidden..];
     }
     redacted
 }
@@ -37,25 +45,46 @@ struct Split {
 
 /// Finds a token (`pentad_ID_SECRET`) or an encryption key (`pentad_key_SECRET`) at the start of `text`.
 fn token_at(text: &str) -> Option<Split> {
-    let digits = |text: &str| {
-        let count = text.bytes().take_while(u8::is_ascii_hexdigit).count();
-        (count >= DIGITS_MIN).then_some(count)
+    let after_prefix = text.strip_prefix("pentad_")?;
+    let from_secret = match after_prefix.strip_prefix("key_") {
+        Some(from_secret) => from_secret,
+        None => {
+            let id_digits = leading_digits(after_prefix)?;
+            after_prefix[id_digits..].strip_prefix('_')?
+        }
     };
-    let id = text.strip_prefix("pentad_")?;
-    let secret = id.strip_prefix("key_").or_else(|| id[digits(id)?..].strip_prefix('_'))?;
-    Some(Split { kept: text.len() - secret.len(), hidden: digits(secret)? })
+    Some(Split { kept: text.len() - from_secret.len(), hidden: leading_digits(from_secret)? })
 }
 
-/// Finds a private key in PEM form at the start of `text`. Without its last line, the key takes all of `text`.
-fn key_at(text: &str) -> Option<Split> {
+/// The number of hexadecimal digits at the start of `text`; `None` if there are fewer than `DIGITS_MIN`.
+fn leading_digits(text: &str) -> Option<usize> {
+    let count = text.bytes().take_while(u8::is_ascii_hexdigit).count();
+    (count >= DIGITS_MIN).then_some(count)
+}
+
+/// Finds a private key in PEM form at the start of `text`. If the key lacks its last line, all of `text` is
+/// hidden.
+///
+/// ```text
+/// -----BEGIN RSA PRIVATE KEY-----
+/// the body
+/// -----END RSA PRIVATE KEY-----
+/// ```
+fn private_key_at(text: &str) -> Option<Split> {
     const LABEL_END: &str = "PRIVATE KEY-----";
-    let label = text.strip_prefix("-----BEGIN ")?;
-    // The label may name the kind of the key first, as in `RSA PRIVATE KEY`.
-    let kind_length = label.find('-')?.checked_sub("PRIVATE KEY".len())?;
-    let body = label.get(kind_length..)?.strip_prefix(LABEL_END)?;
-    let last_line = body.split_once("-----END ").and_then(|(_, label)| label.split_once(LABEL_END));
-    let after = last_line.map_or("", |(_, after)| after);
-    Some(Split { kept: 0, hidden: text.len() - after.len() })
+    let from_label = text.strip_prefix("-----BEGIN ")?;
+    // The label ends at the next dash. It may name the kind of the key first, such as `RSA `.
+    let label_length = from_label.find('-')?;
+    let kind_length = label_length.checked_sub("PRIVATE KEY".len())?;
+    let from_body = from_label.get(kind_length..)?.strip_prefix(LABEL_END)?;
+
+    let mut after_key = "";
+    if let Some((_body, from_end_label)) = from_body.split_once("-----END ")
+        && let Some((_kind, after_last_line)) = from_end_label.split_once(LABEL_END)
+    {
+        after_key = after_last_line;
+    }
+    Some(Split { kept: 0, hidden: text.len() - after_key.len() })
 }
 
 #[cfg(test)]
@@ -65,6 +94,7 @@ mod tests {
 
     #[test]
     fn tokens_and_keys_are_hidden_wherever_they_stand() {
+        // A whole token, and a token that is cut within its secret. The `é` is a character of two bytes.
         let token = Token::draw().unwrap();
         let whole = token.reveal();
         let public = format!("pentad_{}_[secret]", token.id());
@@ -72,10 +102,14 @@ mod tests {
             redact(&format!("é {whole}/ca.crt '{}'", &whole[..40])),
             format!("é {public}/ca.crt '{public}'")
         );
+
+        // A whole private key, private keys without their last line, and an encryption key.
         let key = "-----BEGIN EC PRIVATE KEY-----\nMIGH\n-----END EC PRIVATE KEY-----";
         assert_eq!(redact(&format!("no {key}/ca.crt")), "no [secret]/ca.crt");
         assert_eq!(redact(&"no -----BEGIN PRIVATE KEY-----\nMIGH ".repeat(2)), "no [secret]");
         assert_eq!(redact("no pentad_key_00112233aabb!"), "no pentad_key_[secret]!");
+
+        // These texts only begin like a secret.
         for harmless in
             ["pentad_store_keys", "pentad_add_face", "-----BEGIN CERTIFICATE-----", "-----BEGIN é0123456789-"]
         {

@@ -1,4 +1,9 @@
 //! `Security`: the settings for certificates and tokens.
+//!
+//! A program fills the settings in code or from the environment, and gives them to a client or a node. They
+//! only say where the certificates and the token are; `Credentials::load` reads the files.
+//!
+//! Invariant: the debug output shows no token, even if a user has given the token in place of a path.
 
 use std::env;
 use std::ffi::OsString;
@@ -52,12 +57,15 @@ impl Security {
         Self::from_variables(|name| env::var_os(name))
     }
 
-    fn from_variables(variable: impl Fn(&str) -> Option<OsString>) -> Self {
-        let set = |name: &str| variable(name).filter(|value| !value.is_empty());
-        // A token that is not valid UTF-8 becomes an invalid one, which the node refuses.
-        let given = set(TOKEN_VARIABLE).map(|token| TokenSource::Given(token.to_string_lossy().into_owned()));
-        let file = || set(TOKEN_FILE_VARIABLE).map(|path| TokenSource::File(path.into()));
-        Self { certs: set(CERTS_VARIABLE).map(PathBuf::from), token: given.or_else(file) }
+    /// Reads the settings through `read_variable`, which tests replace. An empty variable counts as unset.
+    fn from_variables(read_variable: impl Fn(&str) -> Option<OsString>) -> Self {
+        let value_of = |name: &str| read_variable(name).filter(|value| !value.is_empty());
+        let token = match value_of(TOKEN_VARIABLE) {
+            // A token that is not valid UTF-8 becomes an invalid token, which the node refuses.
+            Some(token) => Some(TokenSource::Given(token.to_string_lossy().into_owned())),
+            None => value_of(TOKEN_FILE_VARIABLE).map(|path| TokenSource::File(path.into())),
+        };
+        Self { certs: value_of(CERTS_VARIABLE).map(PathBuf::from), token }
     }
 
     /// Encrypts connections with the certificates in the directory `certs`. A client needs `ca.crt` there; a
@@ -118,7 +126,7 @@ mod tests {
         assert!(shown.contains("certs") && !shown.contains("very-secret"), "{shown}");
     }
 
-    /// Regression: a token in place of a path appeared in the error, and in the debug output.
+    /// A token that is given in place of a path appears neither in the error nor in the debug output.
     #[test]
     fn a_token_in_place_of_a_path_is_not_shown() {
         use crate::security::{Credentials, Role, Token};
@@ -126,21 +134,22 @@ mod tests {
         let token = Token::draw().unwrap().reveal();
         for security in [Security::new().certs(&token), Security::new().certs("certs").token_file(&token)] {
             let shown = format!("{security:?} {}", Credentials::load(&security, Role::Client).unwrap_err());
+            // The secret begins after the 24 characters of `pentad_ID_`.
             assert!(!shown.contains(&token[24..40]), "{shown}");
         }
     }
 
     #[test]
     fn the_environment_names_certificates_and_a_token() {
-        let read = |set: &[(&str, &str)]| {
+        let read = |variables: &[(&str, &str)]| {
             Security::from_variables(|name| {
-                set.iter().find(|(known, _)| *known == name).map(|(_, value)| value.into())
+                variables.iter().find(|(variable, _)| *variable == name).map(|(_, value)| value.into())
             })
         };
         assert_eq!(read(&[]), Security::new());
         assert_eq!(read(&[("PENTAD_CERTS", "")]), Security::new(), "an empty variable is none");
-        let both = [("PENTAD_CERTS", "c"), ("PENTAD_TOKEN_FILE", "t")];
-        assert_eq!(read(&both), Security::new().certs("c").token_file("t"));
+        let certs_and_file = [("PENTAD_CERTS", "c"), ("PENTAD_TOKEN_FILE", "t")];
+        assert_eq!(read(&certs_and_file), Security::new().certs("c").token_file("t"));
         assert_eq!(read(&[("PENTAD_TOKEN", "x"), ("PENTAD_TOKEN_FILE", "t")]), Security::new().token("x"));
     }
 }

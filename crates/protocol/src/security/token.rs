@@ -1,10 +1,15 @@
 //! Client tokens, and the records that the cluster stores of them.
 //!
-//! A token has the form `pentad_ID_SECRET`, with 8 and 32 random bytes in hexadecimal. The namespace
-//! [`TOKENS`] has a [`TokenRecord`] for each under its id, with the SHA-256 of the secret.
+//! A token has the form `pentad_ID_SECRET`, with 8 and 32 random bytes in hexadecimal.
 //!
-//! Invariant: the secret is never written to a disk. The client that created it shows it once, and sends it
-//! to nodes that check it.
+//! 1. A client draws a [`Token`], and shows it to its user once.
+//! 2. It stores a [`TokenRecord`] under the token's id, in the namespace [`TOKENS`]. The record has the
+//!    SHA-256 of the secret, and the rights of the token, its [`Grant`].
+//! 3. A client sends the token with its calls. The node finds the record by the id, and compares the hashes.
+//!
+//! The rights of a client certificate are a record without a secret, under its [`certificate_id`].
+//!
+//! Invariant: the cluster never writes the secret to a disk.
 
 use std::fmt;
 
@@ -80,7 +85,7 @@ pub struct Token {
 }
 
 impl Token {
-    /// A new token.
+    /// A new token, with a random id and secret.
     ///
     /// # Errors
     ///
@@ -128,7 +133,7 @@ pub fn certificate_id(name: &str) -> String {
 }
 
 impl TokenRecord {
-    /// A record that no token fits.
+    /// A record with the rights of `grant` and an empty hash, which matches no token.
     #[doc(hidden)]
     pub fn without_secret(grant: Grant) -> Self {
         let Grant { name, scopes, namespace, prefix, expires_ns } = grant;
@@ -136,9 +141,11 @@ impl TokenRecord {
         Self { secret_hash: Bytes::new(), scopes, namespace, prefix, expires_ns, name }
     }
 
-    /// Whether `secret_hash` belongs to this token. Compares in constant time.
+    /// Whether `secret_hash` is the hash in this record. Compares in constant time.
     pub fn fits(&self, secret_hash: &[u8]) -> bool {
-        self.secret_hash.len() == SHA256.output_len() && bool::from(self.secret_hash.ct_eq(secret_hash))
+        // A record without a secret must not match an empty hash.
+        let has_secret = self.secret_hash.len() == SHA256.output_len();
+        has_secret && bool::from(self.secret_hash.ct_eq(secret_hash))
     }
 
     /// Whether the token has a scope. The admin scope includes all others.
@@ -148,10 +155,10 @@ impl TokenRecord {
 
     /// The rights of the token.
     pub fn grant(&self) -> Grant {
-        let known = [Scope::Read, Scope::Write, Scope::Admin];
+        let all_scopes = [Scope::Read, Scope::Write, Scope::Admin];
         Grant {
             name: self.name.clone(),
-            scopes: known.into_iter().filter(|scope| self.scopes.contains(&scope.number())).collect(),
+            scopes: all_scopes.into_iter().filter(|scope| self.scopes.contains(&scope.number())).collect(),
             namespace: self.namespace.clone(),
             prefix: self.prefix.clone(),
             expires_ns: self.expires_ns,
@@ -160,6 +167,7 @@ impl TokenRecord {
 }
 
 impl Scope {
+    /// The number that stands for this scope in a stored record.
     fn number(self) -> u32 {
         match self {
             Self::Read => 1,
@@ -179,25 +187,30 @@ impl fmt::Display for Scope {
     }
 }
 
-/// Bytes for an id or a secret.
+/// Random bytes from the operating system, for an id or a secret.
 pub fn random_bytes<const N: usize>() -> Result<[u8; N], Failure> {
     let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map(|()| bytes).map_err(|error| {
-        Failure::new(FailureKind::Io, format!("the operating system returned no random bytes: {error}"))
-    })
+    if let Err(error) = getrandom::fill(&mut bytes) {
+        let text = format!("the operating system returned no random bytes: {error}");
+        return Err(Failure::new(FailureKind::Io, text));
+    }
+    Ok(bytes)
 }
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Decodes exactly `N` bytes from two hexadecimal digits each.
 fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let mut bytes = [0; N];
+    // `from_str_radix` alone would accept a plus sign, and a slice could split a longer character.
     if text.len() != 2 * N || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return None;
     }
-    for (at, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()?;
+    let mut bytes = [0; N];
+    for (index, byte) in bytes.iter_mut().enumerate() {
+        let digits = &text[2 * index..2 * index + 2];
+        *byte = u8::from_str_radix(digits, 16).ok()?;
     }
     Some(bytes)
 }
@@ -208,17 +221,23 @@ mod tests {
 
     #[test]
     fn a_token_is_read_as_it_was_shown_and_fits_its_record_alone() {
-        let [token, other] = [0, 1].map(|_| Token::draw().unwrap());
+        let token = Token::draw().unwrap();
+        let other_token = Token::draw().unwrap();
         let text = token.reveal();
-        let read = Token::parse(&text).unwrap();
-        assert_eq!((read.id(), read.reveal()), (token.id(), text.clone()));
+        let parsed = Token::parse(&text).unwrap();
+        assert_eq!((parsed.id(), parsed.reveal()), (token.id(), text.clone()));
+
+        // The record matches only this token, and grants only its scope.
         let record = token.record(Grant { scopes: vec![Scope::Write], ..Grant::default() });
-        assert!(record.fits(&read.secret_hash()) && !record.fits(&other.secret_hash()));
+        assert!(record.fits(&parsed.secret_hash()) && !record.fits(&other_token.secret_hash()));
         assert!(!record.fits(b"") && !TokenRecord::default().fits(b""), "no secret is none");
         assert!(record.has(Scope::Write) && !record.has(Scope::Read) && !record.has(Scope::Admin));
+
+        // Neither the debug output nor the stored record has the secret. In the text, the secret begins after
+        // the 24 characters of `pentad_ID_`.
         let shown = format!("{token:?} {record:?}");
         assert!(shown.contains(&token.id()) && !shown.contains(&text[24..40]), "{shown}");
-        assert!(!record.encode_to_vec().windows(32).any(|bytes| bytes == token.secret));
+        assert!(!record.encode_to_vec().windows(SECRET_BYTES).any(|bytes| bytes == token.secret));
     }
 
     #[test]
@@ -234,6 +253,7 @@ mod tests {
         ] {
             assert!(Token::parse(bad).is_none(), "{bad}");
         }
+        // Characters of two bytes must not cause a panic.
         assert!(Token::parse(&good.replace(|digit: char| digit.is_ascii_digit(), "é")).is_none());
     }
 }
