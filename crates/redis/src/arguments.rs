@@ -1,4 +1,10 @@
-//! Parses command arguments: numbers and expiry options.
+//! Parses the arguments of commands: numbers, option words and expiry times.
+//!
+//! The commands call these functions on their raw arguments. An invalid argument becomes a [`Refusal`], the
+//! error reply of the command; `wrong` builds it.
+//!
+//! Redis gives an expiry as a number in one of four formats: seconds or milliseconds, from now or from 1970.
+//! A [`TimeFormat`] names the format, and [`deadline`] converts the number to the store's [`Expiry`].
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -7,12 +13,15 @@ use pentad_keyspace::Expiry;
 
 use crate::refusal::{Refusal, wrong};
 
+/// The most bytes of an argument that an error message repeats.
+const SHOWN_BYTES_MAX: usize = 128;
+
 /// Parses an integer.
 pub(crate) fn integer(argument: &[u8]) -> Result<i64, Refusal> {
     let text = std::str::from_utf8(argument).ok();
     // Redis accepts no plus sign and no leading zeros.
-    let is_plain = matches!(argument, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
-    if is_plain
+    let is_canonical = matches!(argument, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    if is_canonical
         && let Some(text) = text
         && let Ok(number) = text.parse()
     {
@@ -21,7 +30,7 @@ pub(crate) fn integer(argument: &[u8]) -> Result<i64, Refusal> {
     wrong("value is not an integer or out of range")
 }
 
-/// Parses a floating-point number.
+/// Parses a floating-point number. Infinity is valid, and NaN is not.
 pub(crate) fn float(argument: &[u8]) -> Result<f64, Refusal> {
     let number = std::str::from_utf8(argument).ok().and_then(|text| text.parse::<f64>().ok());
     match number {
@@ -37,7 +46,7 @@ pub(crate) fn is(argument: &[u8], word: &str) -> bool {
 
 /// The beginning of an argument, for an error message.
 pub(crate) fn shown(argument: &[u8]) -> Cow<'_, str> {
-    String::from_utf8_lossy(&argument[..argument.len().min(128)])
+    String::from_utf8_lossy(&argument[..argument.len().min(SHOWN_BYTES_MAX)])
 }
 
 /// The unit of an expiry argument.
@@ -47,7 +56,7 @@ pub(crate) enum Unit {
     Milliseconds,
 }
 
-/// The origin of an expiry argument: relative or absolute.
+/// The time from which an expiry argument counts: the present, or the start of 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     Now,
@@ -61,7 +70,8 @@ pub(crate) struct TimeFormat {
     pub(crate) origin: Origin,
 }
 
-/// Converts a number to an expiry. Returns `None` if the expiry lies in the past, whatever the current time is.
+/// Converts a number to an expiry. Returns `None` for a negative number, and for a time to live of 0: such a
+/// key has expired, whatever the current time is. `command` names the command in the error.
 pub(crate) fn deadline(number: i64, format: TimeFormat, command: &str) -> Result<Option<Expiry>, Refusal> {
     let invalid = || wrong(format!("invalid expire time in '{command}' command"));
     let milliseconds = match format.unit {
@@ -70,7 +80,7 @@ pub(crate) fn deadline(number: i64, format: TimeFormat, command: &str) -> Result
     };
     let Some(milliseconds) = milliseconds else { return invalid() };
     let Ok(milliseconds) = u64::try_from(milliseconds) else { return Ok(None) };
-    // 584 years after 1970, the end of store time.
+    // The store counts nanoseconds in 64 bits, which last for 584 years.
     let Some(nanoseconds) = milliseconds.checked_mul(1_000_000) else { return invalid() };
     Ok(match format.origin {
         Origin::Now if nanoseconds == 0 => None,
@@ -81,15 +91,18 @@ pub(crate) fn deadline(number: i64, format: TimeFormat, command: &str) -> Result
 
 /// The format of the number that follows EX, PX, EXAT or PXAT. Returns `None` for any other option.
 pub(crate) fn expiry_option(option: &[u8]) -> Option<TimeFormat> {
-    [
-        ("EX", Unit::Seconds, Origin::Now),
-        ("PX", Unit::Milliseconds, Origin::Now),
-        ("EXAT", Unit::Seconds, Origin::Epoch),
-        ("PXAT", Unit::Milliseconds, Origin::Epoch),
-    ]
-    .into_iter()
-    .find(|(word, ..)| is(option, word))
-    .map(|(_, unit, origin)| TimeFormat { unit, origin })
+    let (unit, origin) = if is(option, "EX") {
+        (Unit::Seconds, Origin::Now)
+    } else if is(option, "PX") {
+        (Unit::Milliseconds, Origin::Now)
+    } else if is(option, "EXAT") {
+        (Unit::Seconds, Origin::Epoch)
+    } else if is(option, "PXAT") {
+        (Unit::Milliseconds, Origin::Epoch)
+    } else {
+        return None;
+    };
+    Some(TimeFormat { unit, origin })
 }
 
 /// Parses the number of an option such as EX, which must be positive.
@@ -118,12 +131,19 @@ mod tests {
 
     #[test]
     fn times_that_cannot_be_are_refused() {
-        let at = |number, unit, origin| deadline(number, TimeFormat { unit, origin }, "set");
-        assert_eq!(at(2, Unit::Seconds, Origin::Now).unwrap(), Some(Expiry::After(Duration::from_secs(2))));
-        assert_eq!(at(2, Unit::Milliseconds, Origin::Epoch).unwrap(), Some(Expiry::At(2_000_000)));
-        assert_eq!(at(-1, Unit::Seconds, Origin::Now).unwrap(), None);
-        assert!(at(i64::MAX, Unit::Seconds, Origin::Now).is_err());
-        assert!(at(i64::MAX, Unit::Milliseconds, Origin::Now).is_err());
+        let convert = |number, unit, origin| deadline(number, TimeFormat { unit, origin }, "set");
+        assert_eq!(
+            convert(2, Unit::Seconds, Origin::Now).unwrap(),
+            Some(Expiry::After(Duration::from_secs(2)))
+        );
+        assert_eq!(convert(2, Unit::Milliseconds, Origin::Epoch).unwrap(), Some(Expiry::At(2_000_000)));
+        assert_eq!(convert(-1, Unit::Seconds, Origin::Now).unwrap(), None);
+
+        // The first number overflows as milliseconds, and the second as nanoseconds.
+        assert!(convert(i64::MAX, Unit::Seconds, Origin::Now).is_err());
+        assert!(convert(i64::MAX, Unit::Milliseconds, Origin::Now).is_err());
+
+        // An option such as EX must be positive.
         assert!(expiry_of(b"0", TimeFormat { unit: Unit::Seconds, origin: Origin::Now }, "set").is_err());
     }
 }

@@ -1,7 +1,16 @@
-//! The requests that a client sends while it reads no replies.
+//! `Backlog`: the requests that a client sends while it reads no replies.
 //!
 //! Most clients write a whole pipeline before they read. The node has to accept all of it, or both sides wait
-//! for ever. Invariant: the backlog holds about one chunk in memory, and the older chunks in a temporary file.
+//! for ever. So while a write of replies waits, the connection keeps reading:
+//!
+//! 1. It appends the received bytes to `Backlog::tail`, in memory.
+//! 2. [`Backlog::spill`] moves each full *chunk* of 128 KiB from there to a temporary file.
+//! 3. Later, [`Backlog::take`] returns the bytes in their order: the chunks of the file, and then the tail.
+//!
+//! [`BacklogFiles`] limits the files of all connections together. An `Account` is the server's record of one
+//! connection, through which the connection can be closed.
+//!
+//! Invariant: the backlog holds about one chunk in memory, and the older chunks in a temporary file.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -15,9 +24,9 @@ use tokio::task::spawn_blocking;
 
 use crate::server::locked;
 
+/// The unit in which the file is written and read.
 const CHUNK_BYTES: usize = 128 << 10;
-/// The limit on the backlog files of all connections together. Clients that never read must not fill the disk, so the
-/// files also leave as much space free as they take.
+/// The limit on the backlog files of all connections together.
 const FILES_BYTES_MAX: u64 = 4 << 30;
 
 /// The temporary files of a node. Beyond their limit, the connection with the longest file ends.
@@ -37,26 +46,32 @@ struct FileUsage {
 }
 
 impl BacklogFiles {
-    /// Counts `bytes` more in the file of a connection. `free_bytes` is the free space for the files, if it is known.
+    /// Counts `bytes` more in the file of a connection. If the files then exceed their limit, this closes the
+    /// connection with the longest file, which may be another connection. `free_bytes` is the free space on
+    /// their disk, if it is known.
     fn grow(&mut self, account: &Arc<Account>, bytes: u64, free_bytes: Option<u64>) {
         let new_file = || FileUsage { bytes: 0, account: Arc::clone(account) };
         self.files.entry(account.id()).or_insert_with(new_file).bytes += bytes;
         self.bytes += bytes;
-        if self.bytes > FILES_BYTES_MAX.min(free_bytes.unwrap_or(u64::MAX))
-            && let Some(FileUsage { bytes, account: longest }) =
-                self.files.values().max_by_key(|file| file.bytes).cloned()
-        {
-            let from = longest.peer().map(tracing::field::display);
-            tracing::warn!(
-                from,
-                bytes,
-                "a Redis client sends requests and reads no replies; it is disconnected"
-            );
-            longest.close();
-            self.remove(&longest);
+        // Clients that never read must not fill the disk, so the files also leave as much space free as they
+        // take.
+        let bytes_max = FILES_BYTES_MAX.min(free_bytes.unwrap_or(u64::MAX));
+        if self.bytes > bytes_max {
+            self.close_longest();
         }
     }
 
+    /// Closes the connection with the longest file, and stops counting that file.
+    fn close_longest(&mut self) {
+        let Some(longest) = self.files.values().max_by_key(|file| file.bytes) else { return };
+        let FileUsage { bytes, account } = longest.clone();
+        let from = account.peer().map(tracing::field::display);
+        tracing::warn!(from, bytes, "a Redis client sends requests and reads no replies; it is disconnected");
+        account.close();
+        self.remove(&account);
+    }
+
+    /// Stops counting the file of a connection, if it has one.
     fn remove(&mut self, account: &Account) {
         if let Some(file) = self.files.remove(&account.id()) {
             self.bytes -= file.bytes;
@@ -64,21 +79,24 @@ impl BacklogFiles {
     }
 }
 
-/// The unparsed requests of one connection: the bytes `read..written` of `file`, followed by `tail`.
+/// The unparsed requests of one connection: the bytes `read_offset..write_offset` of `file`, followed by
+/// `tail`.
 pub(crate) struct Backlog {
     account: Arc<Account>,
+    /// The lengths of the files of all connections.
     files: Arc<Mutex<BacklogFiles>>,
     /// The newest bytes.
     pub(crate) tail: BytesMut,
-    /// The file has no name, so it vanishes with the connection or the process.
+    /// The older bytes; `None` if there are none. The file has no name, so it vanishes with the connection or
+    /// the process.
     file: Option<Arc<File>>,
-    read: u64,
-    written: u64,
+    read_offset: u64,
+    write_offset: u64,
 }
 
 impl Backlog {
     pub(crate) fn new(account: Arc<Account>, files: Arc<Mutex<BacklogFiles>>) -> Self {
-        Self { account, files, tail: BytesMut::new(), file: None, read: 0, written: 0 }
+        Self { account, files, tail: BytesMut::new(), file: None, read_offset: 0, write_offset: 0 }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -90,33 +108,31 @@ impl Backlog {
         while self.tail.len() >= CHUNK_BYTES {
             let free_bytes = spawn_blocking(|| free_bytes(&std::env::temp_dir())).await?;
             locked(&self.files).grow(&self.account, CHUNK_BYTES as u64, free_bytes);
+            // `grow` may have closed this very connection.
             if self.account.is_closed() {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
             let file = self.file.take();
             let chunk = self.tail.split_to(CHUNK_BYTES);
-            let offset = self.written;
-            let write = move || {
-                let file = file.map_or_else(|| tempfile::tempfile().map(Arc::new), Ok)?;
-                (&*file).seek(SeekFrom::Start(offset))?;
-                (&*file).write_all(&chunk).map(|()| file)
-            };
-            self.file = Some(spawn_blocking(write).await??);
-            self.written += CHUNK_BYTES as u64;
+            let offset = self.write_offset;
+            let written_file = spawn_blocking(move || write_chunk(file, offset, &chunk)).await??;
+            self.file = Some(written_file);
+            self.write_offset += CHUNK_BYTES as u64;
         }
         Ok(())
     }
 
-    /// Takes the oldest bytes.
+    /// Takes the oldest bytes: the next chunk of the file, or else the whole tail.
     pub(crate) async fn take(&mut self) -> io::Result<BytesMut> {
         let Some(file) = self.file.clone() else { return Ok(std::mem::take(&mut self.tail)) };
         let mut chunk = BytesMut::zeroed(CHUNK_BYTES);
-        let offset = self.read;
-        self.read += CHUNK_BYTES as u64;
-        if self.read == self.written {
+        let offset = self.read_offset;
+        self.read_offset += CHUNK_BYTES as u64;
+        if self.read_offset == self.write_offset {
+            // This is the last chunk. The clone in `file` keeps the file open for the read below.
             self.file = None;
-            self.read = 0;
-            self.written = 0;
+            self.read_offset = 0;
+            self.write_offset = 0;
             locked(&self.files).remove(&self.account);
         }
         let read = move || {
@@ -125,6 +141,17 @@ impl Backlog {
         };
         spawn_blocking(read).await?
     }
+}
+
+/// Writes `chunk` at `offset`, into a new temporary file if `file` is `None`. Returns the file.
+fn write_chunk(file: Option<Arc<File>>, offset: u64, chunk: &[u8]) -> io::Result<Arc<File>> {
+    let file = match file {
+        Some(file) => file,
+        None => Arc::new(tempfile::tempfile()?),
+    };
+    (&*file).seek(SeekFrom::Start(offset))?;
+    (&*file).write_all(chunk)?;
+    Ok(file)
 }
 
 impl Drop for Backlog {
@@ -139,6 +166,7 @@ mod tests {
 
     use super::*;
 
+    /// The accounts of `N` new connections.
     fn connect<const N: usize>() -> [Arc<Account>; N] {
         let accounts = Arc::<Accounts>::default();
         std::array::from_fn(|_| accounts.unlisted())
@@ -148,6 +176,7 @@ mod tests {
     fn f35_the_longest_file_gives_way_when_all_reach_their_limit() {
         let mut files = BacklogFiles::default();
         let accounts = connect();
+        // The third file raises the sum to 5 GiB, above the limit of 4 GiB. The file of 3 GiB has to go.
         for (account, gigabytes) in accounts.iter().zip([1, 3, 1]) {
             files.grow(account, gigabytes << 30, None);
         }
@@ -155,13 +184,14 @@ mod tests {
         assert_eq!(files.bytes, 2 << 30);
     }
 
-    /// The only limit was 4 GiB, so one client filled any smaller disk.
+    /// The limit of 4 GiB alone would let one client fill any smaller disk.
     #[test]
     fn f36_the_files_take_at_most_half_of_the_free_space() {
         let mut files = BacklogFiles::default();
         let accounts = connect::<2>();
         let disk_bytes = 100 << 20;
         files.grow(&accounts[0], 1 << 20, Some(disk_bytes));
+        // The second file grows by 1 MiB at a time, until the files take more than the disk has left.
         let mut peak_bytes = 0;
         while !accounts[1].is_closed() {
             peak_bytes = files.bytes;
@@ -177,6 +207,8 @@ mod tests {
         let mut backlog = Backlog::new(account, Arc::default());
         let mut sent = Vec::new();
         let mut taken = Vec::new();
+        // Each round adds two thirds of a chunk, so chunks begin within the bytes of a round. Every tenth
+        // round empties the backlog.
         for round in 0..20 {
             let bytes = vec![round; CHUNK_BYTES * 2 / 3];
             sent.extend_from_slice(&bytes);

@@ -1,7 +1,18 @@
 //! [`Queue`]: decides which jobs share a batch, and when it begins.
 //!
-//! Invariants: batches begin in the order of their jobs. One batch runs at a time, unless it is slow. No job waits for
-//! a request that has not arrived yet.
+//! A *job* is the commands that one connection has sent together, and a *batch* is the jobs that share a
+//! commit. Only the holder of the [`Runner`] starts a batch. A job takes one of two ways:
+//!
+//! - If the runner is free and the last batch had a single job, the connection takes the runner and runs its
+//!   job itself.
+//! - Otherwise the job goes into a channel. The queue's task takes the runner, collects the waiting jobs into
+//!   a batch, runs it, and sends each job back with its replies.
+//!
+//! A batch that takes more than half a second is *slow*. It gives the runner up, and goes on beside the next
+//! batches.
+//!
+//! Invariants: batches begin in the order of their jobs. One batch runs at a time, unless it is slow. No job
+//! waits for a request that has not arrived yet.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -20,22 +31,27 @@ use crate::reply::Reply;
 
 /// The capacity of the job queue; further connections wait.
 const WAITING_MAX: usize = 1_024;
-/// A batch that runs longer counts as slow. It may be waiting for a turn, so the next batch begins beside it.
-const EXCLUSIVE_TIME_MAX: Duration = Duration::from_millis(500);
+/// A batch that runs longer counts as slow. It may be waiting for another transaction on its keys, so the
+/// next batch begins beside it.
+const SLOW_BATCH_TIME: Duration = Duration::from_millis(500);
 /// The most slow batches that a queue runs at once.
 const SLOW_BATCHES_MAX: usize = 8;
-/// How often a busy queue polls the connections before a batch. More rounds delay it, and make it hardly larger.
+/// How often a busy queue lets the connections run before a batch. More rounds would delay the batch, and
+/// make it hardly larger.
 const GATHER_ROUNDS_MAX: usize = 2;
 
 /// A job in the queue.
 struct QueuedJob {
     job: Job,
+    /// The size of the job's commands.
     bytes: usize,
     queued_at: Instant,
+    /// Returns the job to its connection.
     done: oneshot::Sender<Job>,
 }
 
 impl QueuedJob {
+    /// Returns the job to its connection with `error` as its replies.
     fn fail(mut self, error: &Error) {
         self.job.fail(error);
         // The connection may have ended.
@@ -54,11 +70,12 @@ impl Batch {
         Self { jobs: Vec::with_capacity(count), senders: Vec::with_capacity(count) }
     }
 
-    fn push(&mut self, waiting: QueuedJob) {
-        self.jobs.push(waiting.job);
-        self.senders.push(waiting.done);
+    fn push(&mut self, queued: QueuedJob) {
+        self.jobs.push(queued.job);
+        self.senders.push(queued.done);
     }
 
+    /// Executes the jobs, and returns each to its connection.
     async fn run(mut self, context: Arc<Context>) {
         execute(&context, &mut self.jobs).await;
         for (done, job) in self.senders.into_iter().zip(self.jobs) {
@@ -70,10 +87,13 @@ impl Batch {
 
 /// The right to run the next batch.
 struct Runner {
-    /// Whether the last batch had several jobs.
+    /// Whether the last batch of the queue's task had several jobs. More jobs are then likely to arrive, so
+    /// all jobs go through the channel.
     is_busy: bool,
-    /// All batches share this timer. A new one would wake the runtime's driver for each batch.
+    /// Fires when the running batch becomes slow. All batches share this timer, because a new timer would
+    /// wake the runtime's driver for each batch.
     timer: Pin<Box<Sleep>>,
+    /// Has one permit for each slow batch that may run.
     slow_batches: Arc<Semaphore>,
 }
 
@@ -81,14 +101,15 @@ impl Runner {
     fn new() -> Self {
         Self {
             is_busy: false,
-            timer: Box::pin(sleep(EXCLUSIVE_TIME_MAX)),
+            timer: Box::pin(sleep(SLOW_BATCH_TIME)),
             slow_batches: Arc::new(Semaphore::new(SLOW_BATCHES_MAX)),
         }
     }
 
-    /// Runs a batch. Returns a permit if the batch is not done, and should go on beside the next one.
+    /// Polls the batch `running`. Returns `None` when it is done. If it becomes slow first, this returns a
+    /// permit as soon as one is free. The caller then has to finish the batch, and hold the permit meanwhile.
     async fn until_slow(&mut self, running: impl Future<Output = ()>) -> Option<OwnedSemaphorePermit> {
-        self.timer.as_mut().reset(Instant::now() + EXCLUSIVE_TIME_MAX);
+        self.timer.as_mut().reset(Instant::now() + SLOW_BATCH_TIME);
         let permit = async {
             self.timer.as_mut().await;
             Arc::clone(&self.slow_batches).acquire_owned().await
@@ -101,7 +122,7 @@ impl Runner {
     }
 }
 
-/// The jobs of a token and a namespace that may write.
+/// The queue for the writing jobs of one token and one namespace.
 pub(super) struct Queue {
     waiting: mpsc::Sender<QueuedJob>,
     context: Arc<Context>,
@@ -109,23 +130,24 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Starts the task of a queue. It ends with the queue.
+    /// Starts the task of a queue. The task ends when the queue is dropped.
     pub(super) fn start(context: Arc<Context>) -> Self {
         let (waiting, jobs) = mpsc::channel(WAITING_MAX);
         let runner = Arc::new(Mutex::new(Runner::new()));
-        tokio::spawn(work(jobs, Arc::clone(&context), Arc::clone(&runner)));
+        tokio::spawn(run_batches(jobs, Arc::clone(&context), Arc::clone(&runner)));
         Self { waiting, context, runner }
     }
 
     /// Runs a job of `bytes` bytes in a batch.
     pub(super) async fn answer(&self, job: &mut Job, bytes: usize) {
         // A lone write runs in the task of its connection, which saves two wakeups.
-        if let Some(runner) = self.runner.try_lock().ok().filter(|runner| !runner.is_busy) {
-            return Box::pin(self.write_alone(job, runner)).await;
+        if let Some(runner) = self.idle_runner() {
+            return Box::pin(self.run_in_connection(job, runner)).await;
         }
-        let count = job.steps.len();
+        let step_count = job.steps.len();
         let queued_at = Instant::now();
-        // The future of `send` would hold several copies of the job.
+        // The slot is reserved apart from the send, because the future of `send` would hold several copies of
+        // the job.
         let slot = match self.waiting.try_reserve() {
             Ok(slot) => Some(slot),
             Err(_) => Box::pin(self.waiting.reserve()).await.ok(),
@@ -138,12 +160,20 @@ impl Queue {
                 return;
             }
         }
+        // The queue's task or the batch is gone, and may have committed the job before.
         let error = Error::new(ErrorKind::Other, "the node is shutting down").with_unknown_outcome(true);
-        job.replies = vec![Reply::Error(text_of(&error)); count];
+        job.replies = vec![Reply::Error(text_of(&error)); step_count];
     }
 
-    /// Runs a job as a batch. `runner` holds the next batch back, unless this one is slow.
-    async fn write_alone(&self, job: &mut Job, mut runner: MutexGuard<'_, Runner>) {
+    /// Takes the runner, unless another batch holds it or the queue is busy.
+    fn idle_runner(&self) -> Option<MutexGuard<'_, Runner>> {
+        let runner = self.runner.try_lock().ok()?;
+        if runner.is_busy { None } else { Some(runner) }
+    }
+
+    /// Runs a job as a batch of its own. `runner` holds the next batch back, until this batch ends or becomes
+    /// slow.
+    async fn run_in_connection(&self, job: &mut Job, mut runner: MutexGuard<'_, Runner>) {
         let mut running = pin!(execute(&self.context, std::slice::from_mut(job)));
         if let Some(_permit) = runner.until_slow(&mut running).await {
             drop(runner);
@@ -153,7 +183,7 @@ impl Queue {
 }
 
 /// The task of a queue: collects the waiting jobs into batches, and runs them.
-async fn work(mut jobs: mpsc::Receiver<QueuedJob>, context: Arc<Context>, runner: Arc<Mutex<Runner>>) {
+async fn run_batches(mut jobs: mpsc::Receiver<QueuedJob>, context: Arc<Context>, runner: Arc<Mutex<Runner>>) {
     // The first job of the next batch. A job that did not fit into its batch waits here.
     let mut next = None;
     loop {
@@ -163,34 +193,19 @@ async fn work(mut jobs: mpsc::Receiver<QueuedJob>, context: Arc<Context>, runner
         let Some(first) = next.take() else { return };
         let mut runner = runner.lock().await;
         if first.queued_at.elapsed() > WAIT_MAX {
-            first
-                .fail(&overloaded("the command has waited too long for earlier writes; nothing was written"));
+            let error = overloaded("the command has waited too long for earlier writes; nothing was written");
+            first.fail(&error);
             continue;
         }
         if runner.is_busy {
             gather(&jobs).await;
         }
-        let mut bytes = first.bytes;
-        let mut batch = Batch::with_capacity(1 + jobs.len());
-        batch.push(first);
-        while let Ok(waiting) = jobs.try_recv() {
-            bytes += waiting.bytes;
-            if bytes > BATCH_BYTES_MAX {
-                next = Some(waiting);
-                break;
-            }
-            // The commit counts against the rate of the token only once, and this job makes no other call.
-            if waiting.job.is_blind()
-                && let Err(error) = context.caller.may_call()
-            {
-                waiting.fail(&error);
-                continue;
-            }
-            batch.push(waiting);
-        }
+        let (batch, left_over) = fill_batch(first, &mut jobs, &context);
+        next = left_over;
         runner.is_busy = batch.jobs.len() > 1;
         let mut running = Box::pin(batch.run(Arc::clone(&context)));
         if let Some(permit) = runner.until_slow(&mut running).await {
+            // The batch is slow, and goes on in a task of its own.
             tokio::spawn(async move {
                 running.await;
                 drop(permit);
@@ -199,14 +214,44 @@ async fn work(mut jobs: mpsc::Receiver<QueuedJob>, context: Arc<Context>, runner
     }
 }
 
-/// Lets the connections send their replies, and queue the requests that have arrived. A commit costs as much processor
-/// time as many requests, so larger batches are faster.
+/// Builds a batch from `first` and the jobs that wait in the channel. If a job does not fit, the batch ends
+/// before it, and that job is returned too.
+fn fill_batch(
+    first: QueuedJob,
+    jobs: &mut mpsc::Receiver<QueuedJob>,
+    context: &Context,
+) -> (Batch, Option<QueuedJob>) {
+    let mut batch_bytes = first.bytes;
+    let mut batch = Batch::with_capacity(1 + jobs.len());
+    batch.push(first);
+    while let Ok(queued) = jobs.try_recv() {
+        batch_bytes += queued.bytes;
+        if batch_bytes > BATCH_BYTES_MAX {
+            return (batch, Some(queued));
+        }
+        // A token may have a limit on its rate of calls, and the whole commit counts as one call. A job that
+        // reads nothing makes no other call, so it is counted here.
+        if queued.job.is_blind()
+            && let Err(error) = context.caller.may_call()
+        {
+            queued.fail(&error);
+            continue;
+        }
+        batch.push(queued);
+    }
+    (batch, None)
+}
+
+/// Lets the connections send their replies, and queue the requests that have arrived. A commit costs as much
+/// processor time as many requests, so larger batches are faster.
 async fn gather<T>(jobs: &mpsc::Receiver<T>) {
     for _ in 0..GATHER_ROUNDS_MAX {
         let count_before = jobs.len();
-        // Tokio polls the sockets before it resumes this task, but resumes it before the tasks of those sockets.
+        // During the first yield Tokio polls the sockets, but it resumes this task before the tasks of those
+        // sockets. The second yield lets them run.
         tokio::task::yield_now().await;
         yield_to_ready_tasks().await;
+        // A round that has brought no job ends the wait.
         if jobs.len() == count_before {
             return;
         }
@@ -233,7 +278,7 @@ mod tests {
 
     use super::*;
 
-    /// Regression: after a single yield the batch began before the connections had read their requests.
+    /// A single yield would begin the batch before the connections have read their requests.
     #[cfg(unix)]
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn requests_that_have_arrived_join_the_batch() {
@@ -244,6 +289,7 @@ mod tests {
         const CLIENTS: usize = 8;
         let on_worker = tokio::spawn(async {
             let (waiting, jobs) = mpsc::channel(CLIENTS);
+            // Each connection is a task that queues a job when a byte arrives on its socket.
             let mut clients = Vec::new();
             for _ in 0..CLIENTS {
                 let (client, connection) = std::os::unix::net::UnixStream::pair().unwrap();
@@ -253,8 +299,12 @@ mod tests {
                 tokio::spawn(async move { waiting.send(connection.read_u8().await).await });
                 clients.push(client);
             }
+
+            // The connections begin to wait for their sockets.
             gather(&jobs).await;
             assert_eq!(jobs.len(), 0);
+
+            // All requests arrive, and one `gather` has to see them all.
             for client in &mut clients {
                 client.write_all(b"x").unwrap();
             }
@@ -273,16 +323,18 @@ mod tests {
             }
         });
         gather(&jobs).await;
+        // `gather` has returned long before the channel is full.
         assert!((1..WAITING_MAX).contains(&jobs.len()));
     }
 
     #[tokio::test]
     async fn each_batch_has_its_full_time_before_it_counts_as_slow() {
         let mut runner = Runner::new();
+        // The second round shows that the shared timer is reset.
         for _ in 0..2 {
             let begun = Instant::now();
             assert!(runner.until_slow(pending()).await.is_some());
-            assert!(begun.elapsed() >= EXCLUSIVE_TIME_MAX);
+            assert!(begun.elapsed() >= SLOW_BATCH_TIME);
         }
     }
 }

@@ -1,7 +1,15 @@
 //! `PutDraft`: the puts of one commit, and the counters on which they depend.
 //!
-//! Invariants: the commit has the last put of each key, in the place of its first. It depends on every stored counter
-//! that was read, even if the increment has failed.
+//! The fast path for SET and increments collects its writes here. A *draft* is a buffer of writes, with a
+//! record of the keys that were read. It is committed in one of two ways:
+//!
+//! | store | an increment reads with | the commit |
+//! | --- | --- | --- |
+//! | a local directory | `read_counter`, from a *direct view* | The store takes the draft itself. |
+//! | any other | a read by the caller, then `require_version` | The draft becomes a batch with conditions. |
+//!
+//! Invariants: the commit has the last put of each key, at the position of the key's first put. It depends on
+//! every stored counter that was read, even if the increment has failed.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,16 +26,19 @@ use crate::commands::checked_sum;
 use crate::refusal::Refusal;
 use crate::reply::{INTEGER_BYTES_MAX, decimal};
 
-/// The policy for a draft that becomes a batch.
-const MEMORY: Memory = Memory { unhashed_bytes_max: 1 << 20, advise: |_| {}, alignment: 1 };
+/// How a draft that becomes a batch uses memory. It looks for repeated keys after 1 MiB of writes, and needs
+/// neither huge pages nor aligned values. A direct view has its own settings.
+const BATCH_MEMORY: Memory = Memory { unhashed_bytes_max: 1 << 20, advise: |_| {}, alignment: 1 };
 
 /// A key as an increment finds it.
 pub(super) struct Counter {
+    /// The number, or the error for a value that is no integer.
     value: Result<i64, Refusal>,
     expiry: Expiry,
 }
 
 impl Counter {
+    /// A missing key counts as 0.
     pub(super) const ABSENT: Self = Self { value: Ok(0), expiry: Expiry::Never };
 
     pub(super) fn of(value: &[u8], expiry: Expiry) -> Self {
@@ -35,15 +46,19 @@ impl Counter {
     }
 }
 
+/// The writes of one commit on the fast path.
 pub(super) struct PutDraft {
     draft: Draft<Content, Expiry, NoRanges>,
-    /// One condition for each counter that was read. A batch carries these conditions instead of the draft's reads.
+    /// One condition for each counter that was read. A batch carries these conditions instead of the draft's
+    /// reads.
     conditions: Vec<Step>,
 }
 
 impl PutDraft {
+    /// An empty draft. `view` is the direct view from which it will read, if the store has one.
     pub(super) fn new(view: Option<&dyn DirectView>) -> Self {
-        Self { draft: Draft::new(view.map_or(MEMORY, DirectView::memory)), conditions: Vec::new() }
+        let memory = view.map_or(BATCH_MEMORY, DirectView::memory);
+        Self { draft: Draft::new(memory), conditions: Vec::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -62,7 +77,7 @@ impl PutDraft {
         Ok(sum)
     }
 
-    /// The counter as an earlier command of the commit has left it.
+    /// The counter as an earlier command of the commit has left it; `None` if no command has written the key.
     pub(super) fn written_counter(&mut self, key: &[u8]) -> Option<Counter> {
         match self.draft.writes.get(key)? {
             Write::Put(Value::Borrowed(value), expiry) => Some(Counter::of(value, expiry)),
@@ -71,20 +86,21 @@ impl PutDraft {
         }
     }
 
-    /// Reads a counter from the view of a directory.
+    /// Reads a counter from a direct view, and records the read, so that a change of the key is a conflict.
     pub(super) fn read_counter(&mut self, view: &dyn DirectView, key: &[u8]) -> Result<Counter> {
         self.draft.reads.add_key(key);
         let Some(value) = view.value(key)? else { return Ok(Counter::ABSENT) };
         Ok(Counter::of(&value, view.deadline(key)?.into()))
     }
 
-    /// Makes a batch depend on the commit that wrote a key, or on its absence.
-    pub(super) fn require(&mut self, key: &Bytes, version: Option<u64>) {
+    /// Adds the condition that `key` was last written by the commit `version`, or is absent if that is
+    /// `None`.
+    pub(super) fn require_version(&mut self, key: &Bytes, version: Option<u64>) {
         let expect = version.map_or(Expect::Absent, Expect::Unmodified);
         self.conditions.push(Step::When { key: key.clone(), expect });
     }
 
-    /// Commits the draft itself if it was read from a `view` of a directory, and otherwise a batch.
+    /// Commits the draft itself if it has a direct `view`, and otherwise as a batch.
     pub(super) async fn commit(
         mut self,
         keyspace: &dyn Keyspace,
@@ -100,37 +116,44 @@ impl PutDraft {
             durability: Durability::Durable,
             turn: None,
             is_exclusive: false,
+            // A long lock fails the commit at once, instead of holding it back.
             is_impatient: true,
         })?;
-        // The commit may wait for a turn, and a view keeps old versions alive.
+        // The commit may wait for another transaction, and meanwhile the view would keep old versions alive.
         drop(view);
         commit.await
     }
 
+    /// Converts the draft to a batch. Its keys and short values are slices of the draft's buffer.
     fn into_batch(mut self) -> Batch {
         let mut writes = self.draft.take_writes();
+        // This leaves only the last write of each key.
         writes.last_writes();
         let log = writes.into_log();
         let buffer = Bytes::from(log.bytes);
         let mut batch = Batch::new();
         batch.steps = self.conditions;
         batch.steps.reserve(log.entries.len());
-        for Entry { key, change } in log.entries {
+        for Entry { key: key_range, change } in log.entries {
             let (value, expiry) = match change {
+                // A short value follows its key in the buffer.
                 Change::Copied(length, expiry) => {
-                    (buffer.slice(key.end..key.end + usize::from(length)).into(), expiry)
+                    let value_range = key_range.end..key_range.end + usize::from(length);
+                    (Content::Bytes(buffer.slice(value_range)), expiry)
                 }
+                // Any other value is held outside the buffer.
                 Change::Held(value, expiry) => (*value, expiry),
                 Change::Cancelled => continue,
                 Change::SetExpiry(_) | Change::Delete => unreachable!("the draft has only puts"),
             };
-            batch.push(Step::Put { key: buffer.slice(key), value, expiry });
+            batch.push(Step::Put { key: buffer.slice(key_range), value, expiry });
         }
         batch
     }
 }
 
-/// The source of rows for a draft that reads no range.
+/// `Draft` needs a type for the rows of range reads. This draft reads no range, so the type has no values,
+/// and the methods that take `self` can never be called.
 enum NoRanges {}
 
 impl Source for NoRanges {
