@@ -328,7 +328,7 @@ pub(super) fn load(
         time,
         replayed: ReplayedHistory::new(recorded_history, history_begin),
         commit_time: Default::default(),
-        // `load_settings` decides these five.
+        // `load_settings` decides these six.
         compression: Default::default(),
         size: Default::default(),
         retention: Mutex::new(Retention::All),

@@ -161,7 +161,7 @@ impl StoreState {
             Recorded::Unreadable => Retention::All,
             _ => self.options.default_retention,
         };
-        self.retention = options.retention.unwrap_or(fallback_retention).into();
+        self.set_current_retention(options.retention.unwrap_or(fallback_retention));
         let fallback_history =
             if settings.history_bytes == Recorded::Unreadable { Some(u64::MAX) } else { None };
         self.history_bytes = options.history_bytes.or(fallback_history);
