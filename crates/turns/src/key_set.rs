@@ -1,6 +1,15 @@
 //! `KeySet`: the keys of a turn or of a write, in bounded memory.
 //!
-//! Invariant: a set has at least the keys that were added. A large set also has keys between close neighbours.
+//! A *turn* is a transaction's short lease on keys. The queue of turns compares two sets to decide whether
+//! one turn or write must wait for another.
+//!
+//! A set has a list of *spans* for each namespace. A span is a range between two *cuts*, which are positions
+//! between keys; a single key is a span too. Adding only appends to a list. `sort` then orders and merges the
+//! spans, and the searches rely on that order. If the set is too large, `sort` also joins close neighbours:
+//! `user:17` and `user:42` become one span.
+//!
+//! Invariant: a set has at least the keys that were added. A large set also has keys between close
+//! neighbours.
 
 use std::collections::BTreeMap;
 
@@ -8,23 +17,25 @@ use bytes::Bytes;
 
 use crate::span::{Cut, Span, join, merge};
 
-/// A larger set joins its closest ranges. This holds about 7,000 short keys.
+/// A set above this size joins its closest spans. The size is enough for about 7,000 short keys.
 const BYTES_MAX: usize = 1 << 20;
 
 /// Keys of any namespaces. The empty name means the main keyspace.
 #[derive(Clone, Debug, Default)]
 pub struct KeySet {
     namespaces: BTreeMap<String, Vec<Span>>,
+    /// Whether the set may have any key of any namespace. Such a set overlaps every set.
     pub(crate) is_unknown: bool,
     /// The bytes that were added since the spans were last sorted.
     added_bytes: usize,
 }
 
+/// The memory that a span takes, with its two keys.
 fn bytes_of(span: &Span) -> usize {
     size_of::<Span>() + span.start.key().len() + span.end.key().len()
 }
 
-fn common_prefix(a: &Cut, b: &Cut) -> usize {
+fn common_prefix_length(a: &Cut, b: &Cut) -> usize {
     a.key().iter().zip(b.key()).take_while(|(a, b)| a == b).count()
 }
 
@@ -69,62 +80,85 @@ impl KeySet {
         self.sort();
     }
 
+    /// The name of each namespace, with its spans.
     #[doc(hidden)]
     pub fn namespaces(&self) -> impl Iterator<Item = (&str, &[Span])> {
         self.namespaces.iter().map(|(name, spans)| (&name[..], &spans[..]))
     }
 
-    /// Whether all keys are in this namespace.
+    /// Whether `namespace` is the only namespace of the set.
     pub(crate) fn has_only(&self, namespace: &str) -> bool {
-        // The name is usually empty, and `memcmp` is slow on its dangling pointer.
-        let is_same = |(name, _): (&String, _)| name.bytes().eq(namespace.bytes());
-        self.namespaces.len() == 1 && self.namespaces.first_key_value().is_some_and(is_same)
+        // Compare byte by byte. The name is usually empty, and `==` would call `memcmp`, which is slow on the
+        // dangling pointer of an empty string.
+        let is_namespace = |(name, _): (&String, _)| name.bytes().eq(namespace.bytes());
+        self.namespaces.len() == 1 && self.namespaces.first_key_value().is_some_and(is_namespace)
     }
 
+    /// The memory that all spans take.
     pub(crate) fn bytes(&self) -> usize {
         self.namespaces.values().flatten().map(bytes_of).sum()
     }
 
-    /// Sorts and merges the spans, as `covers`, `overlaps` and `join_neighbours` require. While the set is too large,
-    /// joins the closer half of all neighbours: those whose common prefix is at least the median.
+    /// Sorts and merges the spans, as `covers`, `overlaps` and `join_neighbours` require. Then shrinks the
+    /// set to `BYTES_MAX`, as far as joining neighbours can.
     pub(crate) fn sort(&mut self) {
         self.added_bytes = 0;
         for spans in self.namespaces.values_mut() {
             merge(spans);
         }
+        // Each round joins the closer half of all neighbours.
         while self.bytes() > BYTES_MAX {
-            let pairs = self.namespaces.values().flat_map(|spans| spans.windows(2));
-            let mut prefixes = Vec::from_iter(pairs.map(|pair| common_prefix(&pair[0].end, &pair[1].start)));
-            prefixes.sort_unstable();
-            let Some(median) = prefixes.get(prefixes.len() / 2) else { break };
-            self.join_neighbours(*median);
+            let Some(median) = self.median_prefix_length() else { break };
+            self.join_neighbours(median);
         }
     }
 
-    /// Adds the keys between neighbours that have at least `prefix` bytes in common.
-    pub(crate) fn join_neighbours(&mut self, prefix: usize) {
+    /// The median length of the prefix that two neighbouring spans share. `None` if no namespace has two
+    /// spans.
+    fn median_prefix_length(&self) -> Option<usize> {
+        let pairs = self.namespaces.values().flat_map(|spans| spans.windows(2));
+        let mut lengths =
+            Vec::from_iter(pairs.map(|pair| common_prefix_length(&pair[0].end, &pair[1].start)));
+        lengths.sort_unstable();
+        lengths.get(lengths.len() / 2).copied()
+    }
+
+    /// Joins the neighbouring spans that share a prefix of at least `prefix_length_min` bytes. This adds the
+    /// keys between those spans.
+    pub(crate) fn join_neighbours(&mut self, prefix_length_min: usize) {
         for spans in self.namespaces.values_mut() {
-            join(spans, |end, start| common_prefix(end, start) >= prefix);
+            join(spans, |end, start| common_prefix_length(end, start) >= prefix_length_min);
         }
     }
 
+    /// Whether one span of this sorted set contains all of `span`.
     pub(crate) fn covers(&self, namespace: &str, span: &Span) -> bool {
-        let first = self.namespaces.get(namespace).and_then(|spans| first_after(spans, &span.start));
-        first.is_some_and(|own| own.start <= span.start && span.end <= own.end)
+        let Some(spans) = self.namespaces.get(namespace) else { return false };
+        let candidate = first_ending_after(spans, &span.start);
+        candidate.is_some_and(|candidate| candidate.start <= span.start && span.end <= candidate.end)
     }
 
+    /// Whether two sorted sets may share a key.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        let overlap = |(name, own): (&String, &Vec<Span>)| {
-            let Some(other) = other.namespaces.get(name) else { return false };
-            let (fewer, more) = if own.len() < other.len() { (own, other) } else { (other, own) };
-            fewer.iter().any(|span| first_after(more, &span.start).is_some_and(|next| next.start < span.end))
-        };
-        self.is_unknown || other.is_unknown || self.namespaces.iter().any(overlap)
+        if self.is_unknown || other.is_unknown {
+            return true;
+        }
+        self.namespaces.iter().any(|(name, spans)| {
+            other.namespaces.get(name).is_some_and(|other_spans| spans_overlap(spans, other_spans))
+        })
     }
 }
 
-/// The first span that ends after `cut`.
-fn first_after<'s>(spans: &'s [Span], cut: &Cut) -> Option<&'s Span> {
+/// Whether two sorted lists of spans overlap. Each span of the shorter list is looked up in the longer list.
+fn spans_overlap(a: &[Span], b: &[Span]) -> bool {
+    let (shorter, longer) = if a.len() < b.len() { (a, b) } else { (b, a) };
+    shorter
+        .iter()
+        .any(|span| first_ending_after(longer, &span.start).is_some_and(|next| next.start < span.end))
+}
+
+/// The first of the sorted `spans` that ends after `cut`.
+fn first_ending_after<'s>(spans: &'s [Span], cut: &Cut) -> Option<&'s Span> {
     spans.get(spans.partition_point(|span| span.end <= *cut))
 }
 
@@ -132,6 +166,7 @@ fn first_after<'s>(spans: &'s [Span], cut: &Cut) -> Option<&'s Span> {
 pub(crate) mod tests {
     use super::*;
 
+    /// A sorted set of single keys in one namespace.
     pub(crate) fn keys(namespace: &str, keys: impl IntoIterator<Item: ToString>) -> KeySet {
         let mut set = KeySet::default();
         for key in keys {
@@ -148,17 +183,26 @@ pub(crate) mod tests {
             turn.add("n", span);
         }
         turn.sort();
+
         let overlaps = |key| turn.overlaps(&keys("n", [key]));
         assert_eq!(["a", "b", "bz", "c", "zz"].map(overlaps), [false, true, true, false, true]);
+
+        // Keys of other namespaces do not overlap.
         assert!(!turn.overlaps(&keys("", ["b"])) && !turn.overlaps(&keys("o", [""])));
+
+        // Different single keys do not overlap, even if they are adjacent, like "a" and "a\0".
         assert!(!keys("", ["a", "c"]).overlaps(&keys("", ["b", "d", "a\0"])));
+
+        // The set ends before "c".
         assert!(turn.covers("n", &Cut::span(&("b".."c"))) && !turn.covers("n", &Cut::span(&("b"..="c"))));
     }
 
     #[test]
     fn f24_a_large_set_keeps_its_keys_and_leaves_other_prefixes_out() {
+        // About four times as many keys as fit: "a:0", "z:1", "a:2" and so on.
         let names = || (0..30_000).map(|number| format!("{}:{number}", ["a", "z"][number % 2]));
         let set = keys("", names());
+
         assert!(set.bytes() <= BYTES_MAX);
         assert!(names().all(|key| set.covers("", &Cut::around(key.into()))));
         assert!(!set.overlaps(&keys("", ["m:1"])));

@@ -1,18 +1,24 @@
-//! `Lease`: the link between an exclusive transaction and the queue that has its lock.
+//! `Lease`: the link between an exclusive transaction and the queue that has granted its lock.
 //!
-//! The holder marks its calls, and the queue marks the loss of the lock. If the queue is in another process,
-//! [`Renewals`] carry both marks.
+//! An exclusive transaction, the *holder*, keeps its lock for as long as it makes calls. The two sides share
+//! a lease:
 //!
-//! Each call changes a counter in the lease, which the queue's timer reads. The length of the turn is the
-//! time for which the holder may be idle. No write overtakes it. A client sends a renewal every 500 ms on a
-//! stream of its own, and a member every 100 ms. Each says whether there was a call, and its answer says
-//! whether the lock holds. A call after a pause of the whole length waits for that answer.
+//! 1. Each call of the holder changes a counter in the lease.
+//! 2. The queue's timer reads that counter through an [`Observer`], and so measures how long the holder has
+//!    been idle. The holder may be idle for the *length* that it has asked for.
+//! 3. If the queue takes the lock away, it marks the lease as lost. The holder's next call sees the mark.
 //!
-//! The lease also records the thread and the Tokio task of the last call. A write of that caller to a locked
-//! namespace could wait in a circle. It waits before the queue, and fails when these transactions have been
-//! idle for 30 s.
+//! If the queue is in another process, the holder's process sends it [`Renewals`]. A client sends one every
+//! 500 ms, and a process that shares a directory every 100 ms. Each renewal says whether the holder has made
+//! a call, and its answer says whether the lock still holds. After a pause of the whole length the lock may
+//! be gone, so the next call waits for such an answer.
 //!
-//! Invariant: a lease only informs. The fence of the commit decides whether the lock has held.
+//! The lease can also record the thread and the Tokio task of the last call. If that caller writes to a
+//! locked namespace outside its transaction, it could wait for itself. `pentad-any` uses the record to detect
+//! this, and fails the write when the transactions involved have been idle for 30 s.
+//!
+//! Invariant: a lease only informs. The *fence*, a condition in the holder's commit, decides whether the lock
+//! has held.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -24,24 +30,34 @@ use std::time::{Duration, Instant};
 use crate::queue::lock;
 use crate::thread::thread_number;
 
-/// A call counts as activity for this long. Its future may never be polled again.
+/// A running call counts as activity for at most this long, because its future may never be polled again.
 const CALL_TIME_MAX: Duration = Duration::from_secs(600);
+/// The task number of a caller that runs outside of any task.
+const NO_TASK: u64 = 0;
 
-/// The marks of one lock.
+/// The state of one lock that its holder and its queue share.
 #[derive(Debug, Default)]
 pub struct Lease {
+    /// The name of the holder, for warnings.
     holder: OnceLock<String>,
-    /// Gives the holder its name when somebody asks.
+    /// The thread that has asked for the lock. If `holder` is not set, it is named after this thread on first
+    /// use.
     first_thread: Option<Thread>,
     /// Changes with each call. Observers compare it, so a call reads no clock.
     calls: AtomicU64,
+    /// The number of [`Call`] guards that exist.
     running_calls: AtomicUsize,
-    /// The thread and the task of the last call.
+    /// The thread of the last call. Recorded only after [`Lease::track_callers`].
     thread: AtomicU64,
+    /// The task of the last call. Recorded together with `thread`.
     task: AtomicU64,
+    /// Returns the number of the calling task.
     current_task: OnceLock<fn() -> u64>,
+    /// Whether the store has promised to keep the lock while the holder is active.
     is_honoured: AtomicBool,
+    /// Whether the lock is gone.
     is_lost: AtomicBool,
+    /// Whether the transaction or its store has ended.
     is_ended: AtomicBool,
     /// Set if the queue is in another process.
     confirmation: OnceLock<Mutex<Confirmation>>,
@@ -49,24 +65,27 @@ pub struct Lease {
     pub(crate) warnings: AtomicU64,
 }
 
+/// What the holder knows from the last answer of a queue in another process.
 #[derive(Debug)]
 struct Confirmation {
     /// The queue does not take the holder for idle before this time.
     until: Instant,
+    /// The calls that came after `until`, and wait for the next answer.
     wakers: Vec<Waker>,
 }
 
 impl Lease {
-    /// A lease without a lock yet.
+    /// A lease without a lock yet. `holder` names the transaction in warnings.
     pub fn new(holder: String) -> Arc<Self> {
         Arc::new(Self { holder: holder.into(), ..Self::default() })
     }
 
+    /// A lease whose holder is named after the calling thread.
     pub(crate) fn of_this_thread() -> Arc<Self> {
         Arc::new(Self { first_thread: Some(std::thread::current()), ..Self::default() })
     }
 
-    /// Names the holder in the log.
+    /// The name of the holder, for the log.
     pub fn holder(&self) -> &str {
         let name = |thread: &Thread| {
             format!("thread {} of process {}", thread.name().unwrap_or("<unnamed>"), std::process::id())
@@ -77,6 +96,7 @@ impl Lease {
     /// Marks a call of the holder.
     #[inline]
     pub fn touch(&self) {
+        // A plain load and store suffice, because observers only look for a change, not for an exact count.
         self.calls.store(self.calls.load(Relaxed).wrapping_add(1), Relaxed);
         if let Some(current_task) = self.current_task.get() {
             self.thread.store(thread_number(), Relaxed);
@@ -84,7 +104,8 @@ impl Lease {
         }
     }
 
-    /// Keeps the holder active until the result is dropped.
+    /// Marks a call that may take long. The holder counts as active until the result is dropped, for at most
+    /// ten minutes after its last mark.
     pub fn begin_call(self: &Arc<Self>) -> Call {
         self.running_calls.fetch_add(1, Relaxed);
         self.touch();
@@ -97,30 +118,37 @@ impl Lease {
         self.touch();
     }
 
-    /// Whether a wait of the caller would stop the thread or the task that has made the last call.
+    /// Whether a wait of the caller would stop the thread or the task that has made the holder's last call.
+    /// `blocks_thread` says whether the wait blocks the whole thread, and not only the current task.
     pub fn is_of_caller(&self, blocks_thread: bool) -> bool {
-        let task = self.current_task.get().map_or(0, |current_task| current_task());
+        let task = self.current_task.get().map_or(NO_TASK, |current_task| current_task());
         let is_same_task = self.task.load(Relaxed) == task;
         let is_same_thread = self.thread.load(Relaxed) == thread_number();
-        if is_same_thread { is_same_task || blocks_thread } else { is_same_task && task != 0 }
+        if is_same_thread {
+            is_same_task || blocks_thread
+        } else {
+            // A task can move to another thread. Two threads without a task are different callers.
+            is_same_task && task != NO_TASK
+        }
     }
 
-    /// Says that the place keeps the lock of an active holder. An older place grants a turn of a fixed length.
+    /// Records that the store keeps the lock for as long as the holder is active. An older version of the
+    /// store does not: it grants the lock for a fixed time.
     pub fn honour(&self) {
         self.is_honoured.store(true, SeqCst);
     }
 
-    /// Whether the place keeps the lock of an active holder; see [`Lease::honour`].
+    /// Whether the store keeps the lock of an active holder; see [`Lease::honour`].
     pub fn is_honoured(&self) -> bool {
         self.is_honoured.load(SeqCst)
     }
 
-    /// Marks the lock as lost. A queue calls this under its mutex, so it wakes nobody.
+    /// Marks the lock as lost. This wakes nobody, because a queue calls it under its mutex.
     pub(crate) fn lose(&self) {
         self.is_lost.store(true, SeqCst);
     }
 
-    /// Says that the transaction or its store has ended. Its open ranges no longer depend on the lock.
+    /// Records that the transaction or its store has ended. Its open ranges no longer depend on the lock.
     pub fn end(&self) {
         self.is_ended.store(true, SeqCst);
     }
@@ -136,15 +164,19 @@ impl Lease {
         self.is_lost.load(SeqCst) || self.is_ended.load(SeqCst)
     }
 
-    /// Whether the holder may go on. After a long pause, this asks for a renewal and waits for it.
+    /// Whether the holder may go on. If the queue is in another process and its last confirmation has run
+    /// out, this is pending until a renewal has been answered.
     #[inline]
     pub fn poll_held(&self, context: &Context<'_>) -> Poll<bool> {
         if let Some(confirmation) = self.confirmation.get() {
             let mut confirmation = lock(confirmation);
-            if !self.is_over() && Instant::now() >= confirmation.until {
-                if !confirmation.wakers.iter().any(|waker| waker.will_wake(context.waker())) {
+            let needs_renewal = !self.is_over() && Instant::now() >= confirmation.until;
+            if needs_renewal {
+                let is_registered = confirmation.wakers.iter().any(|waker| waker.will_wake(context.waker()));
+                if !is_registered {
                     confirmation.wakers.push(context.waker().clone());
                 }
+                // Only a renewal that reports a call extends the confirmation.
                 self.touch();
                 return Poll::Pending;
             }
@@ -159,16 +191,16 @@ impl Lease {
 
     /// Lets the holder go on until this time, and wakes the calls that wait for a renewal.
     fn confirm(&self, until: Instant) {
-        let fresh = || Confirmation { until, wakers: Vec::new() };
-        let confirmation = self.confirmation.get_or_init(|| Mutex::new(fresh()));
-        let previous = std::mem::replace(&mut *lock(confirmation), fresh());
+        let new_confirmation = || Confirmation { until, wakers: Vec::new() };
+        let confirmation = self.confirmation.get_or_init(|| Mutex::new(new_confirmation()));
+        let previous = std::mem::replace(&mut *lock(confirmation), new_confirmation());
         for waker in previous.wakers {
             waker.wake();
         }
     }
 }
 
-/// A running call of a holder.
+/// A running call of a holder; see [`Lease::begin_call`].
 #[derive(Debug)]
 pub struct Call(Arc<Lease>);
 
@@ -183,13 +215,16 @@ impl Drop for Call {
 #[derive(Debug)]
 pub struct Observer {
     lease: Arc<Lease>,
+    /// The lease's counter of calls when the observer last read it.
     calls: u64,
+    /// When the observer last saw that counter change.
     called_at: Instant,
+    /// When the observer last saw the counter change, or saw a running call.
     active_at: Instant,
 }
 
 impl Observer {
-    /// Counts from `now` on.
+    /// An observer that counts the idle time from `now` on.
     pub fn new(lease: &Arc<Lease>, now: Instant) -> Self {
         Self { lease: Arc::clone(lease), calls: lease.calls.load(Relaxed), called_at: now, active_at: now }
     }
@@ -199,7 +234,8 @@ impl Observer {
         &self.lease
     }
 
-    /// How long the holder has been idle. Zero if the holder was active since the previous call.
+    /// How long the holder has been idle. Zero if the holder has been active since this method was last
+    /// called.
     pub fn idle_time(&mut self, now: Instant) -> Duration {
         let calls = self.lease.calls.load(Relaxed);
         if calls != self.calls {
@@ -213,13 +249,19 @@ impl Observer {
     }
 }
 
-/// The holder's side of a lock in another process. If it is dropped after its start, the lock counts as lost.
+/// The holder's side of a lock whose queue is in another process.
+///
+/// The owner calls [`Renewals::confirm`] when the lock is granted. For each renewal it then calls
+/// [`Renewals::begin`], sends the request, and calls [`Renewals::confirm`] if the lock still holds. If this
+/// value is dropped after the first confirmation, the lock counts as lost.
 #[derive(Debug)]
 pub struct Renewals {
     observer: Observer,
+    /// How long the queue lets the holder be idle.
     length: Duration,
-    /// When the current request began, if it reports a call of the holder.
+    /// When the current request began. `None` if it reports no call of the holder, or has been confirmed.
     sent_at: Option<Instant>,
+    /// The queue does not take the holder for idle before this time. `None` until the lock is granted.
     confirmed_until: Option<Instant>,
 }
 
@@ -233,20 +275,27 @@ impl Renewals {
     /// Begins a renewal. Returns whether the holder has made a call that the queue does not know of.
     pub fn begin(&mut self) -> bool {
         let now = Instant::now();
-        let is_active = self.observer.idle_time(now).is_zero() || self.sent_at.is_some();
+        let has_new_call = self.observer.idle_time(now).is_zero();
+        // The previous report may not have arrived, so this renewal repeats it.
+        let has_unconfirmed_call = self.sent_at.is_some();
+        let is_active = has_new_call || has_unconfirmed_call;
         self.sent_at = is_active.then_some(now);
         is_active
     }
 
     /// Records that the queue has granted the lock, or still has it.
     pub fn confirm(&mut self) {
+        // A renewal that reports no call does not restart the idle time in the queue.
         let Some(sent_at) = self.sent_at.take() else { return };
-        self.confirmed_until = Some(sent_at + self.length);
+        // The queue counts from the arrival of the request, so counting from its start is on the safe side.
+        let until = sent_at + self.length;
+        self.confirmed_until = Some(until);
         self.observer.lease.honour();
-        self.observer.lease.confirm(sent_at + self.length);
+        self.observer.lease.confirm(until);
     }
 
-    /// Whether the queue cannot have taken the holder for idle yet.
+    /// Whether the last confirmation still lasts, so that the queue cannot have taken the holder for idle
+    /// yet.
     pub fn is_confirmed(&self) -> bool {
         self.confirmed_until.is_some_and(|until| Instant::now() < until)
     }

@@ -1,12 +1,23 @@
-//! `Queue`: the turns of one store, and the writes that pass them.
+//! `Queue`: grants the turns of one store, and holds back other writes to their keys.
 //!
-//! The queue is *active* from a turn until shortly after the last one. Invariants: while it is not active, a write
-//! takes no lock, and nobody computes its keys. While it is, a timer runs, so no wait depends on the holder of a turn.
+//! A *turn* is a short lease on keys. A transaction asks for one after a conflict, and an *exclusive*
+//! transaction asks for one on whole namespaces before it begins. Turns and writes use the queue alike:
+//!
+//! 1. [`Queue::turn`] or [`Queue::write`] adds an entry to the queue, and returns its [`Ticket`].
+//! 2. The caller waits until the ticket is ready, and then runs its transaction or its write.
+//! 3. Dropping the ticket removes the entry, and wakes the entries that may go on.
+//!
+//! This file has the locking and the fast paths. The module `rules` decides who waits for whom. A turn is
+//! *intact* as long as no other write to its keys has been in flight since it began to run.
+//!
+//! The queue is *active* from the first turn until half a second after the last one. A write that begins
+//! while the queue is not active is *unlisted*: it only raises a counter, and lowers that counter when it
+//! ends. When the queue becomes active, one entry with unknown keys stands for all unlisted writes.
 //!
 //! The queue holds 65,536 turns with 256 MiB of keys; further transactions run without one.
 //!
-//! The queue stays active for half a second after the last turn. A write that begins while the queue is not
-//! active is *unlisted*: it only raises a counter, and lowers that counter when it ends.
+//! Invariants: while the queue is not active, a write takes no lock, and nobody computes its keys. While it
+//! is active, a timer runs, so no wait depends on the holder of a turn.
 
 mod index;
 mod rules;
@@ -28,20 +39,26 @@ use self::rules::{AddedWrite, Rules};
 use crate::key_set::KeySet;
 use crate::retries::Claim;
 
-/// A sequence that no commit has. A *fence* is the condition that this commit has written some key.
+/// A sequence that no commit has. A *fence* is the condition that the commit with this sequence has written
+/// some key, so a fence never holds.
 ///
-/// A commit under a lock has a fence in place of its conditions on keys that may expire. The store removes the
-/// fence if [`Ticket::lifts_fence`] says so. In every other case, and in an older store, the commit is a conflict.
+/// A commit under a lock has a fence in place of its conditions on keys that may expire. The store removes
+/// the fence if [`Ticket::lifts_fence`] says so. In every other case, and in an older store, the commit is a
+/// conflict.
 pub const FENCE: u64 = u64::from_be_bytes(*b"\xff\xff\xfffence");
 
 /// The message for a write that was [turned away](Ticket::is_turned_away). Clients of all versions recognise it by this
 /// text, so it must not change.
 pub const TURNED_AWAY: &str = "an exclusive transaction has locked the namespace; nothing was written";
 
-/// How long a queue that becomes active waits for its unlisted writes. They may have other keys, so the time is short.
+/// How long the turns of a queue that becomes active wait for its unlisted writes. Those writes may well be
+/// to unrelated keys, so the time is short.
 const UNLISTED_TIME_MAX: Duration = Duration::from_millis(100);
-/// The queue stays active for this many ticks without a turn. So a transaction loses to unlisted writes only once.
+/// The queue stays active for this many ticks without a turn. So a transaction that loses to an unlisted
+/// write meets no new unlisted writes in its next run.
 const IDLE_TICKS_MAX: u32 = 50;
+/// How long `Ticket::wait_unless` sleeps before it checks for an interruption.
+const INTERRUPT_CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// The turns of one store. Clones share them.
 #[derive(Clone, Debug)]
@@ -50,32 +67,37 @@ pub struct Queue(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// A write raises `unlisted` and then reads `is_active`, and a turn does the reverse. So one sees the other.
+    /// A write raises `unlisted` and then reads `is_active`. A turn sets `is_active` and then reads
+    /// `unlisted`. So at least one of the two notices the other.
     is_active: AtomicBool,
-    /// The writes in flight that began while the queue was not active.
+    /// The number of unlisted writes in flight.
     unlisted: AtomicUsize,
     /// A counter with a random start. Its hashes are the ids of the turns.
     id_source: AtomicU64,
+    /// Runs a timer in the background, and returns whether it could.
     start_timer: fn(Timer) -> bool,
 }
 
 #[derive(Debug)]
 struct State {
     rules: Rules,
+    /// The lock of an exclusive transaction that is alone in the queue. As a fast path, it is kept outside of
+    /// `rules` until some call needs the full rules and *inflates* it.
     thin: Option<ThinLock>,
-    /// One write with unknown keys stands for all unlisted writes.
+    /// The number of the entry that stands for all unlisted writes.
     unlisted_entry: Option<u64>,
+    /// The ticks of the timer since the queue last had a turn.
     idle_ticks: u32,
     is_closed: bool,
 }
 
-/// No change under the locks of this crate can panic halfway.
+/// Locks a mutex and ignores poisoning. No change under the locks of this crate can panic halfway.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl State {
-    /// The rules, with any thin lock in their tables.
+    /// Moves the thin lock, if there is one, into the rules, and returns the rules.
     fn inflated(&mut self) -> &mut Rules {
         if let Some(thin) = self.thin.take() {
             self.rules.inflate(thin);
@@ -90,11 +112,13 @@ impl Shared {
         self.change_locked(lock(&self.state), change)
     }
 
+    /// Does the work of `change` for a caller that has locked the state already.
     fn change_locked<T>(&self, mut state: MutexGuard<'_, State>, change: impl FnOnce(&mut State) -> T) -> T {
         state.inflated();
         let result = change(&mut state);
         self.update_unlisted_entry(&mut state);
         let wakers = state.rules.settle();
+        // Wakers run foreign code, so they are called without the lock.
         drop(state);
         for waker in wakers {
             waker.wake();
@@ -110,19 +134,19 @@ impl Shared {
         }
     }
 
-    /// Makes the queue active, or keeps it so. `None` if the timer did not start.
-    fn activate(self: &Arc<Self>, state: &mut State) -> Option<()> {
+    /// Makes the queue active, or keeps it so. Returns `false` if the timer did not start.
+    fn activate(self: &Arc<Self>, state: &mut State) -> bool {
         state.idle_ticks = 0;
         if !self.is_active.load(SeqCst) {
             let has_started = (self.start_timer)(Timer(Arc::clone(self)));
             if !has_started {
-                return None;
+                return false;
             }
             self.is_active.store(true, SeqCst);
             let keys = Keys::new(KeySet::unknown());
             state.unlisted_entry = Some(state.rules.add_running_write(keys, UNLISTED_TIME_MAX));
         }
-        Some(())
+        true
     }
 }
 
@@ -134,8 +158,9 @@ impl Timer {
     /// The pause between two ticks.
     pub const PERIOD: Duration = Duration::from_millis(10);
 
-    /// Returns whether the queue needs another tick.
+    /// Applies the time limits once. Returns whether the queue is still active, and so needs another tick.
     pub fn tick(&self) -> bool {
+        // There are two changes, so that the warnings are reported without the lock.
         let warnings = self.0.change(|state| state.rules.check_holders());
         for warning in warnings {
             crate::warnings::warn("pentad_turns", &warning);
@@ -150,6 +175,7 @@ impl Timer {
         })
     }
 
+    /// Ticks on a new thread until the queue is no longer active. Returns whether the thread has started.
     fn start_thread(self) -> bool {
         let run = move || {
             while self.tick() {
@@ -167,8 +193,8 @@ impl Default for Queue {
 }
 
 impl Queue {
-    /// A queue on another clock. `start_timer` runs a timer in the background, and returns whether it could.
-    /// A `seed` decides the ids of the turns.
+    /// A queue on the clock `now`. `start_timer` runs a timer in the background, and returns whether it
+    /// could. A `seed` decides the ids of the turns; without one they are random.
     #[doc(hidden)]
     pub fn with_clock(now: fn() -> Instant, start_timer: fn(Timer) -> bool, seed: Option<u64>) -> Self {
         let state = State {
@@ -190,46 +216,61 @@ impl Queue {
     /// Queues a turn. `None` if the queue is full or closed, or the system refuses a thread. The transaction then
     /// runs without a turn.
     pub fn turn(&self, claim: &Claim) -> Option<Ticket> {
-        let id = BuildHasherDefault::<DefaultHasher>::new().hash_one(self.0.id_source.fetch_add(1, SeqCst));
+        let count = self.0.id_source.fetch_add(1, SeqCst);
+        let id = BuildHasherDefault::<DefaultHasher>::new().hash_one(count);
         self.turn_with_id(claim, id)
     }
 
     /// Queues a turn that keeps its id from an earlier queue. `None` in the same cases as [`Queue::turn`].
     #[doc(hidden)]
     pub fn turn_with_id(&self, claim: &Claim, id: u64) -> Option<Ticket> {
-        if claim.is_exclusive() {
-            let state = &mut *lock(&self.0.state);
-            if self.0.is_active.load(SeqCst)
-                && !state.is_closed
-                && state.thin.is_none()
-                && let Some(thin) = state.rules.thin_lock(id, claim)
-            {
-                state.idle_ticks = 0;
-                let number = thin.number;
-                state.thin = Some(thin);
-                return Some(self.ticket(Position::Turn { number, id }));
-            }
+        if claim.is_exclusive()
+            && let Some(ticket) = self.try_thin_lock(claim, id)
+        {
+            return Some(ticket);
         }
         let keys = Keys::new(claim.keys().clone());
         let number = self.0.change(|state| {
             if state.is_closed {
                 return None;
             }
-            self.0.activate(state)?;
+            let is_active = self.0.activate(state);
+            if !is_active {
+                return None;
+            }
             state.rules.add_turn(id, keys, claim)
         })?;
         Some(self.ticket(Position::Turn { number, id }))
     }
 
-    /// Queues a write of `keys`. The caller keeps the ticket until the write is visible or has failed.
+    /// The fast path for an exclusive claim. `None` unless the queue is active and empty, and the claim suits
+    /// a thin lock.
+    fn try_thin_lock(&self, claim: &Claim, id: u64) -> Option<Ticket> {
+        let mut state = lock(&self.0.state);
+        // Only an active queue has a timer, and has accounted for its unlisted writes.
+        let is_in_service = self.0.is_active.load(SeqCst) && !state.is_closed;
+        if !is_in_service || state.thin.is_some() {
+            return None;
+        }
+        let thin = state.rules.thin_lock(id, claim)?;
+        state.idle_ticks = 0;
+        let number = thin.number;
+        state.thin = Some(thin);
+        Some(self.ticket(Position::Turn { number, id }))
+    }
+
+    /// Queues a write of `keys`. The caller keeps the ticket until the write is visible or has failed. `keys`
+    /// is called only if the queue is active.
     ///
-    /// The write does not wait for its own `turn`. It ends that turn if it changes a key of it, has a fence, or has
-    /// to wait for another turn.
+    /// `turn` is the id of the writer's own turn, for which the write does not wait. The write ends that turn
+    /// if it changes one of the turn's keys, has a [fence](FENCE), or has to wait for another turn.
     #[inline]
     pub fn write(&self, turn: Option<u64>, has_fence: bool, keys: impl FnOnce() -> KeySet) -> Ticket {
         if !self.0.is_active.load(SeqCst) {
             self.0.unlisted.fetch_add(1, SeqCst);
             let ticket = self.ticket(Position::Unlisted);
+            // A turn may have activated the queue without seeing the raised counter. In that case the ticket
+            // is dropped, which lowers the counter, and the write is listed after all.
             if !self.0.is_active.load(SeqCst) {
                 return ticket;
             }
@@ -237,8 +278,8 @@ impl Queue {
         self.list_write(turn, has_fence, keys())
     }
 
-    /// Queues a commit within the keys of its exclusive `turn`, faster than [`Queue::write`]. `None` unless that turn is
-    /// alone in the queue.
+    /// Queues a commit within the keys of its exclusive `turn`, faster than [`Queue::write`]. `None` unless
+    /// that turn is alone in the queue; the caller then uses [`Queue::write`].
     #[doc(hidden)]
     pub fn commit_alone(&self, turn: u64, has_fence: bool) -> Option<Ticket> {
         let mut state = lock(&self.0.state);
@@ -247,6 +288,7 @@ impl Queue {
         Some(self.ticket(Position::Write { number, lifts_fence: has_fence }))
     }
 
+    /// Adds a write with its keys to an active queue.
     fn list_write(&self, turn: Option<u64>, has_fence: bool, keys: KeySet) -> Ticket {
         let keys = Keys::new(keys);
         let AddedWrite { number, lifts_fence } =
@@ -289,6 +331,7 @@ pub struct Ticket {
     position: Position,
 }
 
+/// What a ticket stands for. `number` identifies its entry in the rules.
 #[derive(Clone, Copy, Debug)]
 enum Position {
     Turn { number: u64, id: u64 },
@@ -296,6 +339,7 @@ enum Position {
     Unlisted,
 }
 
+/// A waker that unparks a blocked thread.
 struct Unpark(Thread);
 
 impl Wake for Unpark {
@@ -305,27 +349,31 @@ impl Wake for Unpark {
 }
 
 impl Ticket {
-    /// The id by which a write names this turn. It is random.
+    /// The random id by which a write names this turn. The ticket of a write returns 0.
     pub fn id(&self) -> u64 {
         if let Position::Turn { id, .. } = self.position { id } else { 0 }
     }
 
-    /// Whether this write has a fence, and no other write has changed a key of its turn since that began.
+    /// Whether the store may remove this write's [fence](FENCE): the write has one, and no other write has
+    /// changed a key of its turn since that turn began.
     #[inline]
     pub fn lifts_fence(&self) -> bool {
         matches!(self.position, Position::Write { lifts_fence: true, .. })
     }
 
     /// Ready when the write may go on, or the turn has begun or is over. Only the last waker is kept.
-    /// If no poll follows a wake, later tickets go first.
+    ///
+    /// If the caller does not poll soon after a wake, later tickets go first.
     #[inline]
     pub fn poll(&self, context: &Context<'_>) -> Poll<()> {
         let (Position::Turn { number, .. } | Position::Write { number, .. }) = self.position else {
+            // An unlisted write never waits.
             return Poll::Ready(());
         };
         // The waker is cloned and the previous one dropped without the lock, because both run foreign code.
         let mut waker = Some(context.waker().clone());
         let mut state = lock(&self.shared.state);
+        // A thin lock is alone in the queue, so neither its turn nor its commit has to wait.
         if let State { thin: Some(thin), rules, .. } = &mut *state
             && (thin.number == number || thin.has_commit(number))
         {
@@ -357,8 +405,8 @@ impl Ticket {
         }
     }
 
-    /// Blocks until [`Ticket::poll`] is ready, and returns `true`. Returns `false` once `is_interrupted` says so, which
-    /// is asked about twice per second.
+    /// Blocks until [`Ticket::poll`] is ready, and returns `true`. Calls `is_interrupted` about twice per
+    /// second, and gives up with `false` if that function returns `true`.
     #[doc(hidden)]
     #[inline]
     pub fn wait_unless(&self, is_interrupted: fn() -> bool) -> bool {
@@ -369,7 +417,7 @@ impl Ticket {
                 if has_parked && is_interrupted() {
                     return false;
                 }
-                thread::park_timeout(Duration::from_millis(500));
+                thread::park_timeout(INTERRUPT_CHECK_PERIOD);
                 has_parked = true;
             }
         }
@@ -436,7 +484,9 @@ impl Drop for Ticket {
             }),
             Position::Write { number, .. } => {
                 let mut state = lock(&shared.state);
-                if state.thin.take_if(|thin| thin.has_commit(number)).is_none() {
+                // The commit of a thin lock ends that lock. Neither of them is in the rules.
+                let ended_thin_lock = state.thin.take_if(|thin| thin.has_commit(number)).is_some();
+                if !ended_thin_lock {
                     shared.change_locked(state, |state| {
                         state.rules.turned_away.remove(&number);
                         state.rules.remove(number);
@@ -446,7 +496,7 @@ impl Drop for Ticket {
             Position::Unlisted => {
                 let is_last = shared.unlisted.fetch_sub(1, SeqCst) == 1;
                 if is_last && shared.is_active.load(SeqCst) {
-                    // Each change updates the entry of the unlisted writes.
+                    // Even an empty change removes the entry that stands for the unlisted writes.
                     shared.change(|_| ());
                 }
             }

@@ -1,12 +1,25 @@
-//! `Retries`: the turn that a transaction asks for after each conflict.
+//! `Retries` and `Claim`: the turn that a transaction asks for after each conflict.
 //!
-//! | run | its turn |
-//! | --- | --- |
-//! | 1 | none |
-//! | 2 | the keys of the first run; in a directory only those that it read |
-//! | 3 | also the unread rest of its ranges; the turn is a lock |
-//! | 5, 7, … | no lock, because a stalled write keeps every lock on its keys from being intact |
-//! | 6 | also the keys between those keys, because each run seems to use others |
+//! A *turn* is a short lease on keys, during which other writes to those keys wait. A *claim* is the request
+//! for a turn. `transact` keeps one [`Retries`] for all *runs* (attempts) of a transaction:
+//!
+//! 1. It runs the transaction, calls [`Retries::begin_commit`], and commits.
+//! 2. After a conflict it calls [`Retries::lose`], which makes the next claim.
+//! 3. It waits for the turn of [`Retries::claim`], calls [`Retries::begin_run`], and starts over.
+//!
+//! Each claim has the keys of the earlier claims, and those of the run that was just lost. Some turns are
+//! *locks*: the commit then relies on the turn in place of its conditions on keys that may expire, and fails
+//! unless the turn has kept all other writes away.
+//!
+//! | run | keys of its turn | lock |
+//! | --- | --- | --- |
+//! | 1 | no turn | |
+//! | 2 | the keys of the first run; in a directory only those that it read | no |
+//! | 3, 4 | also the unread rest of its ranges | yes |
+//! | 5 | likewise | no |
+//! | 6 and later | also the keys between those keys, because each run seems to use others | in even runs |
+//!
+//! Odd runs from the fifth on take no lock, because a stalled write would fail every lock on its keys.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -16,15 +29,18 @@ use crate::key_set::KeySet;
 use crate::lease::Lease;
 use crate::span::Span;
 
+/// A transaction fails after this many conflicts.
 const RUNS_MAX: u32 = 100;
+/// The first run whose turn is a lock, and has whole ranges.
 const FIRST_LOCKED_RUN: u32 = 3;
+/// The first run whose turn has the keys between the transaction's keys.
 const FIRST_JOINED_RUN: u32 = 6;
 /// A turn lasts this many times as long as the lost run, within the limits below.
 const LENGTH_FACTOR: u32 = 3;
 const LENGTH_MIN: Duration = Duration::from_secs(1);
 const LENGTH_MAX: Duration = Duration::from_secs(60);
-/// A transaction that has outlasted this many turns gets no more. It is too slow for its place, or it waits for a
-/// write that its own turn holds back.
+/// A transaction that has outlasted this many turns gets no more. It is too slow for its store, or it waits
+/// for a write that its own turn holds back.
 const OVERRUNS_MAX: u32 = 4;
 
 /// A request for a turn.
@@ -33,16 +49,17 @@ pub struct Claim {
     keys: Arc<KeySet>,
     length: Duration,
     is_lock: bool,
-    /// Only an exclusive transaction has a lease.
+    /// Tells the queue whether the transaction is active. Only an exclusive transaction has a lease.
     lease: Option<Arc<Lease>>,
+    /// Whether the turn leaves the queue, and does not wait, behind a long exclusive transaction.
     is_impatient: bool,
 }
 
 impl Claim {
-    /// The longest turn that a server grants. A write with the default deadline outlasts it.
+    /// The longest turn that a server grants. A write with the default deadline can wait longer than that.
     pub const SERVED_LENGTH_MAX: Duration = Duration::from_secs(7);
 
-    /// A claim on `keys`. Its length is at least a second, and at most a minute.
+    /// A claim on `keys`. `length` is clamped to between a second and a minute.
     pub fn new(mut keys: KeySet, length: Duration, is_lock: bool) -> Self {
         keys.sort();
         Self {
@@ -57,27 +74,8 @@ impl Claim {
     /// The claim of an exclusive transaction: a lock on whole namespaces, for as long as its holder is active.
     #[doc(hidden)]
     pub fn exclusive<'n>(namespaces: impl IntoIterator<Item = &'n str>) -> Self {
-        thread_local! {
-            /// A thread usually locks the same namespace again.
-            static LAST_KEYS: Cell<Option<Arc<KeySet>>> = const { Cell::new(None) };
-        }
-        let mut namespaces = namespaces.into_iter().peekable();
-        let first = namespaces.next();
-        let is_same =
-            |keys: &Arc<KeySet>| namespaces.peek().is_none() && first.is_some_and(|name| keys.has_only(name));
-        let last_keys = LAST_KEYS.try_with(Cell::take).ok().flatten();
-        let keys = last_keys.filter(is_same).unwrap_or_else(|| {
-            let mut keys = KeySet::default();
-            for name in first.into_iter().chain(namespaces) {
-                keys.add_namespace(name);
-            }
-            keys.sort();
-            Arc::new(keys)
-        });
-        // A thread that is ending keeps nothing.
-        LAST_KEYS.try_with(|last| last.set(Some(Arc::clone(&keys)))).ok();
         Self {
-            keys,
+            keys: keys_of_namespaces(namespaces),
             length: LENGTH_MAX,
             is_lock: true,
             lease: Some(Lease::of_this_thread()),
@@ -85,7 +83,8 @@ impl Claim {
         }
     }
 
-    /// With a lease the claim is exclusive, and its length is the time for which its holder may be idle.
+    /// Replaces the lease. With a lease the claim is exclusive, and its length is the time for which its
+    /// holder may be idle.
     #[doc(hidden)]
     #[must_use]
     pub fn with_lease(self, lease: Option<Arc<Lease>>) -> Self {
@@ -97,14 +96,16 @@ impl Claim {
         self.lease.as_ref()
     }
 
-    /// Whether the claim is exclusive, and its place keeps the lock of an active holder. The commit then needs only a
-    /// fence, so neither an expiry nor an eviction can fail it.
+    /// Whether the claim is exclusive, and its store keeps the lock for as long as the holder is active. The
+    /// commit then needs no condition but a [fence](crate::FENCE), so neither an expiry nor an eviction can
+    /// fail it.
     #[doc(hidden)]
     pub fn is_honoured(&self) -> bool {
         self.lease.as_ref().is_some_and(|lease| lease.is_honoured())
     }
 
-    /// See [`Ticket::make_impatient`](crate::Ticket::make_impatient).
+    /// Sets whether a long exclusive transaction may turn this claim away; see
+    /// [`Ticket::make_impatient`](crate::Ticket::make_impatient).
     #[doc(hidden)]
     #[must_use]
     pub fn impatient(self, is_impatient: bool) -> Self {
@@ -143,25 +144,69 @@ impl Claim {
         self.keys.covers(namespace, span)
     }
 
-    /// How long the turn lasts without its commit.
+    /// How long the turn lasts if no commit ends it.
     pub fn length(&self) -> Duration {
         self.length
     }
 
-    /// Whether the commit may have a [fence](crate::FENCE).
+    /// Whether the turn is a lock, so that the commit may have a [fence](crate::FENCE).
     pub fn is_lock(&self) -> bool {
         self.is_lock
     }
 }
 
+/// The set of all keys in `namespaces`.
+fn keys_of_namespaces<'n>(namespaces: impl IntoIterator<Item = &'n str>) -> Arc<KeySet> {
+    thread_local! {
+        /// The previous result on this thread. A thread usually locks the same namespace again.
+        static LAST_KEYS: Cell<Option<Arc<KeySet>>> = const { Cell::new(None) };
+    }
+    let mut namespaces = namespaces.into_iter().peekable();
+    let first_name = namespaces.next();
+    let only_name = if namespaces.peek().is_none() { first_name } else { None };
+
+    // `try_with` fails on a thread that is ending. Such a thread does without the cache.
+    let last_keys = LAST_KEYS.try_with(Cell::take).ok().flatten();
+    let keys = match (last_keys, only_name) {
+        (Some(last_keys), Some(name)) if last_keys.has_only(name) => last_keys,
+        _ => {
+            let mut keys = KeySet::default();
+            for name in first_name.into_iter().chain(namespaces) {
+                keys.add_namespace(name);
+            }
+            keys.sort();
+            Arc::new(keys)
+        }
+    };
+    LAST_KEYS.try_with(|last| last.set(Some(Arc::clone(&keys)))).ok();
+    keys
+}
+
+/// Whether a run that took `run_time` has outlasted the turn of `claim`.
+fn is_overrun(claim: &Claim, run_time: Duration) -> bool {
+    let granted_length = claim.length.min(Claim::SERVED_LENGTH_MAX);
+    // The turn began a little before the run, so nine tenths of its length count as all of it.
+    run_time >= granted_length * 9 / 10
+}
+
+/// Whether the turn of this run is a lock: in the runs 3, 4, 6, 8 and so on.
+fn is_locked_run(run: u32) -> bool {
+    run == FIRST_LOCKED_RUN || (run > FIRST_LOCKED_RUN && run.is_multiple_of(2))
+}
+
 /// The runs of one transaction.
 #[derive(Debug)]
 pub struct Retries {
+    /// The number of the current run, from 1.
     run: u32,
+    /// How many runs have outlasted their turns.
     overruns: u32,
+    /// When the current run began.
     began: Instant,
-    /// The time of a run without a turn, before its commit may wait for the turns of others.
+    /// How long the current run took until its commit began. Set only for a run without a turn, because its
+    /// commit may wait for the turns of others, and that wait must not count.
     time: Option<Duration>,
+    /// The claim of the current run.
     claim: Option<Claim>,
 }
 
@@ -172,19 +217,21 @@ impl Default for Retries {
 }
 
 impl Retries {
-    /// A first run that has a turn already.
+    /// The retries of a transaction whose first run has the turn of `claim` already.
     #[doc(hidden)]
     pub fn with_claim(claim: Claim) -> Self {
         Self { claim: Some(claim), ..Self::default() }
     }
 
-    /// Gives the current run a turn that it has already.
+    /// Records that the current run has the turn of `claim` already.
     #[doc(hidden)]
     pub fn set_claim(&mut self, claim: Claim) {
         self.claim = Some(claim);
     }
 
-    /// Records a conflict. `add_keys` adds the keys of the lost run, and gets `true` if it should add whole ranges.
+    /// Records a conflict, and makes the claim of the next run. `add_keys` adds the keys of the lost run to a
+    /// set. Its second argument says whether to add whole ranges, and not only the parts that the run has
+    /// read.
     ///
     /// # Errors
     ///
@@ -195,32 +242,35 @@ impl Retries {
                 "the transaction conflicted with other commits {RUNS_MAX} times; nothing was written"
             ));
         }
-        let time = self.time.take().unwrap_or_else(|| self.began.elapsed());
+        let run_time = self.time.take().unwrap_or_else(|| self.began.elapsed());
         self.run += 1;
-        // The turn began a little before the run.
-        let is_overrun = |claim: &Claim| time >= claim.length.min(Claim::SERVED_LENGTH_MAX) * 9 / 10;
-        if self.claim.as_ref().is_some_and(is_overrun) {
+        let lost_claim = self.claim.take();
+        if lost_claim.as_ref().is_some_and(|claim| is_overrun(claim, run_time)) {
             self.overruns += 1;
         }
-        let mut keys = self.claim.take().map(|claim| Arc::unwrap_or_clone(claim.keys)).unwrap_or_default();
-        if self.overruns < OVERRUNS_MAX {
-            let is_lock =
-                self.run == FIRST_LOCKED_RUN || (self.run > FIRST_LOCKED_RUN && self.run.is_multiple_of(2));
-            add_keys(&mut keys, self.run >= FIRST_LOCKED_RUN);
-            let claim = self.claim.insert(Claim::new(keys, time * LENGTH_FACTOR, is_lock));
-            if self.run >= FIRST_JOINED_RUN {
-                Arc::make_mut(&mut claim.keys).join_neighbours(0);
-            }
+        if self.overruns >= OVERRUNS_MAX {
+            // The next run has no claim.
+            return Ok(());
         }
+
+        let mut keys = lost_claim.map(|claim| Arc::unwrap_or_clone(claim.keys)).unwrap_or_default();
+        let has_whole_ranges = self.run >= FIRST_LOCKED_RUN;
+        add_keys(&mut keys, has_whole_ranges);
+        let mut claim = Claim::new(keys, run_time * LENGTH_FACTOR, is_locked_run(self.run));
+        if self.run >= FIRST_JOINED_RUN {
+            // All neighbours share a prefix of 0 bytes, so this leaves one range in each namespace.
+            Arc::make_mut(&mut claim.keys).join_neighbours(0);
+        }
+        self.claim = Some(claim);
         Ok(())
     }
 
-    /// The claim of the current run.
+    /// The claim of the current run. `None` if the run gets no turn.
     pub fn claim(&self) -> Option<&Claim> {
         self.claim.as_ref()
     }
 
-    /// Stops the clock of a run without a turn.
+    /// Stops the clock of a run without a turn, because its commit may wait for the turns of others.
     pub fn begin_commit(&mut self) {
         self.time = self.claim.is_none().then(|| self.began.elapsed());
     }
@@ -235,7 +285,8 @@ impl Retries {
 mod tests {
     use super::*;
 
-    /// The seconds of the turn after each lost run, and whether it is a lock.
+    /// Loses runs that take these `seconds`. Returns the turn after each: its seconds, and whether it is a
+    /// lock.
     fn turns<const N: usize>(seconds: [u64; N]) -> [Option<(u64, bool)>; N] {
         let mut retries = Retries::default();
         seconds.map(|seconds| {
@@ -247,10 +298,11 @@ mod tests {
 
     #[test]
     fn f32_only_a_transaction_that_outlasts_its_turns_gets_no_more() {
+        // Runs of 2 s always get turns of 6 s. Of the runs 2 to 7, the runs 3, 4 and 6 are locked.
         assert_eq!(turns([2; 6]), [false, true, true, false, true, false].map(|is_lock| Some((6, is_lock))));
-        assert_eq!(
-            turns([0, 1, 3, 9, 27]).map(|turn| turn.unzip().0),
-            [Some(1), Some(3), Some(9), Some(27), None]
-        );
+
+        // Each run after the first uses up its turn. The fourth such run gets no further turn.
+        let lengths = turns([0, 1, 3, 9, 27]).map(|turn| turn.map(|(seconds, _)| seconds));
+        assert_eq!(lengths, [Some(1), Some(3), Some(9), Some(27), None]);
     }
 }

@@ -1,18 +1,32 @@
-//! Ranges of keys whose ends can be compared, so that they are easy to sort and to merge.
+//! `Cut` and `Span`: ranges of keys whose ends can be compared, so that they are easy to sort and to merge.
+//!
+//! A `Bound` has no order of its own: `Excluded("b")` lies after `b` as a start, but before `b` as an end. A
+//! *cut* is a position between two keys, and means the same at either end. A *span* is the range between two
+//! cuts:
+//!
+//! | bounds | span |
+//! | --- | --- |
+//! | `"a".."c"` | from before `a` to before `c` |
+//! | `"a"..="c"` | from before `a` to after `c` |
+//! | `"a"..` | from before `a` to [`Cut::END`] |
 
 use std::ops::{Bound, Range, RangeBounds};
 
 use bytes::Bytes;
 
-/// An ordinary empty slice points to unmapped memory. With AVX-512, glibc's `memcmp` then takes twenty times as long.
+/// An empty slice that points to mapped memory. An ordinary empty slice points to unmapped memory, and with
+/// AVX-512, glibc's `memcmp` then takes twenty times as long.
 const EMPTY_KEY: &[u8] = b"\0".split_at(0).0;
 
 /// A position between two keys. Cuts sort as these positions do: before `a`, after `a`, before `b`, and so on up to
 /// [`Cut::END`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cut {
+    // The derived order compares the fields in this order.
+    /// Whether this is [`Cut::END`].
     is_end: bool,
     key: Bytes,
+    /// Whether the cut lies right after `key`. Otherwise it lies right before `key`.
     is_after: bool,
 }
 
@@ -56,41 +70,49 @@ impl Cut {
         start..end
     }
 
-    /// The bounds of a span that is not empty.
+    /// Converts a span back into bounds. The span must not be empty.
     pub fn bounds(span: Span) -> (Bound<Bytes>, Bound<Bytes>) {
         let (start, end) = Self::borrowed_bounds(&span);
         // Keep only the kind of each bound, so that the keys can move out of the span.
-        let start = start.map(drop);
-        let end = end.map(drop);
-        (start.map(|()| span.start.key), end.map(|()| span.end.key))
+        let start_kind = start.map(drop);
+        let end_kind = end.map(drop);
+        (start_kind.map(|()| span.start.key), end_kind.map(|()| span.end.key))
     }
 
     /// For the other crates of Pentad: [`Cut::bounds`] with borrowed keys.
     #[doc(hidden)]
     pub fn borrowed_bounds(Span { start, end }: &Span) -> (Bound<&[u8]>, Bound<&[u8]>) {
-        let bound = |is_open, is_included, key| match (is_open, is_included) {
-            (true, _) => Bound::Unbounded,
-            (false, true) => Bound::Included(key),
-            (false, false) => Bound::Excluded(key),
+        let start_bound = if *start == Self::START {
+            Bound::Unbounded
+        } else if start.is_after {
+            Bound::Excluded(start.key())
+        } else {
+            Bound::Included(start.key())
         };
-        (
-            bound(*start == Self::START, !start.is_after, start.key()),
-            bound(end.is_end, end.is_after, end.key()),
-        )
+        let end_bound = if end.is_end {
+            Bound::Unbounded
+        } else if end.is_after {
+            Bound::Included(end.key())
+        } else {
+            Bound::Excluded(end.key())
+        };
+        (start_bound, end_bound)
     }
 
     /// For the other crates of Pentad: whether `key` follows this cut.
     #[doc(hidden)]
     #[inline]
     pub fn is_before(&self, key: &[u8]) -> bool {
+        // `(key, false)` is the cut right before `key`.
         !self.is_end && (&self.key[..], self.is_after) <= (key, false)
     }
 
-    /// Whether the key of this cut is the only one before `end`.
+    /// Whether the span from this cut to `end` has a single key. The span must not be empty.
     pub(crate) fn has_one_key_until(&self, end: &Self) -> bool {
         !end.is_end && self.key == end.key
     }
 
+    /// The key next to this cut. It is empty for [`Cut::START`] and [`Cut::END`].
     pub(crate) fn key(&self) -> &[u8] {
         &self.key
     }
@@ -103,12 +125,15 @@ pub fn merge(spans: &mut Vec<Span>) {
     join(spans, |end, start| start <= end);
 }
 
-/// Joins each sorted span with the next one, if `is_near` holds for the two cuts between them.
-pub(crate) fn join(spans: &mut Vec<Span>, is_near: impl Fn(&Cut, &Cut) -> bool) {
-    spans.dedup_by(|next, last| {
-        let is_joined = is_near(&last.end, &next.start);
-        if is_joined && next.end > last.end {
-            std::mem::swap(&mut next.end, &mut last.end);
+/// Joins neighbouring spans wherever `should_join` accepts the end of the first and the start of the second.
+/// The spans must be sorted by their starts.
+pub(crate) fn join(spans: &mut Vec<Span>, should_join: impl Fn(&Cut, &Cut) -> bool) {
+    // `dedup_by` removes `next` if the closure returns `true`.
+    spans.dedup_by(|next, previous| {
+        let is_joined = should_join(&previous.end, &next.start);
+        if is_joined && next.end > previous.end {
+            // Extend `previous` to the end of `next`. The swap saves a clone.
+            std::mem::swap(&mut next.end, &mut previous.end);
         }
         is_joined
     });
