@@ -1,14 +1,16 @@
-//! `Index`: finds the entries of the queue that share a key with another one.
+//! `Index`: finds the entries of the queue that share a key with a given set of keys.
 //!
-//! Sets of a few single keys find each other by their hashes. A search compares all other sets one by one, from the
-//! newest on. So a waiter on a busy key or a busy range finds its predecessor in one step.
+//! An *entry* is a write, or a *turn*: a transaction's short lease on keys. Entries are numbered in their
+//! order of arrival. The rules of the queue search an index for the entry that another entry must wait for.
 //!
-//! Each entry waits for one other entry, and the queue looks at it again only when that one changes. A turn
-//! waits for its predecessor, so a step on a busy key visits two waiters, however many there are. Entries
-//! with up to 32 single keys find each other by hashes.
+//! An entry with up to 32 single keys is *hashed*: the index has the hash of each of its keys. Any other
+//! entry is *unhashed*. If the given keys are hashed too, a search looks the hashed entries up by hash. In
+//! all other cases it compares the entries one by one, from the newest on. So a waiter on a busy key or a
+//! busy range finds its predecessor in one step, however long the queue is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::key_set::KeySet;
@@ -21,7 +23,7 @@ const HASHED_KEYS_MAX: usize = 32;
 #[derive(Debug)]
 pub(super) struct Keys {
     pub(super) set: KeySet,
-    /// `None` if the set has a range, or many keys.
+    /// The hash of each key. `None` if the set is unknown, or has a range or too many keys.
     hashes: Option<Vec<u64>>,
 }
 
@@ -33,6 +35,7 @@ impl Keys {
     }
 }
 
+/// Hashes each key with its namespace. `None` if the set has a range, or more than `HASHED_KEYS_MAX` keys.
 fn hashes_of(set: &KeySet) -> Option<Vec<u64>> {
     let mut hashes = Vec::new();
     for (namespace, spans) in set.namespaces() {
@@ -46,12 +49,12 @@ fn hashes_of(set: &KeySet) -> Option<Vec<u64>> {
     Some(hashes)
 }
 
-/// Entries by their numbers.
+/// The keys of some entries, by the numbers of those entries.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     hashed: BTreeMap<u64, Arc<Keys>>,
     unhashed: BTreeMap<u64, Arc<Keys>>,
-    /// The hash of each key in `hashed`, and the number of its entry.
+    /// Pairs of a key's hash and its entry's number, for every key in `hashed`.
     hashes: BTreeSet<(u64, u64)>,
 }
 
@@ -73,31 +76,49 @@ impl Index {
         }
     }
 
-    /// The newest entry that shares one of `keys`, and that `counts`.
-    pub(super) fn find(&self, keys: &Keys, counts: impl Fn(u64) -> bool) -> Option<u64> {
-        self.find_before(u64::MAX, keys, counts)
+    /// The number of the newest entry that shares one of `keys`, and whose number `is_eligible` accepts.
+    pub(super) fn find(&self, keys: &Keys, is_eligible: impl Fn(u64) -> bool) -> Option<u64> {
+        self.find_before(u64::MAX, keys, is_eligible)
     }
 
-    /// The newest entry with a number below `end` that shares one of `keys`, and that `counts`.
-    pub(super) fn find_before(&self, end: u64, keys: &Keys, counts: impl Fn(u64) -> bool) -> Option<u64> {
-        let is_match = |number: u64, other: &Keys| {
+    /// Searches like [`Index::find`], but only among the entries with a number below `end`.
+    pub(super) fn find_before(
+        &self,
+        end: u64,
+        keys: &Keys,
+        is_eligible: impl Fn(u64) -> bool,
+    ) -> Option<u64> {
+        let is_match = |number: u64, candidate: &Keys| {
             #[cfg(test)]
             super::tests::count_comparison();
-            other.set.overlaps(&keys.set) && counts(number)
+            candidate.set.overlaps(&keys.set) && is_eligible(number)
         };
-        let scan = |entries: &BTreeMap<u64, Arc<Keys>>, start: Option<u64>| {
-            let mut candidates = entries.range(start.unwrap_or(0)..end);
-            candidates.rfind(|(number, other)| is_match(**number, other)).map(|(number, _)| *number)
+        // Search one of the two maps.
+        let (first_match, other_map) = match &keys.hashes {
+            Some(hashes) => {
+                let matches = hashes.iter().filter_map(|hash| self.find_by_hash(*hash, end, is_match));
+                (matches.max(), &self.unhashed)
+            }
+            None => (find_by_scan(&self.unhashed, 0..end, is_match), &self.hashed),
         };
-        let look_up = |hash: &u64| {
-            let mut candidates = self.hashes.range((*hash, 0)..(*hash, end)).map(|(_, number)| *number);
-            candidates.rfind(|number| is_match(*number, &self.hashed[number]))
-        };
-        // The second search only has to look at entries that are newer than the result of the first.
-        let (found, others) = match &keys.hashes {
-            Some(hashes) => (hashes.iter().filter_map(look_up).max(), &self.unhashed),
-            None => (scan(&self.unhashed, None), &self.hashed),
-        };
-        scan(others, found).or(found)
+        // In the other map, only the entries that are newer than the first match can change the result.
+        let start = first_match.unwrap_or(0);
+        find_by_scan(other_map, start..end, is_match).or(first_match)
     }
+
+    /// The newest hashed entry below `end` that has a key with `hash`, and that `is_match` accepts.
+    fn find_by_hash(&self, hash: u64, end: u64, is_match: impl Fn(u64, &Keys) -> bool) -> Option<u64> {
+        let mut candidates = self.hashes.range((hash, 0)..(hash, end)).map(|(_, number)| *number);
+        candidates.rfind(|number| is_match(*number, &self.hashed[number]))
+    }
+}
+
+/// The newest of `entries` that has a number in `numbers`, and that `is_match` accepts.
+fn find_by_scan(
+    entries: &BTreeMap<u64, Arc<Keys>>,
+    numbers: Range<u64>,
+    is_match: impl Fn(u64, &Keys) -> bool,
+) -> Option<u64> {
+    let found = entries.range(numbers).rfind(|(number, keys)| is_match(**number, keys));
+    found.map(|(number, _)| *number)
 }

@@ -1,7 +1,12 @@
-//! The rules of the queue. They apply only between entries that share a key.
+//! `Rules`: decides which turns and writes of the queue may run, and which must wait.
+//!
+//! A *turn* is a transaction's short lease on keys. Turns and writes are the *entries* of the queue. Every
+//! entry has a *number*, which gives its order of arrival. A turn also has a random *id*, by which callers
+//! name it. The queue changes the rules under its mutex, and ends each change with `settle`, which advances
+//! the entries that can go on. Three rules apply between entries that share a key:
 //!
 //! 1. A write waits while a turn has the key.
-//! 2. A turn waits for the same, and for the entries that have waited longer.
+//! 2. A turn waits while another turn has the key, and for the entries that have waited longer.
 //! 3. A turn that has its keys waits for the writes in flight.
 //!
 //! Turns and writes go through the same states, and only a turn drains:
@@ -14,8 +19,13 @@
 //! | running | The transaction runs, or the write is in flight. | the length of the turn; 5 s for a write | A turn ends. Turns below 7 s no longer wait for a write. |
 //! | skipped | The entry delays nobody. The next poll returns it to its position. | 60 s for a turn | The turn ends. |
 //!
-//! Invariants: a turn that has its keys waits for no other turn, so there is no deadlock. A turn is *intact* only if
-//! no write to its keys has been in flight since it began to run.
+//! A turn is *open* until it ends or its commit takes it over. That commit may have a *fence*: a condition
+//! that never holds, unless the queue *lifts* it because the turn is still intact. A write that *overtakes*
+//! is exempt from rule 1, and *breaks* the turns that it passes: they are no longer intact. The module
+//! `exclusive` has further rules for the turns of exclusive transactions, which lock whole namespaces.
+//!
+//! Invariants: a turn that has its keys waits for no other turn, so there is no deadlock. A turn is *intact*
+//! only if no write to its keys has been in flight since it began to run.
 
 pub(super) mod exclusive;
 pub(super) mod thin;
@@ -31,13 +41,14 @@ use super::table::{Entry, Kind, State, Table};
 use crate::lease::Lease;
 use crate::retries::Claim;
 
-/// The most turns, and the most bytes of their keys.
+/// The most turns in the queue.
 pub(super) const TURNS_MAX: usize = if cfg!(test) { 4_096 } else { 65_536 };
-const BYTES_MAX: usize = 256 << 20;
+/// The most bytes that the keys of all turns take together.
+const TURN_BYTES_MAX: usize = 256 << 20;
 /// How long turns wait for a write in flight.
 pub(super) const WRITE_TIME_MAX: Duration = Duration::from_secs(5);
-/// A conflict costs such a turn much, and an exclusive transaction must have none. So the turn waits even for overdue
-/// writes, for up to its own length.
+/// A turn of at least this length waits even for overdue writes, for up to its own length. A conflict costs
+/// such a turn much, and an exclusive transaction must have no conflict.
 const LONG_TURN_MIN: Duration = Claim::SERVED_LENGTH_MAX;
 /// How long the first offer waits for a poll. Each miss doubles the time, so a slow caller gets its keys too.
 pub(super) const OFFER_TIME_MIN: Duration = Duration::from_millis(20);
@@ -45,12 +56,16 @@ const OFFER_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a skipped turn keeps its position.
 const SKIPPED_TIME_MAX: Duration = Duration::from_secs(60);
 
+/// The state that a turn has in addition to its entry in the table.
 #[derive(Debug)]
 struct Turn {
     id: u64,
+    /// Whether the turn runs, and no write to its keys has been in flight since it began to run.
     is_intact: bool,
-    /// Whether its commit is in flight without its fence. Neither a write nor the time may then break the turn.
+    /// Whether the turn's commit is in flight with a lifted fence. The turn alone then protects that commit,
+    /// so no write may overtake the turn, and it has no deadline.
     is_unbreakable: bool,
+    /// The link to an exclusive transaction. Other turns have none.
     lease: Option<Arc<Lease>>,
 }
 
@@ -63,24 +78,30 @@ pub(super) struct AddedWrite {
 
 #[derive(Debug)]
 pub(super) struct Rules {
+    /// The clock.
     now: fn() -> Instant,
+    /// All entries, with their states, blockers and deadlines.
     table: Table,
+    /// The turns in any state, by their numbers.
     turns: BTreeMap<u64, Turn>,
+    /// The bytes that the keys of all turns take.
     turn_bytes: usize,
-    /// The numbers of the turns by their ids, until a commit takes the turn over.
+    /// The number of each open turn, by its id.
     open_turns: BTreeMap<u64, u64>,
-    /// Each commit in flight, and the turn that ends with it.
+    /// Maps the number of each commit in flight to the number of the turn that ends with it.
     commits: BTreeMap<u64, u64>,
-    /// The writes that wait only for unbreakable and exclusive turns.
+    /// The writes that overtake. They wait only for unbreakable and exclusive turns.
     overtakers: BTreeSet<u64>,
-    /// The running turns that have a lease.
+    /// The running turns of exclusive transactions, by their numbers.
     exclusive: BTreeMap<u64, Exclusive>,
-    /// The gaps that exclusive turns have left. No other exclusive turn begins on their keys.
+    /// The short pauses that follow some exclusive turns. No exclusive turn begins on the keys of a gap.
     gaps: Index,
-    /// The entries that a long exclusive turn may turn away.
+    /// The entries that leave the queue, and do not wait, if an exclusive turn has had their keys for long.
     impatient: BTreeSet<u64>,
-    /// The impatient entries that have left the queue, until their tickets are dropped.
+    /// The impatient entries that have left the queue in this way. They stay here until their callers drop
+    /// their tickets.
     pub(super) turned_away: BTreeSet<u64>,
+    /// The wakers that `settle` returns next.
     wakers: Vec<Waker>,
 }
 
@@ -114,19 +135,20 @@ impl Rules {
         self.open_turns.get(&id).is_some_and(|number| self.turns[number].is_intact)
     }
 
-    /// Returns the number of the turn; `None` if the queue is full.
+    /// Adds a waiting turn, and returns its number. `None` if the queue is full, or an open turn has this
+    /// `id`.
     pub(super) fn add_turn(&mut self, id: u64, keys: Arc<Keys>, claim: &Claim) -> Option<u64> {
         let turn_bytes = self.turn_bytes + keys.set.bytes();
-        if self.turns.len() >= TURNS_MAX || turn_bytes > BYTES_MAX || self.is_open(id) {
+        let is_full = self.turns.len() >= TURNS_MAX || turn_bytes > TURN_BYTES_MAX;
+        if is_full || self.is_open(id) {
             return None;
         }
         self.turn_bytes = turn_bytes;
-        let number =
-            self.table.insert(Entry::new(Kind::Turn, keys, OFFER_TIME_MIN, claim.length()), State::Waiting);
-        self.turns.insert(
-            number,
-            Turn { id, is_intact: false, is_unbreakable: false, lease: claim.lease().cloned() },
-        );
+
+        let entry = Entry::new(Kind::Turn, keys, OFFER_TIME_MIN, claim.length());
+        let number = self.table.insert(entry, State::Waiting);
+        let turn = Turn { id, is_intact: false, is_unbreakable: false, lease: claim.lease().cloned() };
+        self.turns.insert(number, turn);
         self.open_turns.insert(id, number);
         if claim.is_impatient() {
             self.impatient.insert(number);
@@ -134,62 +156,85 @@ impl Rules {
         Some(number)
     }
 
-    /// Adds a write, which waits or is in flight at once. `turn` is the id of the writer's own turn.
-    pub(super) fn add_write(&mut self, keys: Arc<Keys>, turn: Option<u64>, has_fence: bool) -> AddedWrite {
-        let own = turn.and_then(|id| self.open_turns.get(&id).copied());
-        let own = own.filter(|own| self.table.entry(*own).state() == State::Running);
-        let keys = match own {
-            // An exclusive transaction writes only in the namespaces that it has locked.
-            Some(own) if has_fence && keys.set.is_unknown && self.exclusive.contains_key(&own) => {
-                Arc::clone(&self.table.entry(own).keys)
+    /// Adds a write, which waits or is in flight at once. `turn_id` names the writer's own turn, for which
+    /// the write does not wait.
+    pub(super) fn add_write(&mut self, keys: Arc<Keys>, turn_id: Option<u64>, has_fence: bool) -> AddedWrite {
+        let own_turn = turn_id.and_then(|id| self.running_turn(id));
+        let is_fenced_and_unknown = has_fence && keys.set.is_unknown;
+        let keys = match own_turn {
+            // An exclusive transaction writes only in the namespaces that it has locked, so those can stand
+            // for the unknown keys of its commit.
+            Some(turn) if is_fenced_and_unknown && self.exclusive.contains_key(&turn) => {
+                Arc::clone(&self.table.entry(turn).keys)
             }
             _ => keys,
         };
-        // A commit with unknown keys would lose its turn to every other turn.
-        let overtakes = own.is_some() && keys.set.is_unknown;
-        if self.blocker_of_write(&keys, own, overtakes).is_some() {
-            if let Some(own) = own {
-                self.remove(own);
+
+        // Unknown keys overlap every turn. Without overtaking, such a commit would lose its own turn whenever
+        // any other turn has its keys.
+        let overtakes = own_turn.is_some() && keys.set.is_unknown;
+        if self.blocker_of_write(&keys, own_turn, overtakes).is_some() {
+            // The writer gives up its turn before it waits. Otherwise two turns could wait for each other.
+            if let Some(turn) = own_turn {
+                self.remove(turn);
             }
             let entry = Entry::new(Kind::Write, keys, OFFER_TIME_MIN, WRITE_TIME_MAX);
             let number = self.table.insert(entry, State::Waiting);
             return AddedWrite { number, lifts_fence: false };
         }
+
         let number = self.add_running_write(Arc::clone(&keys), WRITE_TIME_MAX);
-        let ended = own.filter(|own| has_fence || self.table.entry(*own).keys.set.overlaps(&keys.set));
-        let Some(ended) = ended else { return AddedWrite { number, lifts_fence: false } };
-        let lifts_fence = has_fence && self.turns[&ended].is_intact;
-        self.hand_to_commit(ended, number, lifts_fence);
+        let Some(own_turn) = own_turn else { return AddedWrite { number, lifts_fence: false } };
+        // The write counts as the commit of its turn if it has a fence, or changes a key of the turn.
+        let is_commit = has_fence || self.table.entry(own_turn).keys.set.overlaps(&keys.set);
+        if !is_commit {
+            return AddedWrite { number, lifts_fence: false };
+        }
+        // Decide on the fence first, because `break_turns` may break the writer's own turn too.
+        let lifts_fence = has_fence && self.turns[&own_turn].is_intact;
+        self.hand_to_commit(own_turn, number, lifts_fence);
         self.break_turns(&keys);
         AddedWrite { number, lifts_fence }
     }
 
-    /// Adds a write in flight, for which turns wait up to `run_time`.
+    /// The number of the turn with this id, if that turn is open and running.
+    fn running_turn(&mut self, id: u64) -> Option<u64> {
+        let number = *self.open_turns.get(&id)?;
+        let is_running = self.table.entry(number).state() == State::Running;
+        is_running.then_some(number)
+    }
+
+    /// Adds a write in flight, for which turns wait up to `run_time`. Returns its number.
     pub(super) fn add_running_write(&mut self, keys: Arc<Keys>, run_time: Duration) -> u64 {
-        let number =
-            self.table.insert(Entry::new(Kind::Write, keys, OFFER_TIME_MIN, run_time), State::Running);
-        self.table.set_deadline(number, self.after(run_time));
+        let entry = Entry::new(Kind::Write, keys, OFFER_TIME_MIN, run_time);
+        let number = self.table.insert(entry, State::Running);
+        self.table.set_deadline(number, self.deadline_after(run_time));
         number
     }
 
-    /// Lets a turn last as long as its commit, so that no waiting write gets ahead of that commit.
-    fn hand_to_commit(&mut self, number: u64, commit: u64, lifts_fence: bool) {
-        let turn = self.turns.get_mut(&number).expect("the turn runs");
+    /// Lets a commit take its turn over. The turn then lasts as long as the commit, so that no waiting write
+    /// gets ahead of the commit.
+    fn hand_to_commit(&mut self, turn_number: u64, commit_number: u64, lifts_fence: bool) {
+        let turn = self.turns.get_mut(&turn_number).expect("the turn runs");
         turn.is_unbreakable = lifts_fence;
         self.open_turns.remove(&turn.id);
-        self.commits.insert(commit, number);
-        self.table.set_deadline(number, if lifts_fence { None } else { self.after(WRITE_TIME_MAX) });
+        self.commits.insert(commit_number, turn_number);
+        // Only the turn protects a commit whose fence is lifted, so that turn must not run out.
+        let deadline = if lifts_fence { None } else { self.deadline_after(WRITE_TIME_MAX) };
+        self.table.set_deadline(turn_number, deadline);
     }
 
-    /// The newest turn, other than `own`, that has one of `keys`. A write that `overtakes` waits only for unbreakable
-    /// and exclusive turns.
-    fn blocker_of_write(&self, keys: &Keys, own: Option<u64>, overtakes: bool) -> Option<u64> {
+    /// Rule 1: the newest turn, other than `own_turn`, that has one of `keys`. A write that `overtakes` waits
+    /// only for unbreakable and exclusive turns.
+    fn blocker_of_write(&self, keys: &Keys, own_turn: Option<u64>, overtakes: bool) -> Option<u64> {
         let stops_overtakers = |turn| self.turns[&turn].is_unbreakable || self.exclusive.contains_key(&turn);
-        self.table.turns.find(keys, |turn| Some(turn) != own && (!overtakes || stops_overtakers(turn)))
+        let stops_this_write = |turn| !overtakes || stops_overtakers(turn);
+        self.table.turns.find(keys, |turn| Some(turn) != own_turn && stops_this_write(turn))
     }
 
     /// Marks every turn that has one of the `written` keys as no longer intact.
     fn break_turns(&mut self, written: &Keys) {
+        // Visit these turns from the newest to the oldest.
         let mut end = u64::MAX;
         while let Some(number) = self.table.turns.find_before(end, written, |_| true) {
             if let Some(turn) = self.turns.get_mut(&number) {
@@ -199,6 +244,7 @@ impl Rules {
         }
     }
 
+    /// Lets the write with this number overtake, if it is still in the queue.
     pub(super) fn overtake(&mut self, write: u64) {
         if self.table.get(write).is_some() {
             self.overtakers.insert(write);
@@ -206,14 +252,15 @@ impl Rules {
         }
     }
 
-    /// Drops the blocker of a waiting entry.
+    /// Drops the blocker of an entry that waits for its keys, so that the rules look at the entry again.
     fn reconsider(&mut self, number: u64) {
         if self.table.entry(number).state() == State::Waiting {
             self.enter(number, State::Waiting);
         }
     }
 
-    /// Starts an entry that has an offer. If the entry has to wait, swaps its waker with `waker`.
+    /// Ready if the entry runs or has left the queue. An entry that has an offer starts here. If the entry
+    /// has to wait, it takes `waker`, and leaves its previous waker in its place.
     pub(super) fn poll(&mut self, number: u64, waker: &mut Option<Waker>) -> Poll<()> {
         loop {
             match self.table.get(number).map(Entry::state) {
@@ -224,6 +271,7 @@ impl Rules {
                 }
                 Some(State::Offered) => self.start(number),
                 Some(State::Skipped) => {
+                    // The entry has kept its number, and so its position. It may get an offer at once.
                     self.enter(number, State::Waiting);
                     self.advance_all();
                 }
@@ -231,17 +279,19 @@ impl Rules {
         }
     }
 
+    /// Lets an offered entry run.
     fn start(&mut self, number: u64) {
         self.enter(number, State::Running);
-        if let Some(turn) = self.turns.get_mut(&number) {
-            let keys = Arc::clone(&self.table.entry(number).keys);
-            turn.is_intact = self.table.writes.find(&keys, |_| true).is_none();
-            if turn.is_intact
-                && let Some(lease) = &turn.lease
-            {
-                self.exclusive.insert(number, Exclusive::new(lease, (self.now)()));
-                self.table.set_deadline(number, None);
-            }
+        let Some(turn) = self.turns.get_mut(&number) else { return };
+        // Draining has a time limit, so a write to the turn's keys may still be in flight.
+        let keys = Arc::clone(&self.table.entry(number).keys);
+        turn.is_intact = self.table.writes.find(&keys, |_| true).is_none();
+        if turn.is_intact
+            && let Some(lease) = &turn.lease
+        {
+            // An exclusive turn has no deadline. The timer watches the idle time of its transaction instead.
+            self.exclusive.insert(number, Exclusive::new(lease, (self.now)()));
+            self.table.set_deadline(number, None);
         }
     }
 
@@ -252,12 +302,14 @@ impl Rules {
         }
     }
 
+    /// Ends all open turns. Their leases are not marked as lost, because each turn leaves `open_turns` first.
     pub(super) fn release_all(&mut self) {
         while let Some((_, number)) = self.open_turns.pop_first() {
             self.remove(number);
         }
     }
 
+    /// Takes an entry out of the queue, if it is still there. A commit takes its turn with it.
     pub(super) fn remove(&mut self, number: u64) {
         let Some(entry) = self.table.remove(number) else { return };
         self.wakers.extend(entry.waker);
@@ -265,8 +317,10 @@ impl Rules {
         self.impatient.remove(&number);
         self.gaps.remove(number);
         self.leave_gap(number, &entry.keys);
+
         if let Some(turn) = self.turns.remove(&number) {
             let was_open = self.open_turns.remove(&turn.id).is_some();
+            // An exclusive transaction whose turn ends before its commit has lost its lock.
             if let Some(lease) = turn.lease
                 && was_open
             {
@@ -287,17 +341,21 @@ impl Rules {
             match (entry.kind, entry.state()) {
                 (_, State::Draining) => self.enter(number, State::Offered),
                 (_, State::Offered) => {
+                    // No poll came in time. The next offer lasts longer.
                     entry.offer_time = OFFER_TIME_MAX.min(entry.offer_time * 2);
                     self.enter(number, State::Skipped);
                 }
+                // The turn was running or skipped.
                 (Kind::Turn, _) => self.remove(number),
-                // The write may still take effect, so it stays.
+                // The write may still take effect, so it stays. It has lost its deadline, which marks it as
+                // overdue, and shorter turns stop waiting for it.
                 (Kind::Write, _) => self.table.unblock_waiters_of(number),
             }
         }
     }
 
-    /// Completes a change. Returns the wakers to call.
+    /// Completes a change by advancing all entries that can go on. Returns the wakers that the queue must
+    /// call once it has released its mutex.
     pub(super) fn settle(&mut self) -> Vec<Waker> {
         self.advance_all();
         std::mem::take(&mut self.wakers)
@@ -309,41 +367,56 @@ impl Rules {
         }
     }
 
-    /// Applies the three rules to an entry.
+    /// Applies the three rules to a waiting or draining entry. The entry gets a blocker, enters its next
+    /// state, or is turned away.
     fn advance(&mut self, number: u64) {
         let entry = self.table.entry(number);
         let keys = Arc::clone(&entry.keys);
+        let kind = entry.kind;
+        let state = entry.state();
+        let length = entry.run_time;
         let overtakes = self.overtakers.contains(&number);
-        let is_long = entry.run_time >= LONG_TURN_MIN;
-        let position = (entry.kind, entry.state());
-        if self.turn_away(number, &keys) {
+        let is_turned_away = self.turn_away(number, &keys);
+        if is_turned_away {
             return;
         }
-        let (blocker, next) = match position {
+
+        let (blocker, next_state) = match (kind, state) {
+            // A write that has had to wait has no turn of its own any more.
             (Kind::Write, _) => (self.blocker_of_write(&keys, None, overtakes), State::Offered),
             (Kind::Turn, State::Waiting) => (self.blocker_of_waiting_turn(number, &keys), State::Draining),
-            (Kind::Turn, _) => {
-                let has_time_left = |write| self.table.get(write).is_some_and(Entry::has_deadline);
-                (self.table.writes.find(&keys, |write| is_long || has_time_left(write)), State::Offered)
-            }
+            (Kind::Turn, _) => (self.blocker_of_draining_turn(&keys, length), State::Offered),
         };
         if blocker.is_some() {
-            return self.table.set_blocker(number, blocker);
+            self.table.set_blocker(number, blocker);
+            return;
         }
         if overtakes {
             self.break_turns(&keys);
         }
-        self.enter(number, next);
+        self.enter(number, next_state);
     }
 
-    /// The entry that keeps a waiting turn from its keys: an earlier waiter, a turn that has one of the keys, or, for
-    /// an exclusive turn, a gap.
+    /// Rule 2: the entry that keeps a waiting turn from its keys. That is an earlier waiter, a turn that has
+    /// one of the keys, or, for an exclusive turn, a gap.
     fn blocker_of_waiting_turn(&self, number: u64, keys: &Keys) -> Option<u64> {
-        let earlier =
-            self.table.waiting.find_before(number, keys, |other| !self.waits_elsewhere(other, keys));
-        let holder = || self.table.turns.find(keys, |_| true);
-        let gap = || self.gaps.find(keys, |_| self.turns[&number].lease.is_some());
-        earlier.or_else(holder).or_else(gap)
+        // A waiter that is stuck behind a slow lock on other keys lets this turn pass.
+        let keeps_position = |waiter| !self.waits_elsewhere(waiter, keys);
+        if let Some(waiter) = self.table.waiting.find_before(number, keys, keeps_position) {
+            return Some(waiter);
+        }
+        if let Some(holder) = self.table.turns.find(keys, |_| true) {
+            return Some(holder);
+        }
+        let is_exclusive = || self.turns[&number].lease.is_some();
+        self.gaps.find(keys, |_| is_exclusive())
+    }
+
+    /// Rule 3: the newest write in flight that a draining turn of this `length` must wait for.
+    fn blocker_of_draining_turn(&self, keys: &Keys, length: Duration) -> Option<u64> {
+        let waits_for_overdue_writes = length >= LONG_TURN_MIN;
+        let has_time_left = |write| self.table.get(write).is_some_and(Entry::has_deadline);
+        self.table.writes.find(keys, |write| waits_for_overdue_writes || has_time_left(write))
     }
 
     /// Moves an entry into a state, with the time limit of that state.
@@ -361,11 +434,11 @@ impl Rules {
             State::Running => entry.run_time,
             State::Skipped => SKIPPED_TIME_MAX,
         };
-        self.table.set_deadline(number, self.after(limit));
+        self.table.set_deadline(number, self.deadline_after(limit));
     }
 
     /// The deadline of a limit that begins now. [`Duration::MAX`] has none.
-    fn after(&self, limit: Duration) -> Option<Instant> {
+    fn deadline_after(&self, limit: Duration) -> Option<Instant> {
         (self.now)().checked_add(limit)
     }
 }

@@ -1,7 +1,15 @@
-//! `Table`: the entries of the queue, with their indexes, blockers and deadlines. [`rules`](super::rules) moves them.
+//! `Table`: the entries of the queue, with their states, blockers and deadlines.
 //!
-//! Invariant: an entry waits for one other entry, its *blocker*. The rules look at it again only when that blocker
-//! changes. So no step visits all waiters.
+//! An *entry* is a write, or a *turn*: a transaction's short lease on keys. An entry *has its keys* once the
+//! queue has granted them. The [`rules`](super::rules) decide when an entry changes its state. The table
+//! records these decisions, and tells the rules which entries to look at next:
+//!
+//! 1. An entry that begins to wait is *unblocked*. The rules take it with `pop_unblocked`.
+//! 2. If the entry cannot go on, the rules name one other entry as its *blocker*.
+//! 3. When the blocker changes, for example because it leaves the table, the entry is unblocked again.
+//!
+//! Invariant: an entry has at most one blocker, and is not looked at for changes of unrelated entries. So no
+//! step visits all waiters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use super::index::{Index, Keys};
 
+/// An entry normally passes the first four states in order. Writes leave out `Draining`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     /// The entry waits for its keys.
@@ -24,6 +33,7 @@ pub(super) enum State {
     Skipped,
 }
 
+/// The order of the variants matters: unblocked writes advance before unblocked turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Write,
@@ -38,9 +48,12 @@ pub(super) struct Entry {
     pub(super) offer_time: Duration,
     /// How long the entry may delay others while it runs.
     pub(super) run_time: Duration,
+    /// Wakes the caller that waits for this entry.
     pub(super) waker: Option<Waker>,
     state: State,
+    /// The number of the entry that this entry waits for.
     blocker: Option<u64>,
+    /// When the time limit of the current state ends.
     deadline: Option<Instant>,
 }
 
@@ -63,20 +76,23 @@ impl Entry {
     }
 }
 
-/// The number of an entry gives its order of arrival.
+/// The entries by their numbers. The number of an entry gives its order of arrival.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     entries: BTreeMap<u64, Entry>,
+    /// The number that was given out last.
     pub(super) last_number: u64,
+    /// The turns and writes that wait for their keys.
     pub(super) waiting: Index,
     /// The turns that have their keys.
     pub(super) turns: Index,
     /// The writes that have their keys.
     pub(super) writes: Index,
-    /// Pairs of a blocker and an entry that waits for it.
+    /// Pairs of a blocker's number and the number of an entry that waits for it.
     blocked: BTreeSet<(u64, u64)>,
     /// The entries that may be able to advance. Writes sort first, so they pass between two turns.
     unblocked: BTreeSet<(Kind, u64)>,
+    /// Pairs of a deadline and the number of its entry, earliest first.
     deadlines: BTreeSet<(Instant, u64)>,
 }
 
@@ -89,10 +105,12 @@ impl Table {
         self.entries.get(&number)
     }
 
+    /// The entry with this number, which must exist.
     pub(super) fn entry(&mut self, number: u64) -> &mut Entry {
         self.entries.get_mut(&number).expect("a removal leaves no reference to its entry")
     }
 
+    /// Adds an entry in `state`, and returns its number.
     pub(super) fn insert(&mut self, entry: Entry, state: State) -> u64 {
         self.last_number += 1;
         // A skipped entry is in no index, so the change of state adds it to the right one.
@@ -103,6 +121,7 @@ impl Table {
 
     pub(super) fn remove(&mut self, number: u64) -> Option<Entry> {
         self.get(number)?;
+        // The change of state takes the entry out of its index, and unblocks its waiters.
         self.set_state(number, State::Skipped);
         self.entries.remove(&number)
     }
@@ -114,10 +133,13 @@ impl Table {
         let entry = self.entry(number);
         let kind = entry.kind;
         let had_keys = entry.has_keys();
-        let previous = std::mem::replace(&mut entry.state, state);
-        if !(had_keys && entry.has_keys()) {
+        let previous_state = std::mem::replace(&mut entry.state, state);
+
+        // An entry that keeps its keys stays in its index, and goes on blocking its waiters.
+        let keeps_keys = had_keys && entry.has_keys();
+        if !keeps_keys {
             let keys = Arc::clone(&entry.keys);
-            if let Some(index) = self.index_of(kind, previous) {
+            if let Some(index) = self.index_of(kind, previous_state) {
                 index.remove(number);
             }
             if let Some(index) = self.index_of(kind, state) {
@@ -125,12 +147,16 @@ impl Table {
             }
             self.unblock_waiters_of(number);
         }
-        match state {
-            State::Waiting | State::Draining => self.unblocked.insert((kind, number)),
-            _ => self.unblocked.remove(&(kind, number)),
-        };
+
+        // In these two states the entry waits for others, so the rules must find its blocker or advance it.
+        if matches!(state, State::Waiting | State::Draining) {
+            self.unblocked.insert((kind, number));
+        } else {
+            self.unblocked.remove(&(kind, number));
+        }
     }
 
+    /// The index for the entries of this kind and state. Skipped entries are in no index.
     fn index_of(&mut self, kind: Kind, state: State) -> Option<&mut Index> {
         match (kind, state) {
             (_, State::Skipped) => None,
@@ -149,17 +175,25 @@ impl Table {
         }
     }
 
-    pub(super) fn has_waiters(&self, blocker: u64) -> bool {
-        self.blocked.range((blocker, 0)..(blocker + 1, 0)).next().is_some()
+    /// The oldest entry that waits for `blocker`.
+    fn first_waiter_of(&self, blocker: u64) -> Option<u64> {
+        let mut pairs = self.blocked.range((blocker, 0)..(blocker + 1, 0));
+        pairs.next().map(|(_, waiter)| *waiter)
     }
 
+    pub(super) fn has_waiters(&self, blocker: u64) -> bool {
+        self.first_waiter_of(blocker).is_some()
+    }
+
+    /// Makes the rules look again at every entry that waits for `blocker`.
     pub(super) fn unblock_waiters_of(&mut self, blocker: u64) {
-        while let Some(&(_, waiter)) = self.blocked.range((blocker, 0)..(blocker + 1, 0)).next() {
+        while let Some(waiter) = self.first_waiter_of(blocker) {
             self.set_blocker(waiter, None);
             self.unblocked.insert((self.entries[&waiter].kind, waiter));
         }
     }
 
+    /// Takes the next entry that the rules must look at.
     pub(super) fn pop_unblocked(&mut self) -> Option<u64> {
         self.unblocked.pop_first().map(|(_, number)| number)
     }
@@ -173,9 +207,13 @@ impl Table {
         }
     }
 
-    /// Takes the deadline from an entry that has reached it.
+    /// Returns an entry that has reached its deadline, and clears that deadline. The entry stays in the
+    /// table.
     pub(super) fn pop_overdue(&mut self, now: Instant) -> Option<u64> {
-        let &(_, number) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
+        let &(deadline, number) = self.deadlines.first()?;
+        if deadline > now {
+            return None;
+        }
         self.set_deadline(number, None);
         Some(number)
     }
