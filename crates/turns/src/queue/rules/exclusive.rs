@@ -1,12 +1,19 @@
-//! The rules for the running turn of an exclusive transaction.
+//! The additional rules for the running turn of an exclusive transaction.
 //!
-//! 1. No write overtakes it. It ends early only if its holder has been idle for its length, and somebody wants its keys.
-//! 2. Once it is *long*, it turns impatient entries away. They wait elsewhere, and come again.
-//! 3. It then leaves a *gap*, in which no other exclusive turn begins on its keys. So those entries do not starve.
-//! 4. Once it is *slow*, its waiters hold up no turn on other keys. Until then they do, or short locks would starve them.
+//! A *turn* is a transaction's lease on keys. An exclusive transaction, the *holder*, locks whole namespaces
+//! for as long as it stays active. Such a turn has no deadline. Instead, the queue's timer calls
+//! `check_holders` on every tick. An *entry* of the queue is a turn or a write. It is *impatient* if its
+//! caller holds resources that others need, and so must not wait here for long.
 //!
-//! A waiter for several namespaces keeps its position in all of them. Behind a lock that is older than 2 s,
-//! it lets the turns of the other namespaces pass.
+//! 1. No write overtakes an exclusive turn. The queue takes the turn away only once the holder has been idle
+//!    for the length of the turn. If no other entry wants the keys, it allows an idle time of an hour.
+//! 2. After 250 ms the turn is *long*, and turns impatient entries away. Their callers wait outside the
+//!    queue, and try again.
+//! 3. A turn that has turned an entry away leaves a *gap* when it ends: for 200 ms, no other exclusive turn
+//!    begins on its keys. So the callers that try again do not starve.
+//! 4. After 2 s the turn is *slow*, and its waiters stop holding up turns on other keys. For example, a
+//!    waiter for the namespaces A and B, behind a slow lock on A, lets later turns on B pass. Behind a
+//!    younger lock it keeps its position in both, because short locks on A and B could otherwise starve it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,28 +24,47 @@ use crate::lease::{Lease, Observer};
 use crate::queue::index::Keys;
 use crate::queue::table::{Entry, Kind, State};
 
+/// The age at which a turn becomes long.
 pub(in crate::queue) const LONG_TIME_MIN: Duration = Duration::from_millis(250);
+/// How long a gap lasts.
 pub(in crate::queue) const GAP_TIME: Duration = Duration::from_millis(200);
+/// The age at which a turn becomes slow.
 pub(in crate::queue) const SLOW_TIME_MIN: Duration = Duration::from_secs(2);
 /// The holder may be dead, so even a turn that nobody wants ends after this idle time.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// A longer pause between two ticks is a stall of this process, during which no renewal could arrive.
 pub(in crate::queue) const TICK_TIME_MAX: Duration = Duration::from_millis(250);
-/// The first warning comes at this age, and another one each time the age has doubled.
+/// A lock that others wait for causes a warning at this age, and another one each time its age has doubled.
 const WARNING_SECONDS: u64 = 10;
 
+/// The state of a running exclusive turn.
 #[derive(Debug)]
 pub(super) struct Exclusive {
+    /// Watches the holder's lease for calls.
     observer: Observer,
     began: Instant,
+    /// When `idle_time` was last updated.
     ticked_at: Instant,
     /// How long the holder has been idle, without the stalls of this process.
     idle_time: Duration,
     is_long: bool,
     is_slow: bool,
+    /// Whether the turn has ever turned an entry away, so that it must leave a gap.
     has_turned_away: bool,
     /// Whether the turn has turned an entry away since the last tick.
     is_wanted: bool,
+}
+
+/// What a tick finds out about the holder of an exclusive turn.
+enum Verdict {
+    /// The holder keeps its lock.
+    Keep,
+    /// The holder keeps its lock, but others wait for it and a warning is due.
+    KeepAndWarn,
+    /// The holder's lease is already marked as lost.
+    Lost,
+    /// The holder has been idle for too long, and loses its lock.
+    Idle,
 }
 
 impl Exclusive {
@@ -63,18 +89,57 @@ impl Exclusive {
         self.ticked_at = now;
         self.idle_time
     }
+
+    /// Decides whether the holder keeps its lock. The holder may be idle for the `length` of its turn.
+    /// `is_wanted` says whether another entry needs the keys.
+    fn judge_holder(&mut self, length: Duration, is_wanted: bool, now: Instant) -> Verdict {
+        let idle_time = self.measure_idle_time(now);
+        let lease = self.observer.lease();
+        if lease.is_lost() {
+            return Verdict::Lost;
+        }
+        let is_idle = idle_time >= length;
+        let may_be_dead = idle_time >= IDLE_TIME_MAX;
+        if is_idle && (is_wanted || may_be_dead) {
+            return Verdict::Idle;
+        }
+        if is_wanted {
+            let due = warnings_due(now - self.began);
+            let given = lease.warnings.fetch_max(due, Relaxed);
+            if given < due {
+                return Verdict::KeepAndWarn;
+            }
+        }
+        Verdict::Keep
+    }
+
+    /// The text of a warning about this turn, which has locked `keys`.
+    fn warning(&self, event: &str, keys: &Keys, now: Instant) -> String {
+        let names = Vec::from_iter(keys.set.namespaces().map(|(name, _)| name));
+        format!(
+            "{event}: {} has held the namespaces {names:?} for {} s, and made its last call {} s ago",
+            self.observer.lease().holder(),
+            (now - self.began).as_secs(),
+            self.idle_time.as_secs()
+        )
+    }
 }
 
 /// The number of warnings that a lock of this age deserves: one from 10 s on, two from 20 s, three from 40 s.
 fn warnings_due(age: Duration) -> u64 {
-    (age.as_secs() / WARNING_SECONDS).checked_ilog2().map_or(0, |log| u64::from(log) + 1)
+    match (age.as_secs() / WARNING_SECONDS).checked_ilog2() {
+        Some(doublings) => u64::from(doublings) + 1,
+        None => 0,
+    }
 }
 
 impl Rules {
+    /// The leases of all running exclusive turns.
     pub(in crate::queue) fn leases(&self) -> impl Iterator<Item = &Lease> {
         self.exclusive.values().map(|turn| turn.observer.lease())
     }
 
+    /// Marks an entry as impatient, unless it runs already or has left the queue.
     pub(in crate::queue) fn make_impatient(&mut self, number: u64) {
         if self.table.get(number).is_some_and(|entry| entry.state() != State::Running) {
             self.impatient.insert(number);
@@ -87,9 +152,9 @@ impl Rules {
         if self.exclusive.is_empty() || !self.impatient.contains(&number) {
             return false;
         }
-        let is_long = |turn| self.exclusive.get(&turn).is_some_and(|turn| turn.is_long);
-        let found = self.table.turns.find(keys, is_long);
-        let Some(turn) = found.and_then(|turn| self.exclusive.get_mut(&turn)) else { return false };
+        let is_long = |holder| self.exclusive.get(&holder).is_some_and(|turn| turn.is_long);
+        let Some(holder) = self.table.turns.find(keys, is_long) else { return false };
+        let Some(turn) = self.exclusive.get_mut(&holder) else { return false };
         turn.has_turned_away = true;
         turn.is_wanted = true;
         self.remove(number);
@@ -97,23 +162,27 @@ impl Rules {
         true
     }
 
-    /// Whether an entry needs the keys of a slow turn that has none of `keys`. Such an entry holds up no turn on `keys`.
-    pub(super) fn waits_elsewhere(&self, number: u64, keys: &Keys) -> bool {
-        let Some(waiter) = self.table.get(number) else { return false };
-        self.exclusive
-            .iter()
-            .filter(|(_, turn)| turn.is_slow)
-            .filter_map(|(turn, _)| self.table.get(*turn))
-            .any(|turn| turn.keys.set.overlaps(&waiter.keys.set) && !turn.keys.set.overlaps(&keys.set))
+    /// Whether the entry `waiter` needs a key of a slow turn that has none of `keys`. By rule 4, such a
+    /// waiter holds up no turn on `keys`.
+    pub(super) fn waits_elsewhere(&self, waiter: u64, keys: &Keys) -> bool {
+        let Some(waiter) = self.table.get(waiter) else { return false };
+        let slow_turns = self.exclusive.iter().filter(|(_, turn)| turn.is_slow);
+        let mut slow_entries = slow_turns.filter_map(|(number, _)| self.table.get(*number));
+        slow_entries
+            .any(|slow| slow.keys.set.overlaps(&waiter.keys.set) && !slow.keys.set.overlaps(&keys.set))
     }
 
-    /// Forgets an exclusive turn that has ended. If the turn has turned an entry away, it leaves a gap on its keys.
+    /// Forgets the ended entry `number` if it was an exclusive turn. If that turn has turned an entry away,
+    /// it leaves a gap on its `keys`.
     pub(super) fn leave_gap(&mut self, number: u64, keys: &Arc<Keys>) {
-        let has_turned_away = self.exclusive.remove(&number).is_some_and(|turn| turn.has_turned_away);
-        if has_turned_away {
+        let Some(turn) = self.exclusive.remove(&number) else { return };
+        if turn.has_turned_away {
+            // The gap is a placeholder in the table: a skipped turn, which is removed at its deadline. It is
+            // never offered and never runs. Only the search in `gaps` finds it, so it delays only exclusive
+            // turns.
             let entry = Entry::new(Kind::Turn, Arc::clone(keys), Duration::ZERO, Duration::ZERO);
             let gap = self.table.insert(entry, State::Skipped);
-            self.table.set_deadline(gap, self.after(GAP_TIME));
+            self.table.set_deadline(gap, self.deadline_after(GAP_TIME));
             self.gaps.insert(gap, Arc::clone(keys));
         }
     }
@@ -126,48 +195,44 @@ impl Rules {
         let mut warnings = Vec::new();
         let mut has_new_slow_turn = false;
         for (&number, turn) in &mut self.exclusive {
-            let is_wanted = std::mem::take(&mut turn.is_wanted) || self.table.has_waiters(number);
+            let has_just_turned_away = std::mem::take(&mut turn.is_wanted);
+            let is_wanted = has_just_turned_away || self.table.has_waiters(number);
+
             let age = now - turn.began;
             if !turn.is_long && age >= LONG_TIME_MIN {
                 turn.is_long = true;
+                // The rules look at the waiters again, and turn the impatient ones away.
                 self.table.unblock_waiters_of(number);
             }
             if !turn.is_slow && age >= SLOW_TIME_MIN {
                 turn.is_slow = true;
                 has_new_slow_turn = true;
             }
-            if !self.open_turns.contains_key(&self.turns[&number].id) {
+
+            // A turn that its commit has taken over ends with that commit.
+            let is_committing = !self.open_turns.contains_key(&self.turns[&number].id);
+            if is_committing {
                 continue;
             }
-            let idle_time = turn.measure_idle_time(now);
-            let lease = turn.observer.lease();
-            let entry = &*self.table.entry(number);
-            let describe = |event: &str| {
-                let names = Vec::from_iter(entry.keys.set.namespaces().map(|(name, _)| name));
-                format!(
-                    "{event}: {} has held the namespaces {names:?} for {} s, and made its last call {} s ago",
-                    lease.holder(),
-                    age.as_secs(),
-                    idle_time.as_secs()
-                )
-            };
-            if lease.is_lost() {
-                ended.push(number);
-            } else if idle_time >= entry.run_time && (is_wanted || idle_time >= IDLE_TIME_MAX) {
-                warnings.push(describe("an idle transaction loses its lock"));
-                ended.push(number);
-            } else if is_wanted {
-                let due = warnings_due(age);
-                let given = lease.warnings.fetch_max(due, Relaxed);
-                if given < due {
-                    warnings.push(describe("writes wait for a lock"));
+            let entry = self.table.entry(number);
+            match turn.judge_holder(entry.run_time, is_wanted, now) {
+                Verdict::Keep => {}
+                Verdict::KeepAndWarn => {
+                    warnings.push(turn.warning("writes wait for a lock", &entry.keys, now))
+                }
+                Verdict::Lost => ended.push(number),
+                Verdict::Idle => {
+                    warnings.push(turn.warning("an idle transaction loses its lock", &entry.keys, now));
+                    ended.push(number);
                 }
             }
         }
+
         for number in ended {
             self.remove(number);
         }
         if has_new_slow_turn {
+            // By rule 4, waiting turns may pass the waiters of the new slow turn.
             for number in Vec::from_iter(self.turns.keys().copied()) {
                 self.reconsider(number);
             }
