@@ -1,4 +1,8 @@
-//! The six workloads, as mixes of one kind of read and one kind of write.
+//! The six core workloads of YCSB, the Yahoo! Cloud Serving Benchmark.
+//!
+//! Each [`Workload`] has one kind of read and one kind of write. [`Workload::mix`] adds the standard share of
+//! reads and the standard choice of rows. A benchmark may change both in the [`Mix`], and then generates its
+//! operations from it.
 
 /// A core workload of YCSB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,17 +37,18 @@ pub enum Distribution {
 pub struct Mix {
     /// Decides the kind of the reads and of the writes.
     pub workload: Workload,
-    /// The share of the reads or scans.
+    /// The share of the reads or scans, from 0 to 100. All other operations are writes.
     pub reads_percent: u8,
-    /// The choice of rows.
+    /// How a client chooses the row to read or to update.
     pub distribution: Distribution,
 }
 
 impl Workload {
-    /// All workloads. Those that insert come last, so that the others see a table of the same size.
+    /// All workloads, in the order in which to run them. D and E come last, because they insert rows, and the
+    /// others should all see a table of the same size.
     pub const ALL: [Self; 6] = [Self::A, Self::B, Self::C, Self::F, Self::D, Self::E];
 
-    /// The standard mix.
+    /// The mix that YCSB defines for this workload.
     pub fn mix(self) -> Mix {
         let reads_percent = match self {
             Self::A | Self::F => 50,
@@ -56,6 +61,7 @@ impl Workload {
 }
 
 impl std::fmt::Display for Mix {
+    /// For example `B: 95 % reads, 5 % updates`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (reads, writes) = match self.workload {
             Workload::A | Workload::B | Workload::C => ("reads", "updates"),
