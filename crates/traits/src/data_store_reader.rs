@@ -1,8 +1,11 @@
 //! `AsyncDataStoreReader`: reads entries in place, by key or by key hash.
 //!
+//! This trait and [`AsyncDataStoreWriter`](crate::AsyncDataStoreWriter) are the interface of simd-r-drive,
+//! and use its words. The *payload* of an entry is its value. The *key hash* is the 64-bit XXH3 hash of a
+//! key. An entry is *live* until it is overwritten, deleted or expired.
+//!
 //! Invariant: a read returns bytes as they were written, or an error. A lookup by key compares keys, so two
-//! keys with the same hash are two entries, and a payload that fails its checksum is never returned. Writes
-//! are in [`AsyncDataStoreWriter`](crate::AsyncDataStoreWriter).
+//! keys with the same hash are two entries. A payload that fails its checksum is never returned.
 
 mod entry_metadata;
 
@@ -37,7 +40,8 @@ pub use entry_metadata::EntryMetadata;
 /// Pentad dereference to `[u8]`, convert to `Bytes` without copying, and are `Send + Sync + Clone`. A handle
 /// stays valid and unchanged after the entry is overwritten or deleted, after compaction, and after the store
 /// is closed. If the store was created with an alignment of 64 bytes, every non-empty payload starts at a
-/// multiple of 64 in memory, as typed slices need. A remote implementation returns copies, which keep the other promises.
+/// multiple of 64 in memory, as typed slices need. A remote implementation returns copies of the payloads,
+/// which are not in place but keep the other promises.
 ///
 /// # Entries without a key
 ///
@@ -45,10 +49,13 @@ pub use entry_metadata::EntryMetadata;
 /// After `write(key, old)` and `write_with_key_hash(key_hash(key), new)`, the key has the new value, in all
 /// five traits.
 ///
-/// If no live key has the hash, or if several do, a write by hash stores an entry without a key. These two traits
-/// find it by the hash and by any key with that hash, and their next write of such a key replaces it. The other
-/// three traits neither see nor replace it, so a store can have both entries. A read then returns the newer one.
-/// A lookup by hash returns the newest live entry with the hash.
+/// If no live key has the hash, or if several do, a write by hash stores an *entry without a key*:
+///
+/// - The reader and the writer find such an entry by its hash, and by any key with that hash. When the writer
+///   next writes such a key, it replaces the entry.
+/// - The other three traits neither see nor replace the entry. After they write such a key, the store has two
+///   entries: the key's own, and the entry without a key. A read of the key returns the newer one.
+/// - A lookup by hash returns the newest live entry with the hash.
 ///
 /// # Errors
 ///
@@ -60,15 +67,16 @@ pub use entry_metadata::EntryMetadata;
 ///   file, offset and sequence;
 /// - the kind that the operating system reported, if a read failed.
 ///
-/// A key beyond the limit cannot be stored, so a read of it returns `None`.
+/// A key of more than 65,535 bytes cannot be stored, so a read of it returns `None`.
 ///
 /// # Where this differs from simd-r-drive
 ///
-/// simd-r-drive compares only 16 bits of the hash, so keys with equal hashes can return each other's entries;
-/// here keys are stored and compared. In simd-r-drive a payload of one NUL byte marks a deleted entry; here
-/// it is data. A handle of simd-r-drive borrows the map of one file; here it also outlives compaction and the
-/// store. Keys of simd-r-drive have any length, because it does not store them; here they have at most 65,535
-/// bytes.
+/// | simd-r-drive | Pentad |
+/// | --- | --- |
+/// | compares only 16 bits of the hash, so keys can return each other's entries | stores and compares keys |
+/// | a payload of one NUL byte marks a deleted entry | such a payload is data |
+/// | a handle borrows the map of one file | a handle also outlives compaction and the store |
+/// | keys have any length, because they are not stored | keys have at most 65,535 bytes |
 ///
 /// `interop/simd-r-drive/README.md` in the repository is the guide for moving data and code over.
 #[async_trait]
@@ -94,9 +102,10 @@ pub trait AsyncDataStoreReader {
     /// The hash cannot tell keys apart: if several keys have it, the newest entry is returned.
     async fn read_with_key_hash(&self, prehashed_key: u64) -> Result<Option<Self::EntryHandleType>, Error>;
 
-    /// The payload of the live entry with the highest sequence; within a batch, the last live entry.
+    /// The payload of the live entry that was committed last. Of a batch, this is the last live entry.
     ///
-    /// `None` if the store has no live entry. After the newest entry is deleted, this is the one before it.
+    /// `None` if the store has no live entry. After the newest entry is deleted, the newest remaining entry
+    /// is returned.
     async fn read_last_entry(&self) -> Result<Option<Self::EntryHandleType>, Error>;
 
     /// Reads each of `keys` as [`read`](Self::read) does, in one consistent view. The results keep the order

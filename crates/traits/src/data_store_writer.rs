@@ -1,8 +1,12 @@
 //! `AsyncDataStoreWriter`: writes, moves and deletes entries, by key or by key hash.
 //!
-//! Invariant: each call but `transfer` is one commit, visible as a whole or not at all. A failing reader or one invalid
-//! entry in a batch leaves nothing behind. Reads are in
-//! [`AsyncDataStoreReader`](crate::AsyncDataStoreReader).
+//! This trait and [`AsyncDataStoreReader`](crate::AsyncDataStoreReader) are the interface of simd-r-drive,
+//! and use its words. The *payload* of an entry is its value. The *key hash* is the 64-bit XXH3 hash of a
+//! key. A write by hash stores an *entry without a key*, unless exactly one key has that hash. An entry is
+//! *live* until it is overwritten, deleted or expired.
+//!
+//! Invariant: each call but `transfer` is one commit, visible as a whole or not at all. A stream whose reader
+//! fails, or a batch with one invalid entry, leaves nothing behind.
 
 use std::io::{Read, Result};
 use std::pin::Pin;
@@ -22,12 +26,12 @@ use async_trait::async_trait;
 /// ```
 ///
 /// Source: the trait of the same name in simd-r-drive. The front page of this crate has the rules that all
-/// traits share, [`AsyncDataStoreReader`](crate::AsyncDataStoreReader#entries-without-a-key) those for
-/// entries without a key.
+/// traits share. [`AsyncDataStoreReader`](crate::AsyncDataStoreReader#entries-without-a-key) has the rules
+/// for entries without a key.
 ///
 /// # Return values
 ///
-/// Every method returns the tail offset: the length of the log in bytes after the call, counted over the
+/// Every method returns the *tail*: the length of the log in bytes after the call, counted over the
 /// whole life of the store. It grows with every commit, never falls, and stays the same if nothing was
 /// written. [`copy`](Self::copy) and [`transfer`](Self::transfer) return the tail of the target.
 ///
@@ -58,9 +62,12 @@ use async_trait::async_trait;
 ///
 /// # Where this differs from simd-r-drive
 ///
-/// simd-r-drive never syncs, acknowledges the partial payload of a failing reader, treats the rename of a
-/// missing key differently depending on the state of the file, and deletes the key if the payload is one NUL
-/// byte. Pentad does none of this.
+/// Pentad has none of these behaviours of simd-r-drive:
+///
+/// - simd-r-drive never syncs.
+/// - It acknowledges the partial payload of a failing reader.
+/// - It treats the rename of a missing key differently depending on the state of the file.
+/// - It deletes the key if the payload is one NUL byte.
 ///
 /// `interop/simd-r-drive/README.md` in the repository is the guide for moving data and code over.
 #[async_trait]
@@ -189,8 +196,8 @@ pub trait AsyncDataStoreWriter {
     /// current tail.
     ///
     /// `allow_null_bytes` exists because a payload of one NUL byte marks a deleted entry in simd-r-drive.
-    /// With `false` such a payload is refused, for callers that rely on it; with `true` it is ordinary data.
-    /// All other payloads are accepted either way.
+    /// With `false` such a payload is refused, for callers that rely on that refusal. With `true` it is
+    /// ordinary data. All other payloads are accepted either way.
     ///
     /// # Errors
     ///
@@ -225,9 +232,9 @@ pub trait AsyncDataStoreWriter {
 
     /// Moves the entry of `key`, with its deadline, into `target`. Returns the tail of `target`.
     ///
-    /// Two stores cannot share a commit. The entry first becomes durable in `target`, and is then deleted
-    /// here, unless it was overwritten in between; in that case it is copied again. After a crash or a
-    /// dropped future the entry may be in both stores, but never in neither.
+    /// Two stores cannot share a commit. So the entry first becomes durable in `target`, and is then deleted
+    /// from this store. If the entry was overwritten between the two steps, the new entry is copied too.
+    /// After a crash or a dropped future the entry may be in both stores, but never in neither.
     ///
     /// # Errors
     ///

@@ -1,4 +1,8 @@
-//! `KvBackend`: text keys, deadlines, counters and compare-and-swap.
+//! `KvBackend`: a store with text keys, deadlines, counters and compare-and-swap.
+//!
+//! The trait comes from zlayer-agent, and every backend of Pentad implements it. A key is *live* until it is
+//! deleted or reaches its deadline. Deadlines are in *store time*, the store's own clock, which never runs
+//! backwards.
 //!
 //! Invariant: each method reads and writes at one instant. Counters lose no increment, and of two
 //! compare-and-swaps from the same value only one succeeds.
@@ -45,8 +49,8 @@ pub use error::KvError;
 ///
 /// # Where this differs from zlayer-agent
 ///
-/// zlayer-agent leaves validation and expiry to each backend. Here the rules above fix them, so local and
-/// replicated stores behave alike. They differ from those of zlayer's own store:
+/// zlayer-agent leaves validation and expiry to each backend. Pentad prescribes both, so local and replicated
+/// stores behave alike. Pentad's rules differ from those of zlayer's own store:
 ///
 /// | zlayer | Pentad | reason |
 /// | --- | --- | --- |
@@ -55,7 +59,7 @@ pub use error::KvError;
 /// | lists keys in any order | sorted | the index is ordered |
 ///
 /// `interop/zlayer/README.md` in the repository is the guide for moving data and code over. Its adapter
-/// restores the limits and, on request, the key rules.
+/// restores zlayer's limits and, on request, its rules for keys.
 #[async_trait]
 pub trait KvBackend: Send + Sync + Debug {
     /// The value of `key`, or `None` if it is absent or expired.

@@ -15,6 +15,9 @@
 //! }
 //! ```
 //!
+//! The last four columns name the implementations: a directory, an embedded node of a cluster, a client of a
+//! server, and a bucket.
+//!
 //! | trait | shape | comes from | `LocalBackend` | `Node` | `Client` | `ObjectBackend` |
 //! | --- | --- | --- | --- | --- | --- | --- |
 //! | [`AsyncDataStoreReader`] | async | simd-r-drive, an append-only memory-mapped store | yes | yes | yes | yes |
@@ -33,22 +36,23 @@
 //! - **Sequences.** Every commit (a put, a delete or a batch) takes the next number: 1, 2, 3, without holes.
 //!   An empty store is at 0. A call that changes nothing takes no sequence; only [`StoreEngine::put_batch`]
 //!   and [`StoreEngine::delete_batch`] always take one.
-//! - **The batch log** keeps each commit under its sequence until retention or
-//!   [`StoreEngine::prune_batch_log`] drops it. A commit that only deletes is logged without pairs, a rename
-//!   as the pair of the new key and the value.
+//! - **The batch log** keeps the key-value pairs of each commit under its sequence, until retention or
+//!   [`StoreEngine::prune_batch_log`] drops them. A commit that only deletes is logged without pairs. A
+//!   rename is logged as the pair of the new key and the value.
 //! - **Atomicity.** A commit becomes visible through all traits at the same instant, or not at all.
-//! - **Own writes.** When a write has returned, its handle and the clones of that handle read it through all five
-//!   traits. Eventual reads, [`StoreEngine`] on an embedded node, and a reader of a bucket may lag behind other handles.
-//! - **Durability.** A write returns when it is as durable as its level promises. By default it survives a
-//!   power cut; an implementation may offer a weaker level, which survives only the end of the process.
+//! - **Own writes.** When a write has returned, its handle and the clones of that handle read it through all
+//!   five traits. Three kinds of read may lag behind the writes of other handles: eventual reads,
+//!   [`StoreEngine`] on an embedded node, and reads through a reader of a bucket.
+//! - **Durability.** By default, a write that has returned survives a power cut. An implementation may offer
+//!   a weaker level of durability, at which a write survives only the end of the process.
 //! - **Deadlines.** An expired key is absent from the same instant on in every trait. Any plain write clears
-//!   the deadline of its key. A rename moves the deadline, a copy or transfer carries it over.
+//!   the deadline of its key. A rename, a copy and a transfer give the new entry the deadline of the old one.
 //! - **Limits.** A key has at most 65,535 bytes, a value outside a stream 1 GiB, a batch 1,048,576 operations
 //!   and 1 GiB of keys and values. A call beyond a limit writes nothing, and its error gives the limit and
 //!   the actual size. Options of an implementation may lower the limits.
 //! - **Cancellation.** If the future of a write is dropped after its first poll, the write happens completely
-//!   or not at all. Before the first poll nothing has happened. Streams are staged when the method is called,
-//!   and discarded with the future.
+//!   or not at all. Before the first poll nothing has happened. The exception is a stream: the method reads
+//!   it into a staging area when it is called, and dropping the future discards the staged bytes.
 //! - **Threads.** Asynchronous methods neither sync a file nor wait for a sync on the thread that polls them.
 //!
 //! # The key hash
@@ -67,8 +71,8 @@
 //! method instead.
 //!
 //! Then run the conformance suites. With the feature `conformance`, the module `conformance` has one suite
-//! for each trait, and one for all five together. A suite takes a factory of stores and checks the rules one by one,
-//! for local, replicated and remote implementations.
+//! for each trait, and one for all five together. A suite takes a factory of stores and checks the rules one
+//! by one, for local, replicated and remote implementations.
 
 #![forbid(unsafe_code)]
 

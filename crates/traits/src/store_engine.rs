@@ -1,5 +1,9 @@
 //! `StoreEngine`: an ordered store whose batches are atomic, numbered, and readable by their number.
 //!
+//! The trait comes from exoware, and every backend of Pentad implements it. Each commit takes the next
+//! *sequence*: 1, 2, 3. Besides the current value of each key, the store has a *batch log*, which retains the
+//! key-value pairs of commits under their sequences until they are pruned.
+//!
 //! Invariant: the commit that [`StoreEngine::current_sequence`] returns is readable, and every number up to
 //! it belongs to exactly one commit.
 
@@ -7,13 +11,20 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-/// For implementations: the keys that [`StoreEngine::range_scan`] covers; `None` if it can return no row.
+/// For implementations: converts the arguments of [`StoreEngine::range_scan`] into bounds. `None` if the scan
+/// can return no row.
 ///
 /// Both ends are included, and an empty `end` means that there is no upper bound.
 pub fn scan_bounds<K: AsRef<[u8]>>(start: K, end: K, limit: usize) -> Option<(Bound<K>, Bound<K>)> {
-    let is_open = end.as_ref().is_empty();
-    let has_rows = limit > 0 && (is_open || start.as_ref() <= end.as_ref());
-    has_rows.then(|| (Bound::Included(start), if is_open { Bound::Unbounded } else { Bound::Included(end) }))
+    if limit == 0 {
+        None
+    } else if end.as_ref().is_empty() {
+        Some((Bound::Included(start), Bound::Unbounded))
+    } else if start.as_ref() <= end.as_ref() {
+        Some((Bound::Included(start), Bound::Included(end)))
+    } else {
+        None
+    }
 }
 
 /// An ordered store with a batch log. Synchronous and dyn-compatible; usually held as `Arc<dyn StoreEngine>`.
@@ -38,9 +49,10 @@ pub fn scan_bounds<K: AsRef<[u8]>>(start: K, end: K, limit: usize) -> Option<(Bo
 /// of threads may call them at once. Keys and values passed as `Bytes` are copied: the call does not keep the
 /// caller's larger buffer alive.
 ///
-/// An embedded node reads its own replica, which may lag behind the writes of other handles. If the replica lacks a
-/// write of this handle, a read waits for it, and fails if the node cannot catch up within the time limit of a call.
-/// [`current_sequence`](Self::current_sequence) then returns the last commit of the replica.
+/// An embedded node of a cluster reads its own replica, which may lag behind the writes of other handles. If
+/// the replica lacks a write of this handle, a read waits for that write. The read fails if the node cannot
+/// catch up within the time limit of a call. [`current_sequence`](Self::current_sequence) cannot fail, and
+/// returns the last commit of the replica in that case.
 ///
 /// # Errors
 ///
@@ -107,7 +119,7 @@ pub trait StoreEngine: Send + Sync + 'static {
     /// As [`put_batch`](Self::put_batch).
     fn delete_batch(&self, keys: &[&[u8]]) -> Result<u64, String>;
 
-    /// The sequence of the last commit that readers can see, of any trait; 0 in an empty store.
+    /// The sequence of the last commit that readers can see, whichever trait made it; 0 in an empty store.
     fn current_sequence(&self) -> u64;
 
     /// The pairs of the commit `sequence_number`, in the order given by its caller; an empty list if it wrote
@@ -129,7 +141,7 @@ pub trait StoreEngine: Send + Sync + 'static {
     /// A failed read.
     fn oldest_retained_batch(&self) -> Result<Option<u64>, String>;
 
-    /// Drops the commits below `cutoff_exclusive` from the batch log and returns their number.
+    /// Drops the commits below `cutoff_exclusive` from the batch log, and returns how many it dropped.
     ///
     /// The keys and values of the store stay. A repeated call drops 0 commits. A cutoff beyond the end
     /// empties the log; the next commit still takes the next sequence, also after the store is opened again.
