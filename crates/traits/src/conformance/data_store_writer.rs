@@ -1,8 +1,14 @@
-//! The conformance suite of [`AsyncDataStoreWriter`](crate::AsyncDataStoreWriter): the rules of its contract,
-//! and the shared rules as far as this trait can show them.
+//! The conformance suite of [`AsyncDataStoreWriter`](crate::AsyncDataStoreWriter). It checks the contract of
+//! this trait, and the rules that all five traits share as far as this trait can show them.
 //!
-//! Only [`StoreEngine`](crate::StoreEngine) shows the sequences and the batch log, so implementations test
-//! those across traits. This suite checks that a call that writes nothing leaves the tail unchanged.
+//! An implementation provides a [`DataStoreFactory`], and calls [`run_all`] in a test. Each rule is a
+//! function in a child module. [`run`] lists the rules by *row*: the method or topic of the contract that
+//! they belong to. In the names of the rules, the *tail* is the length of the log, which every method
+//! returns, and "either name" of an entry means its key or the hash of its key.
+//!
+//! Only [`StoreEngine`](crate::StoreEngine) shows the sequences and the batch log, so each implementation
+//! tests those itself, across traits. This suite checks instead that a call that writes nothing leaves the
+//! tail unchanged.
 
 mod batches;
 mod copies;

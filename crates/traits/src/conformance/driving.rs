@@ -1,6 +1,13 @@
-//! A minimal executor: runs one future to completion, several side by side, or one for a single step.
+//! A minimal executor and its combinators, so that the conformance suites need no async runtime.
 //!
-//! It relies only on the wakers being called, not on how an implementation creates its futures.
+//! | function | use in a check |
+//! | --- | --- |
+//! | `block_on` | runs a future on the calling thread |
+//! | `both`, `all` | run futures concurrently within one task, such as a writer and a reader |
+//! | `yield_once` | lets the other concurrent futures take a step |
+//! | `poll_once_and_drop` | cancels a call after it has begun |
+//!
+//! These functions work with the futures of any implementation, as long as those futures call their wakers.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -24,6 +31,7 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
+/// A waker that unparks the thread of `block_on`.
 struct Unpark(Thread);
 
 impl Wake for Unpark {
@@ -41,10 +49,7 @@ pub(crate) async fn both<A, B>(first: impl Future<Output = A>, second: impl Futu
     std::future::poll_fn(|context| {
         poll_into(&mut first_output, first.as_mut(), context);
         poll_into(&mut second_output, second.as_mut(), context);
-        match (first_output.is_some(), second_output.is_some()) {
-            (true, true) => Poll::Ready(()),
-            _ => Poll::Pending,
-        }
+        if first_output.is_some() && second_output.is_some() { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
     (first_output.expect("the first future has ended"), second_output.expect("the second future has ended"))
@@ -52,18 +57,22 @@ pub(crate) async fn both<A, B>(first: impl Future<Output = A>, second: impl Futu
 
 /// Runs all futures to completion, polling them in turn. Returns their outputs in the same order.
 pub(crate) async fn all<T, F: Future<Output = T>>(futures: impl IntoIterator<Item = F>) -> Vec<T> {
-    let mut futures: Vec<(Pin<Box<F>>, Option<T>)> =
+    // Each future is paired with its output, which is `None` until the future has ended.
+    let mut tasks: Vec<(Pin<Box<F>>, Option<T>)> =
         futures.into_iter().map(|future| (Box::pin(future), None)).collect();
     std::future::poll_fn(|context| {
-        for (future, output) in &mut futures {
+        for (future, output) in &mut tasks {
             poll_into(output, future.as_mut(), context);
         }
-        if futures.iter().all(|(_, output)| output.is_some()) { Poll::Ready(()) } else { Poll::Pending }
+        let have_all_ended = tasks.iter().all(|(_, output)| output.is_some());
+        if have_all_ended { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
-    futures.into_iter().map(|(_, output)| output.expect("every future has ended")).collect()
+    tasks.into_iter().map(|(_, output)| output.expect("every future has ended")).collect()
 }
 
+/// Polls `future` and stores its result in `output`. Does nothing if `output` is set, because a future that
+/// has ended must not be polled again.
 fn poll_into<T>(
     output: &mut Option<T>,
     future: Pin<&mut impl Future<Output = T>>,
@@ -87,14 +96,14 @@ pub(crate) async fn poll_once_and_drop(future: impl Future) {
     .await;
 }
 
-/// Lets the other futures of [`both`] and [`all`] run.
+/// Returns `Pending` once and wakes itself, so that the other futures of [`both`] and [`all`] run.
 pub(crate) async fn yield_once() {
-    let mut yielded = false;
+    let mut has_yielded = false;
     std::future::poll_fn(|context| {
-        if yielded {
+        if has_yielded {
             return Poll::Ready(());
         }
-        yielded = true;
+        has_yielded = true;
         context.waker().wake_by_ref();
         Poll::Pending
     })

@@ -1,8 +1,12 @@
-//! The conformance suite of [`KvBackend`]: the rules of its contract, and the shared rules as far as this
-//! trait can show them.
+//! The conformance suite of [`KvBackend`]. It checks the contract of this trait, and the rules that all five
+//! traits share as far as this trait can show them.
 //!
-//! Implementations test two rules themselves: keys that are not UTF-8, which only other traits can write, and
-//! that no method blocks the thread that polls it.
+//! An implementation provides a [`KvBackendFactory`], and calls [`run_all`] in a test. Each rule is a
+//! function in a child module. [`run`] lists the rules by *row*: the method or topic of the contract that
+//! they belong to. In the name of a rule, "it" and "they" mean the subject of its row.
+//!
+//! The suite leaves two rules to the tests of each implementation: `list_keys` omits keys that are not UTF-8,
+//! which only other traits can write, and no method blocks the thread that polls it.
 
 mod compare_and_swap;
 mod deadlines;
@@ -19,8 +23,8 @@ pub use option_limits::OptionLimits;
 
 /// Makes stores for the suite of [`KvBackend`].
 pub trait KvBackendFactory: Factory<Store: KvBackend> {
-    /// A new, empty store with the limits that are off by default. `None` if the implementation has no such
-    /// options.
+    /// A new, empty store with these optional limits, which other stores do not have. `None` if the
+    /// implementation has no such options; the suite then skips their rules.
     fn create_with_option_limits(&self, limits: OptionLimits) -> impl Future<Output = Option<Self::Store>>;
 }
 

@@ -1,6 +1,11 @@
 //! The conformance suite of the five traits together: a handle reads its own writes through each of them.
 //!
-//! Each read directly follows a write of its own, because an earlier read could make a replica catch up.
+//! An implementation with all five traits provides a [`Factory`], and calls [`run_all`] in a test. The rules
+//! write one key through each trait that can write, and read it back through each of several read methods. In
+//! the rules, `works` requires that a call succeeds, and `equal` compares a result with the expected one.
+//!
+//! Every read directly follows a fresh write. If several reads followed one write, the first could make a
+//! lagging replica catch up, and so hide a stale answer of the others.
 
 use bytes::Bytes;
 
@@ -10,6 +15,7 @@ use crate::{
     AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, KvBackend, ReadConsistencyPolicy, StoreEngine,
 };
 
+/// The only key of the suite. `KvBackend` takes it as text, the other traits as bytes.
 const TEXT_KEY: &str = "stock";
 const KEY: &[u8] = TEXT_KEY.as_bytes();
 
@@ -49,6 +55,7 @@ pub async fn run<F: Factory<Store: FiveTraits>>(factory: &F) -> Report {
     report
 }
 
+/// Tries every pair of a writer and a reader, each with a value of its own.
 async fn every_trait_reads_the_writes_of_its_handle<F: Factory<Store: FiveTraits>>(factory: &F) -> Check {
     let store = factory.create().await;
     for writer in Writer::ALL {
@@ -66,26 +73,29 @@ async fn every_trait_reads_the_writes_of_its_handle<F: Factory<Store: FiveTraits
     Ok(())
 }
 
+/// The three methods that read the batch log each see the write that has just returned.
 async fn the_batch_log_has_the_writes_of_its_handle<F: Factory<Store: FiveTraits>>(factory: &F) -> Check {
     let store = factory.create().await;
     let value = Bytes::from("7");
     for writer in Writer::ALL {
-        let before = works("put_batch", store.put_batch(&[]))?;
-        works("prune_batch_log", store.prune_batch_log(before + 1))?;
+        // An empty batch returns the current sequence. Pruning up to it empties the log, so the three writes
+        // below are the only commits in it.
+        let last_pruned = works("put_batch", store.put_batch(&[]))?;
+        works("prune_batch_log", store.prune_batch_log(last_pruned + 1))?;
 
         writer.put(&store, &value).await?;
         let oldest = works("oldest_retained_batch", store.oldest_retained_batch())?;
-        equal(format!("the oldest batch after a put through {writer:?}"), oldest, Some(before + 1))?;
+        equal(format!("the oldest batch after a put through {writer:?}"), oldest, Some(last_pruned + 1))?;
 
         writer.delete(&store).await?;
         equal(
             format!("the sequence after a delete through {writer:?}"),
             store.current_sequence(),
-            before + 2,
+            last_pruned + 2,
         )?;
 
         writer.put(&store, &value).await?;
-        let pairs = works("get_batch", store.get_batch(before + 3))?;
+        let pairs = works("get_batch", store.get_batch(last_pruned + 3))?;
         equal(
             format!("the batch of a put through {writer:?}"),
             pairs,
@@ -153,6 +163,7 @@ impl Reader {
         Self::ClientApiEventualGetMulti,
     ];
 
+    /// The value of the key, as this method returns it.
     async fn read(self, store: &impl FiveTraits) -> Result<Option<Bytes>, Unmet> {
         let call = format!("{self:?}");
         Ok(match self {

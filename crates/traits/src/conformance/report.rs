@@ -1,4 +1,9 @@
-//! `Report`: the outcome of each rule of a suite.
+//! `Report`: the outcome of each rule of a conformance suite.
+//!
+//! A suite checks an implementation of a trait against the trait's contract. Each *rule* of the contract has
+//! a function that checks it, and belongs to a *row*: a method or a topic. The suite passes each check to
+//! `record` or `record_async`, which runs it and notes a [`Verdict`]. A broken rule does not stop the suite,
+//! even if its check panics. At the end, [`Report::assert_conforms`] panics with all broken rules.
 //!
 //! Invariant: the report has every rule of the suite exactly once: held, broken or skipped.
 
@@ -13,6 +18,7 @@ use super::check::{Check, Unmet};
 /// The findings of a suite.
 #[derive(Clone, Debug)]
 pub struct Report {
+    /// The name of the suite, such as `KvBackend`.
     suite: &'static str,
     outcomes: Vec<Outcome>,
 }
@@ -20,7 +26,7 @@ pub struct Report {
 /// The finding about one rule.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The row of the trait's table in the contract, or the topic of the rules common to all interfaces.
+    /// The method or the topic of the contract that the rule belongs to, such as `rename` or `limits`.
     pub row: &'static str,
     /// The name of the function that checks the rule.
     pub rule: &'static str,
@@ -52,30 +58,31 @@ impl Report {
         check: impl Future<Output = Check>,
     ) {
         let mut check = pin!(check);
-        let caught = std::future::poll_fn(|context| {
-            // A future that panicked is not polled again.
+        let check_or_panic = std::future::poll_fn(|context| {
+            // A panic ends the `poll_fn`, so the check is not polled again.
             match catch_unwind(AssertUnwindSafe(|| check.as_mut().poll(context))) {
                 Ok(poll) => poll.map(Ok),
                 Err(panic) => Poll::Ready(Err(panic)),
             }
         })
         .await;
-        self.conclude(row, rule, caught);
+        self.push_outcome(row, rule, check_or_panic);
     }
 
     /// Runs one synchronous check to completion and records the result; a panic counts as broken.
     pub(crate) fn record(&mut self, row: &'static str, rule: &'static str, check: impl FnOnce() -> Check) {
-        let caught = catch_unwind(AssertUnwindSafe(check));
-        self.conclude(row, rule, caught);
+        let check_or_panic = catch_unwind(AssertUnwindSafe(check));
+        self.push_outcome(row, rule, check_or_panic);
     }
 
-    fn conclude(
+    /// Records the verdict on a rule, from the result of its check or from the payload of the check's panic.
+    fn push_outcome(
         &mut self,
         row: &'static str,
         rule: &'static str,
-        caught: Result<Check, Box<dyn Any + Send>>,
+        check_or_panic: Result<Check, Box<dyn Any + Send>>,
     ) {
-        let verdict = match caught {
+        let verdict = match check_or_panic {
             Ok(Ok(())) => Verdict::Held,
             Ok(Err(Unmet::Skipped(why))) => Verdict::Skipped(why),
             Ok(Err(Unmet::Broken(why))) => Verdict::Broken(why),
@@ -120,10 +127,13 @@ impl fmt::Display for Report {
     }
 }
 
+/// The message of a panic. `panic!` passes either a `&str` or a `String`.
 fn panic_text(panic: &(dyn Any + Send)) -> &str {
-    panic
-        .downcast_ref::<&str>()
-        .copied()
-        .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("no message")
+    if let Some(&text) = panic.downcast_ref::<&str>() {
+        text
+    } else if let Some(text) = panic.downcast_ref::<String>() {
+        text.as_str()
+    } else {
+        "no message"
+    }
 }

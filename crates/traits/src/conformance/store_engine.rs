@@ -1,5 +1,9 @@
-//! The conformance suite of [`StoreEngine`]: the rules of its contract, and the shared rules as far as this
-//! trait can show them.
+//! The conformance suite of [`StoreEngine`]. It checks the contract of this trait, and the rules that all
+//! five traits share as far as this trait can show them.
+//!
+//! An implementation provides a [`StoreEngineFactory`], and calls [`run_all`] in a test. Each rule is a
+//! function in a child module. [`run`] lists the rules by *row*: the method or topic of the contract that
+//! they belong to. In the name of a rule, "it" means the subject of its row.
 //!
 //! Like the trait, the suite and its factory are synchronous. Reads during writes are checked with threads:
 //! such a check can miss a defect that needs rare timing, but never reports one that does not exist.
@@ -23,7 +27,8 @@ pub trait StoreEngineFactory {
     /// The implementation under test.
     type Store: StoreEngine;
 
-    /// A new, empty store that retains everything that the suite writes: less than 32 MiB.
+    /// A new, empty store. Its batch log must retain everything that the suite writes, which is less than 32
+    /// MiB.
     fn create(&self) -> Self::Store;
 
     /// Closes `store` normally and opens it again.
@@ -38,8 +43,8 @@ pub trait StoreEngineFactory {
     /// Reclaims the space of dead entries now, or does nothing if the implementation cannot.
     fn compact(&self, store: &Self::Store);
 
-    /// The size of the store on disk in bytes. `None` if it is unknown, or if it does not follow the writes
-    /// within a few MiB. Small segments help.
+    /// The size of the store on disk in bytes. `None` if the size is unknown, or can be off by more than a
+    /// few MiB; the suite then skips its rule on reclaiming space. Small segments make the size more exact.
     fn disk_bytes(&self, store: &Self::Store) -> Option<u64>;
 
     /// A counter that grows with the work of the store's reads: rows visited, bytes allocated, or instructions.
