@@ -1,40 +1,58 @@
 //! Checks that the history of one key is linearizable: its operations can be ordered so that the order agrees
-//! with real time and every answer is right.
+//! with real time and every answer is right. Keys are independent, so a test checks each key on its own.
 //!
-//! The search is the algorithm of J. Wing and C. Gong ("Testing and Verifying Concurrent Objects", 1993),
-//! with G. Lowe's cache of configurations ("Testing for Linearizability", 2016). Keys are independent, so
-//! each is checked on its own.
+//! A *history* has the operations of concurrent clients, each with the times of its call and its return. An
+//! operation that never returned is *open*: it may take effect at any time after its call, or never.
 //!
-//! The cache stores a set of operations as the exclusive or of one random 128-bit number per operation (A.
-//! Zobrist, "A New Hashing Method", 1970). So memory grows with the steps of the search, not with steps times
-//! the length of the history. A collision, should one ever occur, can make a correct history look wrong, but
-//! never a wrong one correct.
+//! [`is_linearizable`] builds the order by backtracking (J. Wing and C. Gong, "Testing and Verifying
+//! Concurrent Objects", 1993):
+//!
+//! 1. `Events` lists the calls and returns of the operations that are not ordered yet, by time.
+//! 2. Each call before the first return is a candidate for the next place in the order. If the candidate's
+//!    answer fits the current value, `Search` appends it to the order, and its events leave the list.
+//! 3. If no candidate fits, the search takes the last operation back, and tries the candidate after it.
+//! 4. The history is linearizable once only open operations are left. It is not if the search runs out of
+//!    operations to take back.
+//!
+//! A cache keeps the search from visiting a configuration twice (G. Lowe, "Testing for Linearizability",
+//! 2016). The cache stores a set of operations as the exclusive or of one random 128-bit number per operation
+//! (A. Zobrist, "A New Hashing Method", 1970). So memory grows with the steps of the search, not with steps
+//! times the length of the history. A collision, should one ever occur, can make a correct history look
+//! wrong, but never a wrong one correct.
 
 use std::collections::HashSet;
 
 use super::{Action, Operation, Value};
 
-/// The value after the operation; `None` if its answer would be wrong in this state.
-fn step(state: Option<Value>, action: Action) -> Option<Option<Value>> {
+/// The value of the key, or `None` while the key is absent.
+type State = Option<Value>;
+
+/// The state after `action` is applied to `state`. `None` if the action's answer would be wrong in `state`.
+fn state_after(state: State, action: Action) -> Option<State> {
     match action {
         Action::Put(value) => Some(Some(value)),
         Action::Delete => Some(None),
-        Action::Get(read) => (read == state).then_some(state),
+        Action::Get(answer) => (answer == state).then_some(state),
         Action::Swap { expected, new, swapped } => {
-            let hits = expected == state;
-            swapped.is_none_or(|swapped| swapped == hits).then_some(if hits { Some(new) } else { state })
+            let would_swap = expected == state;
+            // An unknown answer fits either outcome.
+            let is_answer_right = swapped.is_none_or(|swapped| swapped == would_swap);
+            let next_state = if would_swap { Some(new) } else { state };
+            is_answer_right.then_some(next_state)
         }
     }
 }
 
-/// Whether `next` needs the open write that has just replaced the value `before`.
+/// Whether `next` needs the open write that comes right before it, and that has replaced `state_before`.
 ///
-/// Otherwise that write could as well come later or never. Skipping such orders keeps the search from trying
-/// every subset of the open writes.
-fn depends_on_change(next: &Operation, before: Option<Value>) -> bool {
+/// If it does not, the open write could as well come later or never. Skipping such orders keeps the search
+/// from trying every subset of the open writes.
+fn depends_on_open_write(next: &Operation, state_before: State) -> bool {
     match next.action {
+        // This swap has no answer that could be wrong, but its effect depends on the state.
         Action::Swap { swapped: None, .. } => true,
-        action => step(before, action).is_none(),
+        // Without the open write, the answer would be wrong.
+        action => state_after(state_before, action).is_none(),
     }
 }
 
@@ -43,8 +61,9 @@ fn is_open(operation: &Operation) -> bool {
     operation.returned_ns.is_none()
 }
 
-/// Whether the operation has returned and changes nothing. If it fits now, no later position is better.
-fn is_read(operation: &Operation) -> bool {
+/// Whether the operation has returned and changes nothing: it is a get, or a swap that failed. If such a read
+/// fits the current state, no later place in the order is better for it.
+fn is_finished_read(operation: &Operation) -> bool {
     operation.returned_ns.is_some()
         && matches!(operation.action, Action::Get(_) | Action::Swap { swapped: Some(false), .. })
 }
@@ -52,9 +71,10 @@ fn is_read(operation: &Operation) -> bool {
 /// The call or the return of an operation, as a node of the list in [`Events`].
 #[derive(Clone, Copy, Debug)]
 struct Event {
-    /// The position of the operation in the history.
+    /// The index of the operation in the history.
     operation: usize,
     is_call: bool,
+    /// The positions of this event's neighbours in the list.
     previous: usize,
     next: usize,
 }
@@ -74,6 +94,7 @@ struct Span {
 /// They form a circular linked list, from which an event can be removed, and put back, in one step.
 #[derive(Debug)]
 struct Events {
+    /// The head, and then all events in order of time. An event keeps its position when it is unlinked.
     events: Vec<Event>,
     /// One span for each operation of the history.
     spans: Vec<Span>,
@@ -92,12 +113,14 @@ impl Events {
 
         let mut moments = Vec::new();
         for (number, operation) in operations.iter().enumerate() {
+            // An open operation gets a return after all others.
             let returned_ns = operation.returned_ns.unwrap_or(u64::MAX);
             moments.push(Moment { time_ns: operation.invoked_ns, is_return: false, operation: number });
             moments.push(Moment { time_ns: returned_ns, is_return: true, operation: number });
         }
         moments.sort_unstable();
 
+        // Append the events after the head, each linked to its two neighbours.
         let mut events = vec![Event { operation: usize::MAX, is_call: true, previous: HEAD, next: HEAD }];
         let mut spans = vec![Span { call_at: HEAD, return_at: HEAD }; operations.len()];
         for Moment { is_return, operation, .. } in moments {
@@ -109,6 +132,8 @@ impl Events {
                 spans[operation].call_at = at;
             }
         }
+
+        // Close the circle.
         let last = events.len() - 1;
         events[HEAD].next = if last == HEAD { HEAD } else { 1 };
         events[last].next = HEAD;
@@ -168,6 +193,7 @@ fn zobrist_key(operation: usize) -> u128 {
         bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         bits ^ (bits >> 31)
     };
+    // Each operation has two seeds, one for each half of the result: 1 and 2, then 3 and 4, and so on.
     let number = 2 * u64::try_from(operation).expect("a history is shorter than that") + 1;
     u128::from(mix(number)) << 64 | u128::from(mix(number + 1))
 }
@@ -176,7 +202,7 @@ fn zobrist_key(operation: usize) -> u128 {
 #[derive(Clone, Copy, Debug)]
 struct Choice {
     operation: usize,
-    state_before: Option<Value>,
+    state_before: State,
 }
 
 /// A point of the search, as the cache remembers it.
@@ -184,23 +210,24 @@ struct Choice {
 struct Configuration {
     /// The Zobrist hash of the set of operations that are ordered.
     ordered: u128,
-    state: Option<Value>,
+    state: State,
     /// Whether the last operation is open.
     ends_open: bool,
     /// The value that the last operation has replaced, if that operation is open; otherwise `None`. This
-    /// value limits what may follow: see [`depends_on_change`].
-    replaced: Option<Value>,
+    /// value limits what may follow: see [`depends_on_open_write`].
+    replaced: State,
 }
 
 /// The state of the backtracking search: the order that is chosen so far, and the points already visited.
 #[derive(Debug)]
 struct Search<'a> {
     operations: &'a [Operation],
+    /// The operations that are ordered so far.
     order: Vec<Choice>,
     /// The Zobrist hash of the set of operations in `order`.
     ordered: u128,
     /// The value of the key after the operations in `order`.
-    state: Option<Value>,
+    state: State,
     visited: HashSet<Configuration>,
 }
 
@@ -208,22 +235,23 @@ impl Search<'_> {
     /// Whether `operation` is a read whose answer is right in the current state.
     fn fits_as_read(&self, operation: usize) -> bool {
         let operation = &self.operations[operation];
-        is_read(operation) && step(self.state, operation.action).is_some()
+        is_finished_read(operation) && state_after(self.state, operation.action).is_some()
     }
 
     /// Appends `operation` to the order, unless its answer would be wrong, the order is not worth trying, or
     /// the search has been at that point before. Returns whether it was appended.
     fn try_push(&mut self, operation: usize) -> bool {
         let candidate = &self.operations[operation];
-        let Some(next_state) = step(self.state, candidate.action) else { return false };
+        let Some(next_state) = state_after(self.state, candidate.action) else { return false };
         if is_open(candidate) && next_state == self.state {
             // An open operation that changes nothing could as well never happen.
             return false;
         }
-        if !is_read(candidate)
+        // After an open write, try only reads, and operations that need that write.
+        if !is_finished_read(candidate)
             && let Some(last) = self.order.last()
             && is_open(&self.operations[last.operation])
-            && !depends_on_change(candidate, last.state_before)
+            && !depends_on_open_write(candidate, last.state_before)
         {
             return false;
         }
@@ -249,41 +277,60 @@ impl Search<'_> {
     }
 }
 
+/// Tries the operation of `call` for the next place in the order. Returns the position of the next event to
+/// look at.
+fn try_candidate(search: &mut Search<'_>, unordered: &mut Events, call: Event) -> usize {
+    let is_appended = search.try_push(call.operation);
+    if is_appended {
+        unordered.take(call.operation);
+        // For the place after it, a read that fits goes first. Without this rule, the search would try every
+        // subset of the reads that wait for a paused node.
+        let read_at = unordered.first_call(|next| search.fits_as_read(next));
+        let has_fitting_read = unordered.events[read_at].is_call;
+        if has_fitting_read { read_at } else { unordered.first() }
+    } else if search.fits_as_read(call.operation) {
+        // The read fits, so the cache has refused it: the search has failed after this read before. No other
+        // candidate can do better. Skip to the first return, where the search backtracks.
+        unordered.first_return()
+    } else {
+        call.next
+    }
+}
+
+/// Takes the last operation off the order. Returns the position of the next event to look at, or `None` if
+/// the order is empty.
+fn backtrack(search: &mut Search<'_>, unordered: &mut Events) -> Option<usize> {
+    let operation = search.pop()?;
+    unordered.put_back(operation);
+    if is_finished_read(&search.operations[operation]) {
+        // No other candidate does better than a read that fitted, so backtrack further.
+        return Some(unordered.first_return());
+    }
+    let call_at = unordered.spans[operation].call_at;
+    Some(unordered.events[call_at].next)
+}
+
 /// Whether the history is linearizable, for a key that is absent at first.
 pub fn is_linearizable(operations: &[Operation]) -> bool {
-    let mut list = Events::of(operations);
+    let mut unordered = Events::of(operations);
     let mut search =
         Search { operations, order: Vec::new(), ordered: 0, state: None, visited: HashSet::new() };
     // Each call before the first return is a candidate for the next place in the order. The loop tries them
     // from left to right, and backtracks when it reaches that return.
-    let mut at = list.first();
+    let mut at = unordered.first();
     while at != HEAD {
-        let event = list.events[at];
-        let operation = event.operation;
+        let event = unordered.events[at];
         if event.is_call {
-            if search.try_push(operation) {
-                list.take(operation);
-                // A read that fits goes first. Without this rule, the search would try every subset of the
-                // reads that wait for a paused node.
-                let read = list.first_call(|next| search.fits_as_read(next));
-                at = if list.events[read].is_call { read } else { list.first() };
-            } else if search.fits_as_read(operation) {
-                // The search has failed after this read before.
-                at = list.first_return();
-            } else {
-                at = event.next;
-            }
-        } else if is_open(&operations[operation]) {
-            // Only open operations are left, and they need not happen.
+            at = try_candidate(&mut search, &mut unordered, event);
+        } else if is_open(&operations[event.operation]) {
+            // The returns of open operations come last. So only open operations are left, and they need not
+            // happen.
             return true;
         } else {
             // An operation has returned, and no operation that could precede it explains its answer. Try
             // another order.
-            let Some(last) = search.pop() else { return false };
-            list.put_back(last);
-            let after_its_call = list.events[list.spans[last].call_at].next;
-            // No other candidate does better than a read that fitted, so after a read backtrack further.
-            at = if is_read(&operations[last]) { list.first_return() } else { after_its_call };
+            let Some(resume_at) = backtrack(&mut search, &mut unordered) else { return false };
+            at = resume_at;
         }
     }
     true
@@ -329,26 +376,37 @@ mod tests {
         assert!(!is_linearizable(&[open(Action::Put(1), 5), seen(Some(1), 2)]));
     }
 
-    /// Tries every order.
-    fn has_order(state: Option<Value>, left: &[Operation]) -> bool {
-        let Some(first_return) = left.iter().filter_map(|operation| operation.returned_ns).min() else {
+    /// A slow reference for `is_linearizable`, which tries every order of the `unordered` operations.
+    fn has_order(state: State, unordered: &[Operation]) -> bool {
+        let Some(first_return) = unordered.iter().filter_map(|operation| operation.returned_ns).min() else {
+            // Only open operations are left.
             return true;
         };
-        (0..left.len()).filter(|&at| left[at].invoked_ns <= first_return).any(|at| {
-            step(state, left[at].action)
-                .is_some_and(|next| has_order(next, &[&left[..at], &left[at + 1..]].concat()))
-        })
+        for (index, candidate) in unordered.iter().enumerate() {
+            if candidate.invoked_ns > first_return {
+                continue;
+            }
+            let Some(next_state) = state_after(state, candidate.action) else { continue };
+            let others = [&unordered[..index], &unordered[index + 1..]].concat();
+            if has_order(next_state, &others) {
+                return true;
+            }
+        }
+        false
     }
 
     #[test]
     fn random_histories_are_judged_as_by_trying_every_order() {
+        // The Zobrist keys serve as random numbers.
         let mut numbers = (0..).map(zobrist_key);
-        let mut verdicts = [0; 2];
+        let mut verdict_counts = [0; 2];
         let mut below = |bound| u64::try_from(numbers.next().unwrap() % bound).unwrap();
         for _ in 0..10_000 {
+            // Few values and a short span of time make operations collide and overlap often.
             let history: [Operation; 6] = std::array::from_fn(|_| {
                 let invoked = below(12);
                 let is_open = below(2) == 0;
+                // Absent, 0, 1 or 2.
                 let value = below(4).checked_sub(1);
                 let action = match below(3) {
                     0 => value.map_or(Action::Delete, Action::Put),
@@ -363,11 +421,13 @@ mod tests {
             });
             let verdict = is_linearizable(&history);
             assert_eq!(verdict, has_order(None, &history), "{history:?}");
-            verdicts[usize::from(verdict)] += 1;
+            verdict_counts[usize::from(verdict)] += 1;
         }
-        assert!(verdicts.iter().all(|count| *count > 2_000), "{verdicts:?}");
+        // Both verdicts must be common, or the comparison shows little.
+        assert!(verdict_counts.iter().all(|count| *count > 2_000), "{verdict_counts:?}");
     }
 
+    /// This ends only if the search does not try every subset of the open writes.
     #[test]
     fn a_stale_read_is_found_among_a_hundred_open_writes() {
         let mut history: Vec<_> = (10..110).map(|value| open(Action::Put(value), 0)).collect();
@@ -379,6 +439,7 @@ mod tests {
         assert!(!is_linearizable(&history));
     }
 
+    /// This ends only if the search does not try every subset of the reads.
     #[test]
     fn a_stale_read_is_found_among_a_hundred_waiting_reads() {
         let mut history: Vec<_> = (0..100).map(|from| done(Action::Get(None), from, 900)).collect();
@@ -439,14 +500,16 @@ mod tests {
     fn a_stale_read_among_many_concurrent_writes_is_found() {
         let mut operations: Vec<Operation> =
             (0..100).map(|number| done(Action::Put(number), 10 * number, 10 * number + 25)).collect();
+        // The put of 40 runs from 400 to 425, so this read is right.
         operations.push(done(Action::Get(Some(40)), 420, 421));
         assert!(is_linearizable(&operations));
+        // The value 30 was overwritten long before this read.
         operations.push(done(Action::Get(Some(30)), 600, 601));
         assert!(!is_linearizable(&operations));
     }
 
-    /// The cache once stored the whole history with each step, so checking a run of an hour ran out of
-    /// memory.
+    /// A cache that stored the whole set of operations with each step would need far more memory for this
+    /// history.
     #[test]
     fn a_long_history_is_checked_in_little_memory() {
         let mut operations: Vec<Operation> =
