@@ -1,4 +1,13 @@
-//! Rules about copies and transfers between two stores.
+//! The rules of the `AsyncDataStoreWriter` suite about copies and transfers from `store` to `target`.
+//!
+//! A copy leaves the entry in its source, and a transfer deletes it there. Each `pub(super)` function checks
+//! one rule on new stores, and returns an error if the rule is broken. The *tail* is the length of the log:
+//! every write method returns it, and it stays the same if nothing was written.
+//!
+//! `works` requires that a call succeeds, and returns its value. `refused` requires that a call fails, and
+//! returns its error. `reads` checks the *payload* (the value) of a key, where `None` means absent, and
+//! `counts` checks the number of live entries. `SHORT` and `MEDIUM` are times to live. `MEDIUM` is long
+//! enough to copy the entry before it expires.
 
 use std::io::ErrorKind;
 
@@ -11,10 +20,13 @@ use crate::conformance::data_store_reader::{
 use crate::conformance::driving::{both, yield_once};
 use crate::{AsyncDataStoreReader, AsyncDataStoreWriter};
 
-/// Checks that the call returned the tail of `target`, and that the tail has grown.
-async fn answered_the_targets_tail<S: AsyncDataStoreWriter>(target: &S, before: u64, answered: u64) -> Check {
-    equal("the answer", answered, tail_of(target).await?)?;
-    ensure(answered > before, format_args!("the tail of the target is {answered} after {before}"))
+/// Checks that a call has returned the current tail of `target`, and that this tail has grown.
+async fn is_new_tail_of<S: AsyncDataStoreWriter>(target: &S, tail_before: u64, returned_tail: u64) -> Check {
+    equal("the answer", returned_tail, tail_of(target).await?)?;
+    ensure(
+        returned_tail > tail_before,
+        format_args!("the tail of the target is {returned_tail} after {tail_before}"),
+    )
 }
 
 pub(super) async fn the_target_gets_the_entry_and_its_tail_is_answered<F: DataStoreFactory>(
@@ -26,13 +38,15 @@ pub(super) async fn the_target_gets_the_entry_and_its_tail_is_answered<F: DataSt
     works("write", store.write(b"k", &payload).await)?;
     works("write", target.write(b"k", b"overwritten").await)?;
     works("write", target.write(b"bystander", b"v").await)?;
-    let before = tail_of(&target).await?;
-    let answered = works("copy", store.copy(b"k", &target).await)?;
-    answered_the_targets_tail(&target, before, answered).await?;
+
+    let tail_before = tail_of(&target).await?;
+    let returned_tail = works("copy", store.copy(b"k", &target).await)?;
+    is_new_tail_of(&target, tail_before, returned_tail).await?;
     reads(&store, b"k", Some(&payload)).await?;
     reads(&target, b"k", Some(&payload)).await?;
     reads_hash(&target, factory.key_hash(b"k"), Some(&payload)).await?;
     counts(&target, 2).await?;
+
     // The copy is independent of the source.
     works("delete", store.delete(b"k").await)?;
     drop(store);
@@ -55,6 +69,8 @@ pub(super) async fn copying_a_missing_key_is_not_found<F: DataStoreFactory>(fact
     works("write", target.write(b"k", b"v").await)?;
     factory.put_expiring(&store, b"expired", b"v", SHORT).await;
     wait_past_short(factory).await;
+
+    // "k" exists only in the target.
     for missing in [&b"k"[..], b"expired"] {
         let error = refused("copy of a missing key", store.copy(missing, &target).await)?;
         equal("the kind of error", error.kind(), ErrorKind::NotFound)?;
@@ -81,13 +97,16 @@ pub(super) async fn the_entry_moves_to_the_target<F: DataStoreFactory>(factory: 
     let payload = [b'x'; 5_000];
     works("write", store.write(b"k", &payload).await)?;
     works("write", store.write(b"bystander", b"v").await)?;
-    let before = tail_of(&target).await?;
-    let answered = works("transfer", store.transfer(b"k", &target).await)?;
-    answered_the_targets_tail(&target, before, answered).await?;
+
+    let tail_before = tail_of(&target).await?;
+    let returned_tail = works("transfer", store.transfer(b"k", &target).await)?;
+    is_new_tail_of(&target, tail_before, returned_tail).await?;
     reads(&store, b"k", None).await?;
     reads(&store, b"bystander", Some(b"v")).await?;
     reads(&target, b"k", Some(&payload)).await?;
     reads(&target, b"bystander", None).await?;
+
+    // The transfer is durable in both stores.
     let store = factory.reopen(store).await;
     let target = factory.reopen(target).await;
     reads(&store, b"k", None).await?;
@@ -119,15 +138,16 @@ pub(super) async fn a_transfer_carries_the_deadline<F: DataStoreFactory>(factory
     reads(&target, b"k", None).await
 }
 
-/// Overwrites the source at different moments of the transfer. The newest payload must always be in the
+/// Overwrites the source at different moments of the transfer. The new payload must survive, either in the
 /// source or in the target.
 pub(super) async fn an_overwrite_during_a_transfer_is_not_lost<F: DataStoreFactory>(factory: &F) -> Check {
-    for moment in 0..16 {
+    for delay_polls in 0..16 {
         let store = factory.create().await;
         let target = factory.create().await;
         works("write", store.write(b"k", b"old").await)?;
+
         let overwrite = async {
-            for _ in 0..moment {
+            for _ in 0..delay_polls {
                 yield_once().await;
             }
             store.write(b"k", b"new").await
@@ -135,6 +155,7 @@ pub(super) async fn an_overwrite_during_a_transfer_is_not_lost<F: DataStoreFacto
         let (transferred, overwritten) = both(store.transfer(b"k", &target), overwrite).await;
         works("transfer", transferred)?;
         works("write during a transfer", overwritten)?;
+
         let in_store = works("read", store.read(b"k").await)?;
         match in_store.as_deref() {
             Some(payload) => equal("what is left in the source", payload, &b"new"[..])?,
@@ -144,6 +165,8 @@ pub(super) async fn an_overwrite_during_a_transfer_is_not_lost<F: DataStoreFacto
     Ok(())
 }
 
+/// Entries that were written under the hash of a key are copied and transferred by that key. They replace the
+/// target's entries with the same hash.
 pub(super) async fn an_entry_is_copied_and_transferred_by_either_name<F: DataStoreFactory>(
     factory: &F,
 ) -> Check {
@@ -153,8 +176,10 @@ pub(super) async fn an_entry_is_copied_and_transferred_by_either_name<F: DataSto
         works("write_with_key_hash", store.write_with_key_hash(factory.key_hash(key), key).await)?;
         works("write_with_key_hash", target.write_with_key_hash(factory.key_hash(key), b"old").await)?;
     }
+
     works("copy", store.copy(b"a", &target).await)?;
     works("transfer", store.transfer(b"b", &target).await)?;
+
     reads(&target, b"a", Some(b"a")).await?;
     reads(&target, b"b", Some(b"b")).await?;
     counts(&target, 2).await?;

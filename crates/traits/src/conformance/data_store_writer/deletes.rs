@@ -1,4 +1,12 @@
-//! Rules about deletes by key and by hash.
+//! The rules of the `AsyncDataStoreWriter` suite about deletes by key and by hash.
+//!
+//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
+//! is broken. The *tail* is the length of the log: every write method returns it, and it stays the same if
+//! nothing was written. A *hash-only* entry was written by hash, and has no key.
+//!
+//! `works` requires that a call succeeds, and returns its value. `reads` checks the *payload* (the value) of
+//! a key, where `None` means absent, and `counts` checks the number of live entries. `reads_hash` checks the
+//! payload under a hash.
 
 use super::writes::tail_of;
 use crate::AsyncDataStoreWriter;
@@ -11,14 +19,17 @@ pub(super) async fn missing_keys_are_no_error_and_write_nothing<F: DataStoreFact
     works("write", store.write(b"k", b"v").await)?;
     works("write", store.write(b"deleted", b"v").await)?;
     let tail = works("delete", store.delete(b"deleted").await)?;
+
+    // Each call must return the unchanged tail, also when it is repeated.
     for _ in 0..2 {
         equal("delete of a missing key", works("delete", store.delete(b"missing").await)?, tail)?;
         equal("delete of a deleted key", works("delete", store.delete(b"deleted").await)?, tail)?;
-        let answered =
+        let returned_tail =
             works("batch_delete", store.batch_delete(&[b"missing", b"deleted", b"missing"]).await)?;
-        equal("batch_delete of missing keys", answered, tail)?;
-        let answered = works("batch_delete_key_hashes", store.batch_delete_key_hashes(&[1, 2, 1]).await)?;
-        equal("batch_delete_key_hashes of missing hashes", answered, tail)?;
+        equal("batch_delete of missing keys", returned_tail, tail)?;
+        let returned_tail =
+            works("batch_delete_key_hashes", store.batch_delete_key_hashes(&[1, 2, 1]).await)?;
+        equal("batch_delete_key_hashes of missing hashes", returned_tail, tail)?;
     }
     equal("the tail", tail_of(&store).await?, tail)?;
     reads(&store, b"k", Some(b"v")).await
@@ -32,14 +43,18 @@ pub(super) async fn deleted_keys_stay_deleted<F: DataStoreFactory>(factory: &F) 
     works("delete", store.delete(b"k").await)?;
     reads(&store, b"k", None).await?;
     counts(&store, 0).await?;
+
+    // Neither reopening nor compaction may bring one of the three versions back.
     let store = factory.reopen(store).await;
     reads(&store, b"k", None).await?;
     factory.compact(&store).await;
     reads(&store, b"k", None).await?;
+
     works("write after a delete", store.write(b"k", b"4").await)?;
     reads(&store, b"k", Some(b"4")).await
 }
 
+/// Deleting a key also deletes the hash-only entry under the key's hash.
 pub(super) async fn a_delete_takes_the_hash_only_entry_too<F: DataStoreFactory>(factory: &F) -> Check {
     let hash = factory.key_hash(b"k");
     let store = factory.create().await;
@@ -59,9 +74,10 @@ pub(super) async fn a_delete_takes_the_hash_only_entry_too<F: DataStoreFactory>(
 pub(super) async fn a_batch_delete_takes_all_of_its_keys<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("batch_write", store.batch_write(&[(b"a", b"1"), (b"b", b"2"), (b"c", b"3"), (b"d", b"4")]).await)?;
-    let before = tail_of(&store).await?;
-    let after = works("batch_delete", store.batch_delete(&[b"c", b"missing", b"a", b"c"]).await)?;
-    ensure(after > before, "batch_delete of live keys did not move the tail")?;
+
+    let tail_before = tail_of(&store).await?;
+    let tail_after = works("batch_delete", store.batch_delete(&[b"c", b"missing", b"a", b"c"]).await)?;
+    ensure(tail_after > tail_before, "batch_delete of live keys did not move the tail")?;
     reads(&store, b"a", None).await?;
     reads(&store, b"b", Some(b"2")).await?;
     reads(&store, b"c", None).await?;
@@ -69,28 +85,36 @@ pub(super) async fn a_batch_delete_takes_all_of_its_keys<F: DataStoreFactory>(fa
     counts(&store, 2).await
 }
 
+/// Deleting a hash deletes every entry that has the hash, and no other entry.
 pub(super) async fn a_delete_by_hash_takes_every_entry_with_it<F: DataStoreFactory>(factory: &F) -> Check {
-    let ([one, other], hash) = colliding(factory)?;
+    // Both keys have `hash`.
+    let ([first_key, second_key], hash) = colliding(factory)?;
+    let unrelated_hash = !hash;
     let store = factory.create().await;
-    works("write", store.write(&one, b"1").await)?;
-    works("write", store.write(&other, b"2").await)?;
+    works("write", store.write(&first_key, b"1").await)?;
+    works("write", store.write(&second_key, b"2").await)?;
+    // Two keys have the hash, so this adds a third entry, without a key.
     works("write_with_key_hash", store.write_with_key_hash(hash, b"3").await)?;
-    works("write_with_key_hash", store.write_with_key_hash(!hash, b"4").await)?;
+    works("write_with_key_hash", store.write_with_key_hash(unrelated_hash, b"4").await)?;
     works("write", store.write(b"bystander", b"5").await)?;
     counts(&store, 5).await?;
+
     works("batch_delete_key_hashes", store.batch_delete_key_hashes(&[hash, hash]).await)?;
     reads_hash(&store, hash, None).await?;
-    reads(&store, &one, None).await?;
-    reads(&store, &other, None).await?;
-    reads_hash(&store, !hash, Some(b"4")).await?;
+    reads(&store, &first_key, None).await?;
+    reads(&store, &second_key, None).await?;
+    reads_hash(&store, unrelated_hash, Some(b"4")).await?;
     reads(&store, b"bystander", Some(b"5")).await?;
     counts(&store, 2).await?;
+
+    // An ordinary key can be deleted by its hash too.
     works("batch_delete_key_hashes", store.batch_delete_key_hashes(&[factory.key_hash(b"bystander")]).await)?;
     reads(&store, b"bystander", None).await
 }
 
 pub(super) async fn an_expired_key_is_a_missing_one<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
+    // `SHORT` is a time to live that passes during the check.
     factory.put_expiring(&store, b"k", b"v", SHORT).await;
     wait_past_short(factory).await;
     let tail = tail_of(&store).await?;

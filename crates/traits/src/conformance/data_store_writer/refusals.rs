@@ -1,4 +1,13 @@
-//! Rules about refused calls: the error gives the cause, and nothing is written.
+//! The rules of the `AsyncDataStoreWriter` suite about refused calls: the error gives the cause, and nothing
+//! is written.
+//!
+//! Each `pub(super)` function checks one rule, and returns an error if the rule is broken. Most rules create
+//! a store with one entry, make calls that must fail, and check that the store is untouched. The *tail* is
+//! the length of the log: every write method returns it, and it stays the same if nothing was written.
+//!
+//! `works` requires that a call succeeds, and returns its value. `refused` requires that a call fails, and
+//! returns its error. `reads` checks the *payload* (the value) of a key, where `None` means absent, and
+//! `counts` checks the number of live entries.
 
 use std::io::{Error, ErrorKind};
 
@@ -18,7 +27,7 @@ async fn create_with_one_entry<F: DataStoreFactory>(factory: &F) -> Result<(F::S
 }
 
 /// Checks that the store still holds only "old" under "k", and that its tail is still `tail`.
-async fn is_untouched<F: DataStoreFactory>(_factory: &F, store: &F::Store, tail: u64) -> Check {
+async fn is_untouched<F: DataStoreFactory>(store: &F::Store, tail: u64) -> Check {
     reads(store, b"k", Some(b"old")).await?;
     counts(store, 1).await?;
     equal("the tail after refused writes", tail_of(store).await?, tail)
@@ -28,19 +37,20 @@ pub(super) async fn an_empty_payload_is_invalid_and_writes_nothing<F: DataStoreF
     factory: &F,
 ) -> Check {
     let (store, tail) = create_with_one_entry(factory).await?;
-    let is_invalid = |what: &str, result: std::io::Result<u64>| {
-        let error = refused(format_args!("{what} of an empty payload"), result)?;
-        equal(format_args!("the kind of error of {what}"), error.kind(), ErrorKind::InvalidInput)
+    let is_invalid = |method: &str, result: std::io::Result<u64>| {
+        let error = refused(format_args!("{method} of an empty payload"), result)?;
+        equal(format_args!("the kind of error of {method}"), error.kind(), ErrorKind::InvalidInput)
     };
     is_invalid("write", store.write(b"k", b"").await)?;
     is_invalid("write", store.write(b"new", b"").await)?;
     is_invalid("write_with_key_hash", store.write_with_key_hash(1, b"").await)?;
     is_invalid("batch_write", store.batch_write(&[(b"k", b"")]).await)?;
-    for allow in [true, false] {
-        let result = store.batch_write_with_key_hashes(vec![(1, b"")], allow).await;
+    for allow_null_bytes in [true, false] {
+        let result = store.batch_write_with_key_hashes(vec![(1, b"")], allow_null_bytes).await;
         is_invalid("batch_write_with_key_hashes", result)?;
     }
-    is_untouched(factory, &store, tail).await
+
+    is_untouched::<F>(&store, tail).await
 }
 
 pub(super) async fn messages_name_the_key_escaped_and_bounded<F: DataStoreFactory>(factory: &F) -> Check {
@@ -48,17 +58,23 @@ pub(super) async fn messages_name_the_key_escaped_and_bounded<F: DataStoreFactor
     let error = refused("rename of a missing key", store.rename(b"a-missing-key", b"new").await)?;
     let text = error.to_string();
     ensure(text.contains("a-missing-key"), format_args!("the message {text:?} does not name the key"))?;
+
+    // Long keys of line breaks and of invalid UTF-8, and a key with terminal escape codes.
     for key in [vec![b'\n'; 20_000], vec![0xff; 20_000], b"\x1b[31mred\x07\0".to_vec()] {
         let error = refused("rename of a missing key", store.rename(&key, b"new").await)?;
         let text = error.to_string();
+        let is_bounded = text.len() <= 1_000;
+        // A replacement character shows that bytes were converted lossily, and not escaped.
+        let is_escaped = !text.chars().any(|c| c.is_control() || c == char::REPLACEMENT_CHARACTER);
         ensure(
-            text.len() <= 1_000 && !text.chars().any(|c| c.is_control() || c == char::REPLACEMENT_CHARACTER),
+            is_bounded && is_escaped,
             format_args!("the message about a binary key, {}, is not escaped or not bounded", shown(&text)),
         )?;
     }
     Ok(())
 }
 
+/// Checks that `error` is of a kind that refuses a size, and that its message gives both `limit` and `size`.
 fn is_beyond_limit(error: &Error, limit: usize, size: usize) -> Check {
     ensure(
         matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::QuotaExceeded),
@@ -73,12 +89,13 @@ pub(super) async fn a_key_beyond_the_limit_is_refused_with_limit_and_size<F: Dat
     let (store, tail) = create_with_one_entry(factory).await?;
     let limit = factory.limits().key_bytes_max;
     let key = vec![b'x'; limit + 1];
-    let beyond = |what: &str, result| is_beyond_limit(&refused(what, result)?, limit, limit + 1);
-    beyond("write", store.write(&key, b"v").await)?;
-    beyond("batch_write", store.batch_write(&[(&key, b"v")]).await)?;
-    beyond("write_stream", store.write_stream(&key, &mut &b"v"[..]).await)?;
-    beyond("rename", store.rename(b"k", &key).await)?;
-    is_untouched(factory, &store, tail).await
+    let is_refused = |method: &str, result| is_beyond_limit(&refused(method, result)?, limit, limit + 1);
+    is_refused("write", store.write(&key, b"v").await)?;
+    is_refused("batch_write", store.batch_write(&[(&key, b"v")]).await)?;
+    is_refused("write_stream", store.write_stream(&key, &mut &b"v"[..]).await)?;
+    is_refused("rename", store.rename(b"k", &key).await)?;
+
+    is_untouched::<F>(&store, tail).await
 }
 
 pub(super) async fn a_payload_beyond_the_limit_is_refused_with_limit_and_size<F: DataStoreFactory>(
@@ -87,11 +104,12 @@ pub(super) async fn a_payload_beyond_the_limit_is_refused_with_limit_and_size<F:
     let (store, tail) = create_with_one_entry(factory).await?;
     let limit = factory.limits().value_bytes_max;
     let payload = vec![0; limit + 1];
-    let beyond = |what: &str, result| is_beyond_limit(&refused(what, result)?, limit, limit + 1);
-    beyond("write", store.write(b"k", &payload).await)?;
-    beyond("write_with_key_hash", store.write_with_key_hash(1, &payload).await)?;
-    beyond("batch_write", store.batch_write(&[(b"k", &payload)]).await)?;
-    is_untouched(factory, &store, tail).await
+    let is_refused = |method: &str, result| is_beyond_limit(&refused(method, result)?, limit, limit + 1);
+    is_refused("write", store.write(b"k", &payload).await)?;
+    is_refused("write_with_key_hash", store.write_with_key_hash(1, &payload).await)?;
+    is_refused("batch_write", store.batch_write(&[(b"k", &payload)]).await)?;
+
+    is_untouched::<F>(&store, tail).await
 }
 
 pub(super) async fn a_batch_of_too_many_entries_is_refused_with_limit_and_size<F: DataStoreFactory>(
@@ -99,25 +117,28 @@ pub(super) async fn a_batch_of_too_many_entries_is_refused_with_limit_and_size<F
 ) -> Check {
     let (store, tail) = create_with_one_entry(factory).await?;
     let limit = factory.limits().batch_operations_max;
-    let beyond = |what: &str, result| is_beyond_limit(&refused(what, result)?, limit, limit + 1);
-    beyond("batch_write", store.batch_write(&vec![(&b"k"[..], &b"v"[..]); limit + 1]).await)?;
+    let is_refused = |method: &str, result| is_beyond_limit(&refused(method, result)?, limit, limit + 1);
+    is_refused("batch_write", store.batch_write(&vec![(&b"k"[..], &b"v"[..]); limit + 1]).await)?;
     let entries = vec![(1, &b"v"[..]); limit + 1];
-    beyond("batch_write_with_key_hashes", store.batch_write_with_key_hashes(entries, true).await)?;
-    beyond("batch_delete", store.batch_delete(&vec![&b"k"[..]; limit + 1]).await)?;
-    beyond("batch_delete_key_hashes", store.batch_delete_key_hashes(&vec![1; limit + 1]).await)?;
-    is_untouched(factory, &store, tail).await
+    is_refused("batch_write_with_key_hashes", store.batch_write_with_key_hashes(entries, true).await)?;
+    is_refused("batch_delete", store.batch_delete(&vec![&b"k"[..]; limit + 1]).await)?;
+    is_refused("batch_delete_key_hashes", store.batch_delete_key_hashes(&vec![1; limit + 1]).await)?;
+
+    is_untouched::<F>(&store, tail).await
 }
 
 pub(super) async fn a_batch_of_too_many_bytes_is_refused_with_limit_and_size<F: DataStoreFactory>(
     factory: &F,
 ) -> Check {
-    let Some((length, number)) = factory.limits().values_beyond_batch_bytes() else {
+    let Some((payload_bytes, entry_count)) = factory.limits().values_beyond_batch_bytes() else {
         return skip("the other limits do not let a batch get that large");
     };
     let (store, tail) = create_with_one_entry(factory).await?;
-    let payload = vec![0; length];
-    let entries = vec![(&b""[..], &payload[..]); number];
+    let payload = vec![0; payload_bytes];
+    // The keys are empty, so the size of the batch is that of its payloads.
+    let entries = vec![(&b""[..], &payload[..]); entry_count];
     let error = refused("batch_write", store.batch_write(&entries).await)?;
-    is_beyond_limit(&error, factory.limits().batch_bytes_max, length * number)?;
-    is_untouched(factory, &store, tail).await
+    is_beyond_limit(&error, factory.limits().batch_bytes_max, payload_bytes * entry_count)?;
+
+    is_untouched::<F>(&store, tail).await
 }

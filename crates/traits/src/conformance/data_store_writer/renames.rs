@@ -1,4 +1,13 @@
-//! Rules about renames, which are one commit.
+//! The rules of the `AsyncDataStoreWriter` suite about renames. A rename is one commit.
+//!
+//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
+//! is broken. The *tail* is the length of the log: every write method returns it, and it stays the same if
+//! nothing was written.
+//!
+//! `works` requires that a call succeeds, and returns its value. `refused` requires that a call fails, and
+//! returns its error. `reads` checks the *payload* (the value) of a key, where `None` means absent, and
+//! `counts` checks the number of live entries. `SHORT` and `MEDIUM` are times to live. `MEDIUM` is long
+//! enough to rename the entry before it expires.
 
 use std::cell::Cell;
 use std::io::ErrorKind;
@@ -12,23 +21,28 @@ use crate::conformance::data_store_reader::{
 use crate::conformance::driving::{both, yield_once};
 use crate::{AsyncDataStoreReader, AsyncDataStoreWriter};
 
+/// Checks that `payload` is under "new" and not under "old", by key and by hash, beside one other entry.
+async fn has_moved<F: DataStoreFactory>(factory: &F, store: &F::Store, payload: &[u8]) -> Check {
+    reads(store, b"old", None).await?;
+    reads(store, b"new", Some(payload)).await?;
+    reads_hash(store, factory.key_hash(b"old"), None).await?;
+    reads_hash(store, factory.key_hash(b"new"), Some(payload)).await?;
+    counts(store, 2).await
+}
+
 pub(super) async fn the_entry_moves<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     let payload = [b'x'; 5_000];
     works("write", store.write(b"old", &payload).await)?;
     works("write", store.write(b"bystander", b"v").await)?;
+
     works("rename", store.rename(b"old", b"new").await)?;
-    for round in ["before", "after"] {
-        reads(&store, b"old", None).await?;
-        reads(&store, b"new", Some(&payload)).await?;
-        reads_hash(&store, factory.key_hash(b"old"), None).await?;
-        reads_hash(&store, factory.key_hash(b"new"), Some(&payload)).await?;
-        counts(&store, 2).await?;
-        if round == "before" {
-            works("rename back", store.rename(b"new", b"old").await)?;
-            works("rename again", store.rename(b"old", b"new").await)?;
-        }
-    }
+    has_moved(factory, &store, &payload).await?;
+
+    works("rename back", store.rename(b"new", b"old").await)?;
+    works("rename again", store.rename(b"old", b"new").await)?;
+    has_moved(factory, &store, &payload).await?;
+
     let store = factory.reopen(store).await;
     reads(&store, b"old", None).await?;
     reads(&store, b"new", Some(&payload)).await
@@ -41,6 +55,7 @@ pub(super) async fn a_missing_old_key_is_not_found<F: DataStoreFactory>(factory:
     works("delete", store.delete(b"deleted").await)?;
     factory.put_expiring(&store, b"expired", b"v", SHORT).await;
     wait_past_short(factory).await;
+
     let tail = tail_of(&store).await?;
     for missing in [&b"missing"[..], b"deleted", b"expired"] {
         let error = refused("rename of a missing key", store.rename(missing, b"new").await)?;
@@ -73,51 +88,58 @@ pub(super) async fn the_deadline_moves_along<F: DataStoreFactory>(factory: &F) -
     let store = factory.create().await;
     factory.put_expiring(&store, b"expiring", b"1", MEDIUM).await;
     works("rename", store.rename(b"expiring", b"moved").await)?;
-    // The deadline of the overwritten key must not stay either.
+
+    // An entry without a deadline must not inherit the deadline of the entry that it replaces.
     works("write", store.write(b"staying", b"2").await)?;
     factory.put_expiring(&store, b"target", b"3", SHORT).await;
     works("rename", store.rename(b"staying", b"target").await)?;
+
     wait_past_medium(factory).await;
     reads(&store, b"moved", None).await?;
     reads(&store, b"target", Some(b"2")).await
 }
 
+/// Renames "a" to "b" and back, many times. Yields after each rename, so that a concurrent reader runs.
+async fn rename_back_and_forth<S: AsyncDataStoreWriter>(store: &S) -> Check {
+    const RENAMES: usize = 40;
+    let mut from = b"a";
+    let mut to = b"b";
+    for _ in 0..RENAMES {
+        works("rename", store.rename(from, to).await)?;
+        std::mem::swap(&mut from, &mut to);
+        yield_once().await;
+    }
+    Ok(())
+}
+
 pub(super) async fn no_reader_sees_both_keys_or_neither<F: DataStoreFactory>(factory: &F) -> Check {
-    const ROUNDS: usize = 40;
     let store = factory.create().await;
     works("write", store.write(b"a", b"v").await)?;
-    let done = Cell::new(false);
+
+    let is_writer_done = Cell::new(false);
     let writer = async {
-        let mut result = Ok(());
-        let mut from = b"a";
-        let mut to = b"b";
-        for _ in 0..ROUNDS {
-            result = works("rename", store.rename(from, to).await).map(|_| ());
-            if result.is_err() {
-                break;
-            }
-            (from, to) = (to, from);
-            yield_once().await;
-        }
-        done.set(true);
+        let result = rename_back_and_forth(&store).await;
+        is_writer_done.set(true);
         result
     };
     let reader = async {
-        while !done.get() {
+        while !is_writer_done.get() {
             let found = works("batch_read", store.batch_read(&[b"a", b"b"]).await)?;
+            let keys_present = found.iter().flatten().count();
             ensure(
-                found.iter().flatten().count() == 1,
+                keys_present == 1,
                 format_args!("while a key was renamed, a reader saw {:?}", payloads(&found)),
             )?;
             yield_once().await;
         }
         Ok::<_, Unmet>(())
     };
-    let (renamed, read) = both(writer, reader).await;
-    renamed?;
-    read
+    let (writer_result, reader_result) = both(writer, reader).await;
+    writer_result?;
+    reader_result
 }
 
+/// An entry that was written under the hash of a key is renamed by that key.
 pub(super) async fn an_entry_moves_by_either_name<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     for key in [b"a", b"b", b"c"] {
@@ -126,7 +148,9 @@ pub(super) async fn an_entry_moves_by_either_name<F: DataStoreFactory>(factory: 
     works("rename", store.rename(b"a", b"b").await)?;
     reads(&store, b"a", None).await?;
     reads(&store, b"b", Some(b"a")).await?;
-    // Another trait may leave both entries. The older one must not come back.
+
+    // `put_expiring` writes through another trait, which may leave the entry without a key beside the new
+    // one. The rename must not uncover that older entry. The deadline is too far away to matter.
     factory.put_expiring(&store, b"c", b"newer", std::time::Duration::from_secs(3_600)).await;
     works("rename", store.rename(b"c", b"d").await)?;
     reads(&store, b"c", None).await?;

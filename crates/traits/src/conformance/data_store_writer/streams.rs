@@ -1,4 +1,13 @@
-//! Rules about streams: drained during the call, atomic, and no obstacle to other writers.
+//! The rules of the `AsyncDataStoreWriter` suite about `write_stream` and `write_stream_with_key_hash`.
+//!
+//! These methods drain their reader during the call, and the returned future only commits. The write is
+//! atomic, and a slow reader delays no other writer. The file begins with a reader that the rules can watch,
+//! delay and fail. Each `pub(super)` function with a factory checks one rule on a new store, and returns an
+//! error if the rule is broken.
+//!
+//! `works` requires that a call succeeds, and returns its value. `refused` requires that a call fails, and
+//! returns its error. `reads` checks the *payload* (the value) of a key, where `None` means absent, and
+//! `counts` checks the number of live entries.
 
 use std::cell::Cell;
 use std::io::{Error, ErrorKind, Read, Result as IoResult};
@@ -12,8 +21,9 @@ use crate::conformance::check::{Check, Unmet, ensure, equal, refused, works};
 use crate::conformance::data_store_reader::{SHORT, counts, reads, reads_hash, wait_past_short};
 use crate::{AsyncDataStoreReader, AsyncDataStoreWriter};
 
-/// A payload that shows lost, repeated or swapped pieces.
-fn payload(length: usize) -> Vec<u8> {
+/// A payload whose pattern repeats only after 256 × 251 bytes, so that it shows lost, repeated or swapped
+/// pieces.
+fn patterned_payload(length: usize) -> Vec<u8> {
     static PERIOD: LazyLock<Vec<u8>> =
         LazyLock::new(|| (0..=u8::MAX).flat_map(|row| (0..251).map(move |column| row ^ column)).collect());
     let mut payload = PERIOD.repeat(length.div_ceil(PERIOD.len()));
@@ -21,75 +31,83 @@ fn payload(length: usize) -> Vec<u8> {
     payload
 }
 
-/// Yields `payload` in pieces of at most `piece` bytes. Calls `at` with the position before each piece, and
-/// fails if `at` does.
-struct Pieces<'a, A> {
+/// A reader that yields `payload` in pieces of at most `piece_bytes`.
+struct PieceReader<'a, H> {
     payload: &'a [u8],
-    place: usize,
-    piece: usize,
-    asked_max: usize,
-    at: A,
+    /// The number of bytes that were read.
+    position: usize,
+    piece_bytes: usize,
+    /// The length of the largest buffer that `read` was given.
+    buffer_bytes_max: usize,
+    /// A hook that gets the position before each read. If it fails, the read fails.
+    before_read: H,
 }
 
-impl<'a, A: FnMut(usize) -> IoResult<()>> Pieces<'a, A> {
-    fn new(payload: &'a [u8], piece: usize, at: A) -> Self {
-        Self { payload, place: 0, piece, asked_max: 0, at }
+impl<'a, H: FnMut(usize) -> IoResult<()>> PieceReader<'a, H> {
+    fn new(payload: &'a [u8], piece_bytes: usize, before_read: H) -> Self {
+        Self { payload, position: 0, piece_bytes, buffer_bytes_max: 0, before_read }
     }
 }
 
-impl<A: FnMut(usize) -> IoResult<()>> Read for Pieces<'_, A> {
+impl<H: FnMut(usize) -> IoResult<()>> Read for PieceReader<'_, H> {
     fn read(&mut self, buffer: &mut [u8]) -> IoResult<usize> {
-        (self.at)(self.place)?;
-        self.asked_max = self.asked_max.max(buffer.len());
-        // A read ends with its piece, so `at` sees the start of each piece even if the buffer is shorter.
-        let rest_of_piece = self.piece - self.place % self.piece;
-        let length = buffer.len().min(rest_of_piece).min(self.payload.len() - self.place);
-        buffer[..length].copy_from_slice(&self.payload[self.place..self.place + length]);
-        self.place += length;
+        (self.before_read)(self.position)?;
+        self.buffer_bytes_max = self.buffer_bytes_max.max(buffer.len());
+        // No read crosses the end of a piece, so the hook sees the start of each piece whatever the buffer's
+        // size.
+        let left_in_piece = self.piece_bytes - self.position % self.piece_bytes;
+        let unread = &self.payload[self.position..];
+        let length = buffer.len().min(left_in_piece).min(unread.len());
+        buffer[..length].copy_from_slice(&unread[..length]);
+        self.position += length;
         Ok(length)
     }
 }
 
 /// A reader that fails after the middle of `payload`.
-fn failing(payload: &[u8]) -> Pieces<'_, impl FnMut(usize) -> IoResult<()>> {
+fn failing_reader(payload: &[u8]) -> PieceReader<'_, impl FnMut(usize) -> IoResult<()>> {
     let middle = payload.len() / 2;
-    Pieces::new(payload, 10_000, move |place| {
-        if place > middle { Err(Error::new(ErrorKind::BrokenPipe, "the sender hung up")) } else { Ok(()) }
+    PieceReader::new(payload, 10_000, move |position| {
+        if position > middle { Err(Error::new(ErrorKind::BrokenPipe, "the sender hung up")) } else { Ok(()) }
     })
 }
 
 pub(super) async fn a_stream_is_read_as_it_was_given<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    // Lengths around the size of a piece, and around the size of the blocks that have checksums.
+    // Lengths around the 64 KiB that a store reads at a time, and around 1 MiB, above which Pentad splits a
+    // value into chunks with their own checksums.
     let lengths = [1, 65_535, 65_536, 65_537, (1 << 20) - 1, 1 << 20, (3 << 20) + 17];
     for length in lengths {
-        let payload = payload(length);
-        let mut reader = Pieces::new(&payload, 7_777, |_| Ok(()));
+        let payload = patterned_payload(length);
+        // The pieces line up with neither of these sizes.
+        let mut reader = PieceReader::new(&payload, 7_777, |_| Ok(()));
         let key = length.to_string();
         works(
             format_args!("write_stream of {length} bytes"),
             store.write_stream(key.as_bytes(), &mut reader).await,
         )?;
     }
-    let of_hash = payload(100_000);
-    let result = store.write_stream_with_key_hash(5, &mut &of_hash[..]).await;
+
+    let hashed_payload = patterned_payload(100_000);
+    let result = store.write_stream_with_key_hash(5, &mut &hashed_payload[..]).await;
     works("write_stream_with_key_hash", result)?;
+
     let store = factory.reopen(store).await;
     for length in lengths {
-        reads(&store, length.to_string().as_bytes(), Some(&payload(length))).await?;
+        reads(&store, length.to_string().as_bytes(), Some(&patterned_payload(length))).await?;
     }
-    reads_hash(&store, 5, Some(&of_hash)).await?;
+    reads_hash(&store, 5, Some(&hashed_payload)).await?;
     counts(&store, lengths.len() + 1).await
 }
 
 pub(super) async fn at_most_64_kib_are_asked_for_at_a_time<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    let payload = payload(1 << 20);
-    let mut reader = Pieces::new(&payload, usize::MAX, |_| Ok(()));
+    let payload = patterned_payload(1 << 20);
+    let mut reader = PieceReader::new(&payload, usize::MAX, |_| Ok(()));
     works("write_stream", store.write_stream(b"k", &mut reader).await)?;
     ensure(
-        reader.asked_max <= 64 << 10,
-        format_args!("the reader was asked for {} bytes at a time", reader.asked_max),
+        reader.buffer_bytes_max <= 64 << 10,
+        format_args!("the reader was asked for {} bytes at a time", reader.buffer_bytes_max),
     )
 }
 
@@ -97,23 +115,27 @@ pub(super) async fn the_reader_is_drained_when_the_method_is_called<F: DataStore
     factory: &F,
 ) -> Check {
     let store = factory.create().await;
-    let payload = payload(100_000);
-    let mut reader = &payload[..];
+    let payload = patterned_payload(100_000);
+
+    // The first stream notes which thread reads it. Its future is never polled.
     let caller = thread::current().id();
-    let mut other_thread = false;
-    let future = {
-        let mut watched = Pieces::new(reader, usize::MAX, |_| {
-            other_thread |= thread::current().id() != caller;
+    let mut was_read_elsewhere = false;
+    {
+        let mut watched = PieceReader::new(&payload, usize::MAX, |_| {
+            was_read_elsewhere |= thread::current().id() != caller;
             Ok(())
         });
-        let future = store.write_stream(b"other", &mut watched);
-        drop(future);
-        store.write_stream(b"k", &mut reader)
-    };
-    works("write_stream", future.await)?;
-    ensure(!other_thread, "the reader was read on another thread than the caller's")?;
+        drop(store.write_stream(b"other", &mut watched));
+    }
+
+    // The second stream is committed. A slice shrinks as it is read, so its length is the number of unread
+    // bytes.
+    let mut reader = &payload[..];
+    works("write_stream", store.write_stream(b"k", &mut reader).await)?;
+    ensure(!was_read_elsewhere, "the reader was read on another thread than the caller's")?;
     equal("what is left in the reader", reader.len(), 0)?;
 
+    // The third stream must be drained although its future is never polled.
     let mut reader = &payload[..];
     drop(store.write_stream(b"not polled", &mut reader));
     equal("what is left in a reader whose future was not polled", reader.len(), 0)?;
@@ -123,10 +145,11 @@ pub(super) async fn the_reader_is_drained_when_the_method_is_called<F: DataStore
 pub(super) async fn dropping_the_future_leaves_nothing_visible<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("write", store.write(b"k", b"old").await)?;
-    let payload = payload(200_000);
+    let payload = patterned_payload(200_000);
     drop(store.write_stream(b"k", &mut &payload[..]));
     drop(store.write_stream(b"new", &mut &payload[..]));
     drop(store.write_stream_with_key_hash(1, &mut &payload[..]));
+
     reads(&store, b"k", Some(b"old")).await?;
     counts(&store, 1).await?;
     let store = factory.reopen(store).await;
@@ -140,35 +163,43 @@ pub(super) async fn other_writers_are_not_held_up_by_a_slow_reader<F: DataStoreF
 ) -> Check {
     const TIMEOUT: Duration = Duration::from_secs(5);
     let store = factory.create().await;
-    let payload = payload(300_000);
-    let (begin, begun) = mpsc::channel();
-    let (finish, finished) = mpsc::channel();
-    let held_up = Cell::new(false);
-    let mut reader = Pieces::new(&payload, 50_000, |place| {
-        if place == 150_000 {
-            begin.send(()).map_err(Error::other)?;
-            held_up.set(finished.recv_timeout(TIMEOUT).is_err());
+    let payload = patterned_payload(300_000);
+    let (start_write, write_may_start) = mpsc::channel();
+    let (report_write, write_is_done) = mpsc::channel();
+    let was_held_up = Cell::new(false);
+    let mut reader = PieceReader::new(&payload, 50_000, |position| {
+        // The middle of the payload is the start of its fourth piece.
+        if position == 150_000 {
+            start_write.send(()).map_err(Error::other)?;
+            was_held_up.set(write_is_done.recv_timeout(TIMEOUT).is_err());
         }
         Ok(())
     });
-    let (written, streamed) = thread::scope(|scope| {
+
+    let (writer_outcome, stream_commit) = thread::scope(|scope| {
         let store = &store;
         let writer = scope.spawn(move || {
             // This times out if the reader is not drained during the call.
-            begun
+            write_may_start
                 .recv_timeout(TIMEOUT)
                 .map_err(|_| Unmet::broken("write_stream did not drain the reader"))?;
             let result = factory.block_on(store.write(b"other", b"v"));
-            // If the write took too long, the receiver is gone, and the reader reports the delay.
-            let _waiting = finish.send(());
+            // If the write took too long, the reader has stopped waiting, and has noted the delay.
+            let _sent = report_write.send(());
             works("write during a stream", result)
         });
-        let streamed = store.write_stream(b"k", &mut reader);
-        (writer.join(), streamed)
+        // The call drains the reader on this thread. Its future is awaited after the writer has ended.
+        let stream_commit = store.write_stream(b"k", &mut reader);
+        (writer.join(), stream_commit)
     });
-    written.map_err(|_| Unmet::broken("the writing thread panicked"))??;
-    works("write_stream", streamed.await)?;
-    ensure(!held_up.get(), format_args!("a write was held up for {TIMEOUT:?} by the reader of a stream"))?;
+
+    let write_result = writer_outcome.map_err(|_| Unmet::broken("the writing thread panicked"))?;
+    write_result?;
+    works("write_stream", stream_commit.await)?;
+    ensure(
+        !was_held_up.get(),
+        format_args!("a write was held up for {TIMEOUT:?} by the reader of a stream"),
+    )?;
     reads(&store, b"other", Some(b"v")).await?;
     reads(&store, b"k", Some(&payload)).await
 }
@@ -179,15 +210,17 @@ pub(super) async fn an_error_of_the_reader_is_answered_and_leaves_nothing<F: Dat
     let store = factory.create().await;
     works("write", store.write(b"k", b"old").await)?;
     for length in [1_000, 200_000, 2 << 20] {
-        let payload = payload(length);
-        let mut attempts = Vec::new();
+        let payload = patterned_payload(length);
+        // Fail a stream over an existing key, to a new key, and to a hash.
+        let mut errors = Vec::new();
         for key in [&b"k"[..], b"new"] {
-            attempts
-                .push(refused("a failing reader", store.write_stream(key, &mut failing(&payload)).await)?);
+            let result = store.write_stream(key, &mut failing_reader(&payload)).await;
+            errors.push(refused("a failing reader", result)?);
         }
-        let result = store.write_stream_with_key_hash(1, &mut failing(&payload)).await;
-        attempts.push(refused("a failing reader", result)?);
-        for error in attempts {
+        let result = store.write_stream_with_key_hash(1, &mut failing_reader(&payload)).await;
+        errors.push(refused("a failing reader", result)?);
+
+        for error in errors {
             equal("the kind of error", error.kind(), ErrorKind::BrokenPipe)?;
             let text = error.to_string();
             ensure(text.contains("the sender hung up"), format_args!("the reader's error reads {text:?}"))?;
@@ -200,27 +233,30 @@ pub(super) async fn an_error_of_the_reader_is_answered_and_leaves_nothing<F: Dat
 
 pub(super) async fn later_writes_do_not_trip_over_a_failed_stream<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    let payload = payload(200_000);
+    let payload = patterned_payload(200_000);
     for round in 0..3_u8 {
-        refused("a failing reader", store.write_stream(b"k", &mut failing(&payload)).await)?;
+        refused("a failing reader", store.write_stream(b"k", &mut failing_reader(&payload)).await)?;
         works("write after it", store.write(&[round], b"v").await)?;
         works("write_stream after it", store.write_stream(&[b's', round], &mut &payload[..]).await)?;
     }
+
     let store = factory.reopen(store).await;
     for round in 0..3_u8 {
         reads(&store, &[round], Some(b"v")).await?;
         reads(&store, &[b's', round], Some(&payload)).await?;
     }
     reads(&store, b"k", None).await?;
+    // Each of the three rounds has added two keys.
     counts(&store, 6).await
 }
 
 pub(super) async fn an_interrupted_reader_is_asked_again<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    let payload = payload(100_000);
+    let payload = patterned_payload(100_000);
     let mut calls = 0;
-    let mut reader = Pieces::new(&payload, 9_000, |_| {
+    let mut reader = PieceReader::new(&payload, 9_000, |_| {
         calls += 1;
+        // Every second read is interrupted, beginning with the first.
         if calls % 2 == 1 { Err(ErrorKind::Interrupted.into()) } else { Ok(()) }
     });
     works("write_stream with an interrupted reader", store.write_stream(b"k", &mut reader).await)?;
@@ -242,11 +278,14 @@ pub(super) async fn a_stream_replaces_what_is_there_and_clears_the_deadline<F: D
     factory: &F,
 ) -> Check {
     let store = factory.create().await;
+    // `SHORT` is a time to live that passes during the check.
     factory.put_expiring(&store, b"k", b"old", SHORT).await;
-    let payload = payload(70_000);
+    let payload = patterned_payload(70_000);
     works("write_stream", store.write_stream(b"k", &mut &payload[..]).await)?;
     wait_past_short(factory).await;
     reads(&store, b"k", Some(&payload)).await?;
+
+    // A plain write replaces the stream in turn.
     works("write", store.write(b"k", b"new").await)?;
     reads(&store, b"k", Some(b"new")).await?;
     counts(&store, 1).await?;
