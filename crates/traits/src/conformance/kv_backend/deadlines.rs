@@ -1,5 +1,12 @@
-//! Rules about deadlines. Checks for an expired key wait for the lag that a cluster may have. Checks for a
-//! live key leave seconds to spare, so that a slow machine does not fail the suite.
+//! The rules of the `KvBackend` suite about deadlines, which `set_with_ttl` sets from a time to live (TTL).
+//!
+//! The file begins with TTLs and two waits that other rules of the suite use too. Each function after them
+//! checks one rule on a new store, and returns an error if the rule is broken. `works` requires that a call
+//! succeeds, and returns its value. `reads` checks the value of a key, and `is_absent` checks that no read
+//! finds the key.
+//!
+//! A cluster may expire a key up to `EXPIRY_LAG_MAX` late, so checks for an expired key wait that much
+//! longer. Checks for a live key leave seconds to spare, so that a slow machine does not fail the suite.
 
 use std::time::Duration;
 
@@ -10,11 +17,12 @@ use crate::conformance::EXPIRY_LAG_MAX;
 use crate::conformance::check::{Check, equal, works};
 
 const MILLISECOND_NS: u64 = 1_000_000;
-/// Expires during a check.
+/// A TTL that passes during a check.
 pub(super) const SHORT_NS: u64 = 50 * MILLISECOND_NS;
-/// Leaves a slow machine time for one more call before it expires.
+/// A TTL that leaves a slow machine time for one more call before the key expires.
 pub(super) const MEDIUM_NS: u64 = 2_000 * MILLISECOND_NS;
-/// Does not expire during a check, but a thousandth of it would.
+/// A TTL that does not pass during a check. A thousandth of it would, so a store that mistakes the unit
+/// fails.
 const LONG_NS: u64 = 20_000 * MILLISECOND_NS;
 
 /// Waits until keys written with [`SHORT_NS`] have expired.
@@ -57,14 +65,15 @@ pub(super) async fn a_key_lives_until_its_deadline<F: KvBackendFactory>(factory:
     equal("delete before the deadline", works("delete", store.delete("k").await)?, true)
 }
 
+/// A TTL that overflows the store's clock must not wrap around to a deadline in the past.
 pub(super) async fn the_greatest_ttl_saturates<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    for (key, ttl_ns) in [("max", u64::MAX), ("half", u64::MAX / 2), ("signed", i64::MAX.cast_unsigned() - 1)]
-    {
+    let ttls = [("max", u64::MAX), ("half", u64::MAX / 2), ("signed", i64::MAX.cast_unsigned() - 1)];
+    for (key, ttl_ns) in ttls {
         works(format_args!("set_with_ttl({ttl_ns})"), store.set_with_ttl(key, b"v", ttl_ns).await)?;
     }
     factory.wait(EXPIRY_LAG_MAX).await;
-    for key in ["max", "half", "signed"] {
+    for (key, _) in ttls {
         reads(&store, key, Some(b"v")).await?;
     }
     Ok(())
@@ -76,6 +85,7 @@ pub(super) async fn a_new_ttl_replaces_the_old_one<F: KvBackendFactory>(factory:
     works("set_with_ttl", store.set_with_ttl("longer", b"w", LONG_NS).await)?;
     works("set_with_ttl", store.set_with_ttl("shorter", b"v", LONG_NS).await)?;
     works("set_with_ttl", store.set_with_ttl("shorter", b"w", SHORT_NS).await)?;
+
     wait_past_short(factory).await;
     reads(&store, "longer", Some(b"w")).await?;
     is_absent(&store, "shorter").await
@@ -85,16 +95,19 @@ pub(super) async fn a_deadline_survives_reopening<F: KvBackendFactory>(factory: 
     let store = factory.create().await;
     works("set_with_ttl", store.set_with_ttl("short", b"v", SHORT_NS).await)?;
     works("set_with_ttl", store.set_with_ttl("long", b"v", LONG_NS).await)?;
+
     let store = factory.reopen(store).await;
     reads(&store, "long", Some(b"v")).await?;
     wait_past_short(factory).await;
     is_absent(&store, "short").await?;
     reads(&store, "long", Some(b"v")).await?;
+
     // An expired key stays expired.
     let store = factory.reopen(store).await;
     is_absent(&store, "short").await
 }
 
+/// The store is reopened after 600 ms of a TTL of 1,000 ms. The key must expire after the remaining 400 ms.
 pub(super) async fn reopening_does_not_start_a_ttl_again<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("set_with_ttl", store.set_with_ttl("k", b"v", 1_000 * MILLISECOND_NS).await)?;
@@ -104,6 +117,7 @@ pub(super) async fn reopening_does_not_start_a_ttl_again<F: KvBackendFactory>(fa
     is_absent(&store, "k").await
 }
 
+/// `set` clears the deadline.
 pub(super) async fn a_plain_set_clears_it<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("set_with_ttl", store.set_with_ttl("k", b"v", SHORT_NS).await)?;
@@ -112,6 +126,7 @@ pub(super) async fn a_plain_set_clears_it<F: KvBackendFactory>(factory: &F) -> C
     reads(&store, "k", Some(b"w")).await
 }
 
+/// `increment` clears the deadline.
 pub(super) async fn an_increment_clears_it<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("set_with_ttl", store.set_with_ttl("k", b"7", MEDIUM_NS).await)?;
@@ -120,25 +135,29 @@ pub(super) async fn an_increment_clears_it<F: KvBackendFactory>(factory: &F) -> 
     reads(&store, "k", Some(b"8")).await
 }
 
+/// A successful `compare_and_swap` clears the deadline.
 pub(super) async fn a_swap_that_hits_clears_it<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("set_with_ttl", store.set_with_ttl("k", b"v", MEDIUM_NS).await)?;
-    let hit = works("compare_and_swap", store.compare_and_swap("k", Some(b"v"), b"w").await)?;
-    equal("the swap before the deadline", hit, true)?;
+    let has_swapped = works("compare_and_swap", store.compare_and_swap("k", Some(b"v"), b"w").await)?;
+    equal("the swap before the deadline", has_swapped, true)?;
     wait_past_medium(factory).await;
     reads(&store, "k", Some(b"w")).await
 }
 
+/// A `compare_and_swap` whose expected value does not match changes nothing.
 pub(super) async fn a_swap_that_misses_leaves_value_and_deadline<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("set_with_ttl", store.set_with_ttl("short", b"v", SHORT_NS).await)?;
     works("set_with_ttl", store.set_with_ttl("long", b"v", LONG_NS).await)?;
+
     for key in ["short", "long"] {
-        let hit = works("compare_and_swap", store.compare_and_swap(key, Some(b"x"), b"w").await)?;
-        equal("a swap from another value", hit, false)?;
+        let has_swapped = works("compare_and_swap", store.compare_and_swap(key, Some(b"x"), b"w").await)?;
+        equal("a swap from another value", has_swapped, false)?;
     }
-    let hit = works("compare_and_swap", store.compare_and_swap("long", None, b"w").await)?;
-    equal("a swap from absence", hit, false)?;
+    let has_swapped = works("compare_and_swap", store.compare_and_swap("long", None, b"w").await)?;
+    equal("a swap from absence", has_swapped, false)?;
+
     reads(&store, "long", Some(b"v")).await?;
     wait_past_short(factory).await;
     is_absent(&store, "short").await?;

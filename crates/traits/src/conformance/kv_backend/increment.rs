@@ -1,4 +1,9 @@
-//! Rules about counters.
+//! The rules of the `KvBackend` suite about `increment`. A counter is stored as a decimal number in ASCII.
+//!
+//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
+//! is broken. `works` requires that a call succeeds, and returns its value. `reads` checks the value of a
+//! key, and `is_absent` checks that no read finds the key. `SHORT_NS` and `MEDIUM_NS` are times to live.
+//! `MEDIUM_NS` is long enough for one more call before the key expires.
 
 use super::KvBackendFactory;
 use super::deadlines::{MEDIUM_NS, SHORT_NS, wait_past_medium, wait_past_short};
@@ -29,34 +34,34 @@ pub(super) async fn an_expired_key_counts_as_zero<F: KvBackendFactory>(factory: 
 pub(super) async fn the_sum_is_answered_and_stored<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("set", store.set("k", b"100").await)?;
-    for (delta, sum) in [(1, 101), (-201, -100), (0, -100), (100, 0)] {
-        equal(
-            format_args!("increment by {delta}"),
-            works("increment", store.increment("k", delta).await)?,
-            sum,
-        )?;
-        reads(&store, "k", Some(sum.to_string().as_bytes())).await?;
+    for (delta, wanted_sum) in [(1, 101), (-201, -100), (0, -100), (100, 0)] {
+        let sum = works("increment", store.increment("k", delta).await)?;
+        equal(format_args!("increment by {delta}"), sum, wanted_sum)?;
+        reads(&store, "k", Some(wanted_sum.to_string().as_bytes())).await?;
     }
     Ok(())
 }
 
+/// The sum stops at `i64::MAX` and `i64::MIN`, and does not wrap around.
 pub(super) async fn it_saturates_at_both_ends<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    for (start, delta, end) in [
+    for (start, delta, wanted_sum) in [
         (i64::MAX, 1, i64::MAX),
         (i64::MAX - 1, 5, i64::MAX),
         (i64::MIN, -1, i64::MIN),
         (-2, i64::MIN, i64::MIN),
+        // Extreme operands whose sum is in range.
         (i64::MIN, i64::MAX, -1),
     ] {
         works("set", store.set("k", start.to_string().as_bytes()).await)?;
         let sum = works("increment", store.increment("k", delta).await)?;
-        equal(format_args!("{start} + {delta}"), sum, end)?;
-        reads(&store, "k", Some(end.to_string().as_bytes())).await?;
+        equal(format_args!("{start} + {delta}"), sum, wanted_sum)?;
+        reads(&store, "k", Some(wanted_sum.to_string().as_bytes())).await?;
     }
     Ok(())
 }
 
+/// The stored sum has no leading zeros and no negative zero, whatever form the old value had.
 pub(super) async fn the_result_is_written_canonically<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     for (written, delta, stored) in [
@@ -74,7 +79,7 @@ pub(super) async fn the_result_is_written_canonically<F: KvBackendFactory>(facto
 }
 
 /// Values that are not decimal numbers within `i64`.
-const NO_NUMBERS: [&[u8]; 12] = [
+const INVALID_NUMBERS: [&[u8]; 12] = [
     b"",
     b"-",
     b" 1",
@@ -84,12 +89,14 @@ const NO_NUMBERS: [&[u8]; 12] = [
     b"0x10",
     b"12a",
     b"1_000",
+    // One above `i64::MAX`, and one below `i64::MIN`.
     b"9223372036854775808",
     b"-9223372036854775809",
     b"\xff\xfe",
 ];
 
-async fn is_no_number<S: KvBackend>(store: &S, key: &str) -> Check {
+/// Checks that an increment of `key` fails with the error for a value that is not a number.
+async fn refuses_as_invalid_number<S: KvBackend>(store: &S, key: &str) -> Check {
     match refused("increment of what is no number", store.increment(key, 1).await)? {
         KvError::Storage(text) => ensure(
             text.starts_with("invalid number: "),
@@ -101,9 +108,10 @@ async fn is_no_number<S: KvBackend>(store: &S, key: &str) -> Check {
 
 pub(super) async fn what_is_no_number_is_refused_and_kept<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    for value in NO_NUMBERS {
+    for value in INVALID_NUMBERS {
         works("set", store.set("k", value).await)?;
-        is_no_number(&store, "k").await.map_err(|unmet| match unmet {
+        // Add the value to the finding, so that it says which case has failed.
+        refuses_as_invalid_number(&store, "k").await.map_err(|unmet| match unmet {
             Unmet::Broken(text) => Unmet::Broken(format!("with the value {}: {text}", shown(value))),
             skipped @ Unmet::Skipped(_) => skipped,
         })?;
@@ -115,11 +123,12 @@ pub(super) async fn what_is_no_number_is_refused_and_kept<F: KvBackendFactory>(f
 pub(super) async fn a_refused_increment_keeps_the_deadline<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("set_with_ttl", store.set_with_ttl("k", b"text", MEDIUM_NS).await)?;
-    is_no_number(&store, "k").await?;
+    refuses_as_invalid_number(&store, "k").await?;
     wait_past_medium(factory).await;
     is_absent(&store, "k").await
 }
 
+/// Concurrent increments by 1 must return each sum from 1 to their total exactly once.
 pub(super) async fn concurrent_increments_are_all_counted<F: KvBackendFactory>(factory: &F) -> Check {
     const TASKS: i64 = 8;
     const ROUNDS: i64 = 10;
@@ -132,15 +141,14 @@ pub(super) async fn concurrent_increments_are_all_counted<F: KvBackendFactory>(f
         Ok::<_, Unmet>(sums)
     }))
     .await;
-    let mut sums = Vec::new();
+
+    let mut all_sums = Vec::new();
     for result in results {
-        sums.extend(result?);
+        all_sums.extend(result?);
     }
-    sums.sort_unstable();
-    equal(
-        "all the sums that concurrent increments answered",
-        sums,
-        (1..=TASKS * ROUNDS).collect::<Vec<_>>(),
-    )?;
-    reads(&store, "k", Some((TASKS * ROUNDS).to_string().as_bytes())).await
+    all_sums.sort_unstable();
+    let total = TASKS * ROUNDS;
+    let wanted_sums: Vec<i64> = (1..=total).collect();
+    equal("all the sums that concurrent increments answered", all_sums, wanted_sums)?;
+    reads(&store, "k", Some(total.to_string().as_bytes())).await
 }

@@ -1,29 +1,34 @@
-//! Rules about keys and key lists.
+//! The rules of the `KvBackend` suite about valid keys, and about `list_keys`.
+//!
+//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
+//! is broken. `works` requires that a call succeeds, and returns its value. `refused` requires that a call
+//! fails, and returns its error. `reads` checks the value of a key, and `is_absent` checks that no read finds
+//! the key.
 
 use super::KvBackendFactory;
 use super::values::{is_absent, reads};
 use crate::conformance::check::{Check, equal, refused, works};
 use crate::{KvBackend, KvError};
 
-/// Checks that every method refuses `key` as invalid.
-async fn is_invalid<S: KvBackend>(store: &S, key: &str, kind: &str) -> Check {
-    let says = |method: &str, error: KvError| {
-        equal(format_args!("the error of {method} with {kind} key"), error, KvError::InvalidKey)
-    };
-    says("get", refused(format_args!("get of {kind} key"), store.get(key).await)?)?;
-    says("exists", refused(format_args!("exists of {kind} key"), store.exists(key).await)?)?;
-    says("set", refused(format_args!("set of {kind} key"), store.set(key, b"v").await)?)?;
-    let result = store.set_with_ttl(key, b"v", u64::MAX).await;
-    says("set_with_ttl", refused(format_args!("set_with_ttl of {kind} key"), result)?)?;
-    says("delete", refused(format_args!("delete of {kind} key"), store.delete(key).await)?)?;
-    says("increment", refused(format_args!("increment of {kind} key"), store.increment(key, 1).await)?)?;
-    let result = store.compare_and_swap(key, None, b"v").await;
-    says("compare_and_swap", refused(format_args!("compare_and_swap of {kind} key"), result)?)?;
-    equal(
-        "list_keys after refused writes",
-        works("list_keys", store.list_keys("").await)?,
-        Vec::<String>::new(),
-    )
+/// Checks that `result`, which `method` has returned, is the error for an invalid key.
+fn is_invalid_key_error<T>(method: &str, description: &str, result: Result<T, KvError>) -> Check {
+    let error = refused(format_args!("{method} of {description} key"), result)?;
+    equal(format_args!("the error of {method} with {description} key"), error, KvError::InvalidKey)
+}
+
+/// Checks that every method refuses `key` as invalid, and that the store stays empty. `description` stands
+/// before the word "key" in a finding, as in "an empty key".
+async fn is_invalid<S: KvBackend>(store: &S, key: &str, description: &str) -> Check {
+    is_invalid_key_error("get", description, store.get(key).await)?;
+    is_invalid_key_error("exists", description, store.exists(key).await)?;
+    is_invalid_key_error("set", description, store.set(key, b"v").await)?;
+    is_invalid_key_error("set_with_ttl", description, store.set_with_ttl(key, b"v", u64::MAX).await)?;
+    is_invalid_key_error("delete", description, store.delete(key).await)?;
+    is_invalid_key_error("increment", description, store.increment(key, 1).await)?;
+    is_invalid_key_error("compare_and_swap", description, store.compare_and_swap(key, None, b"v").await)?;
+
+    let listed_keys = works("list_keys", store.list_keys("").await)?;
+    equal("list_keys after refused writes", listed_keys, Vec::<String>::new())
 }
 
 pub(super) async fn an_empty_key_is_invalid<F: KvBackendFactory>(factory: &F) -> Check {
@@ -35,6 +40,7 @@ pub(super) async fn a_key_at_the_limit_is_accepted<F: KvBackendFactory>(factory:
     let key = "k".repeat(factory.limits().key_bytes_max);
     works("set of the longest key", store.set(&key, b"v").await)?;
     reads(&store, &key, Some(b"v")).await?;
+    // The store must not have cut the key short.
     is_absent(&store, &key[1..]).await?;
     equal("list_keys", works("list_keys", store.list_keys("k").await)?, [key])
 }
@@ -46,6 +52,8 @@ pub(super) async fn a_key_beyond_the_limit_is_invalid<F: KvBackendFactory>(facto
     is_invalid(&factory.create().await, &"é".repeat(limit / 2 + 1), "a too long two-byte").await
 }
 
+/// Any text that is neither empty nor too long is a key, even if it is special in paths, patterns or
+/// protocols.
 pub(super) async fn any_other_text_is_a_key<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     let keys =
@@ -62,7 +70,8 @@ pub(super) async fn any_other_text_is_a_key<F: KvBackendFactory>(factory: &F) ->
 
 pub(super) async fn listing_is_sorted_by_bytes<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    // In UTF-16 order U+E000 would come after U+10000, in alphabetical order "B" after "a".
+    // The keys in byte order. UTF-16 order would put U+E000 after U+10000, and alphabetical order would put
+    // "B" after "a".
     let sorted = ["B", "a", "a\0", "a-b", "ab", "b", "é", "\u{e000}", "\u{10000}"];
     for key in sorted.iter().rev() {
         works("set", store.set(key, b"v").await)?;
@@ -72,12 +81,15 @@ pub(super) async fn listing_is_sorted_by_bytes<F: KvBackendFactory>(factory: &F)
 
 pub(super) async fn listing_has_the_prefix_and_nothing_else<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
+    // "app0" and "apq" are the first keys beyond the prefixes "app/" and "app". U+10FFFF is the highest
+    // character, so no character can serve as the upper bound of a prefix that ends with it.
     for key in
         ["app", "app/", "app/1", "app/2", "app0", "apq", "b/app/1", "z\u{10ffff}", "z\u{10ffff}\u{10ffff}"]
     {
         works("set", store.set(key, b"v").await)?;
     }
     works("delete", store.delete("app/2").await)?;
+
     for (prefix, wanted) in [
         ("app/", &["app/", "app/1"][..]),
         ("app", &["app", "app/", "app/1", "app0"]),
@@ -94,11 +106,10 @@ pub(super) async fn listing_has_the_prefix_and_nothing_else<F: KvBackendFactory>
 
 pub(super) async fn an_empty_prefix_lists_all<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    equal(
-        "list_keys of an empty store",
-        works("list_keys", store.list_keys("").await)?,
-        Vec::<String>::new(),
-    )?;
+    let listed_keys = works("list_keys", store.list_keys("").await)?;
+    equal("list_keys of an empty store", listed_keys, Vec::<String>::new())?;
+
+    // The numbers have leading zeros, so this list is in byte order.
     let keys: Vec<String> = (0..300).map(|number| format!("key {number:03}")).collect();
     for key in &keys {
         works("set", store.set(key, b"v").await)?;
