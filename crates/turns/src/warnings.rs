@@ -1,6 +1,6 @@
 //! The one channel for the warnings of all crates of Pentad. It is here because every place depends on this crate.
 //!
-//! Invariant: no warning is lost. It goes to the program's handler, or else to the `log` crate if a logger takes it, or
+//! Invariant: every reported warning goes to the program's handler, or else to the `log` crate if a logger takes it, or
 //! else to standard error.
 
 use std::io::Write as _;
