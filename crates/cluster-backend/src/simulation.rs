@@ -31,7 +31,7 @@
 //! | `client`, `workloads` | the clients, and the checks of their answers |
 //! | `invariants` | the checks of logs, disks and stores |
 //! | `scenario` | one run: faults, then calm, then a comparison |
-//! | `tests`, `*_tests` | the runs of `cargo test` and `cargo xtask sim --cluster` |
+//! | `tests`, `*_tests` | the runs of `cargo test` and `cargo xtask stress sim --cluster` |
 
 mod client;
 mod clock;

@@ -49,7 +49,7 @@ fn catch(bug: Bug, faults: &[Fault], checks: &[&str]) {
 macro_rules! bugs {
     ($($test:ident: $bug:ident, [$($fault:ident),+], $checks:expr;)+) => {
         $(#[test]
-        #[ignore = "too slow for ci: cargo xtask planted --cluster"]
+        #[ignore = "too slow for ci: cargo xtask stress planted --cluster"]
         fn $test() {
             catch(Bug::$bug, &[$(Fault::$fault),+], &$checks);
         })+

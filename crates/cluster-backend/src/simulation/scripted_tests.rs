@@ -283,7 +283,7 @@ fn f22_a_follower_keeps_a_log_that_reaches_beyond_the_snapshot() {
 
 /// A leader was paused with an append under way. The old answers renewed its lease, although it had a successor.
 #[test]
-#[ignore = "too slow for ci: cargo xtask planted --cluster"]
+#[ignore = "too slow for ci: cargo xtask stress planted --cluster"]
 fn f21_answers_from_before_a_pause_renew_no_lease() {
     let finding = |seed| {
         let plan = Plan { nodes: 3, network_latency_ns: 5 * MS, disk_latency_ns: MS, ..Plan::of(seed) };

@@ -1,4 +1,4 @@
-//! Runs random simulations, one for each seed. `cargo xtask sim --cluster` chooses the seeds with these
+//! Runs random simulations, one for each seed. `cargo xtask stress sim --cluster` chooses the seeds with these
 //! environment variables:
 //!
 //! | variable | meaning |
@@ -73,7 +73,10 @@ fn f18_f19_f20_f21_f22_f23_a_simulated_cluster_keeps_its_promises_amid_all_fault
         println!("{count:9} {event}");
     }
     println!("seeds: {seeds} run, {} failed, {} ms, cluster", failed.len(), begun.elapsed().as_millis());
-    assert!(failed.is_empty(), "replay these seeds with `cargo xtask sim --cluster --seed S`: {failed:?}");
+    assert!(
+        failed.is_empty(),
+        "replay these seeds with `cargo xtask stress sim --cluster --seed S`: {failed:?}"
+    );
 
     // Runs in which the clients achieve nothing would pass every check.
     if seeds >= SEEDS {
