@@ -78,7 +78,7 @@ impl<'a> Options<'a> {
 
     /// Whether SET has to look at the key before it writes.
     fn needs_current_entry(&self) -> bool {
-        self.must_exist.is_some() || self.sets_no_deadline || self.gets
+        self.must_exist.is_some() || self.sets_no_deadline || self.returns_previous
     }
 
     /// The expiry that an option such as EX gives. `command` is the name for the error message.
