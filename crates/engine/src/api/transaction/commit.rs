@@ -6,17 +6,30 @@
 //!
 //! - A `Validation` lets the commit look for versions that are newer than the snapshot. It works only in the
 //!   process that holds the snapshot.
-//! - *Conditions* name the sequence of each key and the count of each range. A store that several processes
-//!   share needs them, because another process may run the commit.
+//! - *Conditions* name the sequence of each key and the count of each range. They also work if the store is
+//!   *shared*, so that another process may run the commit.
+//!
+//! Two callers build such a batch. They promise different things, so they choose the check differently:
+//!
+//! | | `Transaction` | `pentad-local-backend` |
+//! | --- | --- | --- |
+//! | chooses the check in | `require_reads_unchanged` | `Store::add_draft` |
+//! | uses conditions | in every shared store | only if this process cannot validate |
+//! | a read key has expired, with conditions | conflict | conflict |
+//! | the same, with a `Validation` | no conflict | conflict |
+//!
+//! There is one exception: under `Store::transact`, a `Validation` comes with a check for *expired deletes*.
+//! The commit is then a conflict if a key that it deletes has expired since the snapshot.
 //!
 //! After a conflict, `Store::transact` runs again in a *turn*, during which other writes to the transaction's
 //! keys wait. A *claim* names these keys. No turn can hold back an expiry, so after further conflicts the
-//! turn is a *lock*. The commit then replaces its conditions on keys that may expire by a *fence*, a
-//! condition that never holds. The store removes the fence if the lock was *intact*: no other write can have
-//! touched its keys.
+//! turn is a *lock*. A lock is *intact* at the commit if no other write can have touched its keys. The commit
+//! may then ignore expiries:
 //!
-//! `pentad-local-backend` keeps drafts of its own, and builds such a batch with the hidden methods of
-//! `Store`.
+//! - A batch with conditions replaces those on locked keys that may expire by a *fence*, a condition that
+//!   never holds. The store removes the fence if the lock is intact.
+//! - A batch with a `Validation` sets `are_reads_locked` if the lock covers all reads. The store then drops
+//!   the check for expired deletes if the lock is intact.
 //!
 //! Invariant: the snapshots stay pinned until the commit is decided.
 
@@ -72,7 +85,8 @@ impl Footprint {
         footprint
     }
 
-    /// Adds the footprint to the keys of the next turn, optionally with the unread parts of its ranges.
+    /// Adds the footprint to `claimed`, the keys of the next turn. With `has_whole_ranges`, it also adds the
+    /// unread parts of the ranges.
     pub(super) fn add_to(self, claimed: &mut KeySet, has_whole_ranges: bool) {
         claimed.extend(self.keys);
         if has_whole_ranges {
@@ -105,6 +119,9 @@ impl Transaction {
         if let Some(failure) = scopes.iter().find_map(|scope| scope.failure.get()) {
             return Err(failure.clone());
         }
+        // A namespace that the transaction selected may have been dropped and created again since the
+        // snapshot, which would show it as empty. The next run needs only a new snapshot, so the footprint
+        // has no keys.
         if is_outdated {
             return Ok(CommitAttempt::Conflict(Footprint::default()));
         }
@@ -114,7 +131,8 @@ impl Transaction {
         // A transaction without writes has read one consistent view, so its batch stays empty.
         let has_writes = scopes.iter().any(|scope| !scope.draft.writes.is_empty());
         if has_writes {
-            // `require_reads_unchanged` clears this flag if a scope has read keys outside the lock.
+            // This flag lets an intact lock waive the check for expired deletes, which only an unshared store
+            // makes. `require_reads_unchanged` clears the flag if a scope has read keys outside the lock.
             batch.admission.are_reads_locked = lock.is_some() && !store.handle.is_shared();
             for scope in &mut scopes {
                 let writes = scope.draft.take_writes();
@@ -141,7 +159,8 @@ fn namespace_name(store: &Store, scope: &Scope) -> String {
 }
 
 /// Makes the batch depend on the reads of one scope. `lock` is the claim of the transaction's turn, if it is
-/// a lock.
+/// a lock. `dependency` serves only to tell the callers apart: `Store::transact` begins a transaction with
+/// `PartRead`, and `Store::transaction` with `WholeRange`.
 #[inline]
 fn require_reads_unchanged(
     batch: &mut Batch,
@@ -155,13 +174,15 @@ fn require_reads_unchanged(
     let named_lock = lock.map(|claim| (claim, namespace_name(store, scope)));
     let is_locked =
         |span| named_lock.as_ref().is_some_and(|(claim, namespace)| claim.covers(namespace, &span));
+    // In a shared store, even the writing process uses conditions. They stay valid if another process takes
+    // over before the commit, whereas a `Validation` would then fail with an error.
     if store.handle.is_shared() {
         add_conditions(batch, reads, &scope.snapshot, is_locked)?;
     } else if !reads.is_empty() {
         batch.require_unchanged(Validation::new(&scope.snapshot, reads));
-        // The delete of a key that has expired meanwhile writes nothing, so two transactions could both take
-        // the same row. `deletes_live_since` makes such a delete a conflict. Only `transact` asks for that,
-        // because it retries by itself. It is also the only caller that begins with `PartRead`.
+        // The check for expired deletes. The delete of a key that has expired meanwhile writes nothing, so
+        // two transactions could both take the same row. `deletes_live_since` makes such a delete a conflict.
+        // Only `transact` asks for that, because it retries by itself.
         let is_retried = dependency == Dependency::PartRead;
         batch.deletes_live_since = is_retried.then_some(scope.snapshot.pinned.view);
         batch.admission.are_reads_locked &= lock.is_some() && reads.spans(PARTS_READ).all(is_locked);
@@ -201,8 +222,8 @@ impl Store {
     /// Adds the reads and the writes of one keyspace to `batch`. The draft for the keyspace of this handle
     /// must come first. The keys keep the order of their first writes.
     ///
-    /// If a key that was read has expired by the commit, that is a conflict, unless the batch is *exclusive*:
-    /// its transaction has locked whole namespaces.
+    /// If a key that was read has expired by the commit, that is a conflict, as `pentad-keyspace` promises
+    /// for every place. The exception is an *exclusive* batch, whose transaction has locked whole namespaces.
     pub fn add_draft<V: HeldValue, E: Copy>(
         &self,
         batch: &mut Batch,
@@ -212,7 +233,8 @@ impl Store {
         expiry_of: impl Fn(E) -> Expiry,
     ) -> Result<()> {
         begin_keyspace(batch, snapshot, writes.deleted_ranges());
-        // Keep only the last write of each key.
+        // `last_writes` changes the draft: it leaves only the last write of each key in the log. The batch
+        // needs that, because it has promised distinct keys.
         writes.last_writes();
         let payload_of =
             |value: V| value.to_bytes().expect("a draft with a stream commits as a batch").into();
@@ -224,9 +246,12 @@ impl Store {
                 add_fence(batch);
             }
         } else if !self.handle.can_validate(snapshot) {
+            // Another process may run the commit, or may have committed since the snapshot.
             let nothing_is_locked = |_: Span| false;
             add_conditions(batch, reads, snapshot, nothing_is_locked)?;
         } else if !reads.is_empty() {
+            // This process makes all commits, even if the store is shared. If another process takes over now,
+            // the commit fails with `Conflict`, on which the caller runs the transaction again.
             batch.require_unchanged(Validation {
                 is_expiry_a_conflict: true,
                 ..Validation::new(snapshot, reads)

@@ -5,7 +5,8 @@
 //! (`StoredRows`), and reports a failed read to the transaction (`Failure`).
 //!
 //! A `Span` is a range of keys. A *gap* is a span whose stored rows the transaction has all deleted, so that
-//! the merge can skip it with one seek.
+//! the merge can skip it with one seek. The hidden methods at the end let `pentad-local-backend` feed a
+//! `Merge` of its own in the same way.
 //!
 //! Invariant: the commit depends on every key that a range has passed, and fails if the range could not read
 //! a row. A range that outlives the commit counts as read to its end.
