@@ -268,6 +268,7 @@ macro_rules! by_reference {
             }
 
             fn write_head($key: &&$given, out: &mut Vec<u8>) {
+                // The head is written without an end, so the head "a" also finds the key "ab".
                 write_bytes($write, true, out);
             }
 
@@ -306,6 +307,7 @@ macro_rules! tuples {
             }
 
             fn write_head(head: &Self::Head<'_>, out: &mut Vec<u8>) {
+                // The head is written with its end, so the head "a" finds `("a", 1)` but not `("ab", 1)`.
                 $first::write(head, false, out);
             }
 
