@@ -9,6 +9,7 @@
 //! - The *history* is the series of recent commits at which `Store::at` can read the store.
 //! - A *checkpoint* is a file with both indexes. It saves the next open from reading the whole log.
 //! - A *stream segment* is a file with one long value.
+//! - A *linked* segment is a file of a record log, in which entries of the store have their values.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -19,6 +19,9 @@
 //! | --- | --- | --- |
 //! | a key that was read has expired | no conflict | conflict |
 //! | a key was added and deleted again | conflict | no conflict |
+//!
+//! Under `Store::transact`, an expiry can also be a conflict in an unshared store, if the transaction deletes
+//! the expired key. `commit.rs` has these rules.
 
 mod commit;
 mod retry;
@@ -65,7 +68,9 @@ pub struct Transaction {
     /// Whether a selected namespace may have been dropped and created again since the snapshot. The snapshot
     /// would show that namespace as empty, so the commit reports a conflict.
     is_outdated: bool,
-    /// The part of a range on which the commit depends. Applies to `range`, `prefix` and `iter`.
+    /// The part of a range on which the commit depends: `PartRead` under `Store::transact`, and `WholeRange`
+    /// after `Store::transaction`. Applies to `range`, `prefix` and `iter`. The commit also uses this field
+    /// to tell these two callers apart.
     dependency: Dependency,
     /// `None` for the store's default.
     durability: Option<Durability>,
@@ -149,9 +154,11 @@ impl Transaction {
     /// writes fails with [`ErrorKind::KeyNotFound`] if the namespace was dropped. A namespace that was
     /// dropped and made again since the transaction began is a conflict.
     pub fn in_namespace(&mut self, handle: &Store) -> &mut Self {
-        // A *place* is a keyspace together with the incarnation that identifies its store.
+        // A *place* is a keyspace together with the *incarnation* of its store, a random id that tells the
+        // store from all others, even from its restored copies.
         let place = handle.place();
         let home = self.scopes[HOME_SCOPE].place();
+        // An unknown keyspace gets the next free position, at which its scope is then pushed.
         let new_position = self.scopes.len();
         self.selected =
             if place == home { HOME_SCOPE } else { *self.positions.entry(place).or_insert(new_position) };
@@ -169,6 +176,8 @@ impl Transaction {
 
     /// Adds the scope for another keyspace of the transaction's store.
     fn add_scope(&mut self, handle: &Store) {
+        // The snapshot shows a later namespace as empty. That is right for a new name, but wrong if the name
+        // belonged to another namespace at the time of the snapshot.
         let is_created_later = handle.keyspace() > self.last_namespace;
         if is_created_later {
             let may_replace_dropped = match handle.namespace_name() {

@@ -6,6 +6,9 @@
 //! 2. `job_of` binds the batch to the keyspace of the handle, and makes it a `Job` for the commit queue.
 //! 3. `run` passes the job to the store and waits for the outcome. `submit_job` returns a future instead.
 //!
+//! Step 3 goes through `writable`, which refuses a handle that is for reading only. `commit_all` passes many
+//! jobs at once, and `commit_recorded` hands its batches to the committer without making jobs of them.
+//!
 //! Invariant: each shorthand is one commit.
 
 use std::ops::RangeBounds;
@@ -109,6 +112,8 @@ impl Store {
     #[cfg_attr(optimized, inline(always))]
     fn job_of(&self, mut batch: Box<Batch>) -> Job {
         batch.keyspace = self.keyspace;
+        // A *full key* has the prefix of its namespace. Building these keys in the caller's thread spares the
+        // group leader that work.
         batch.contents.prepare_full_keys(self.keyspace);
         // A transaction that has a *turn* holds back other writes to its keys. A write by the thread that
         // runs the transaction must not wait for that turn, so the batch names it.
