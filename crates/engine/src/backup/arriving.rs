@@ -1,6 +1,8 @@
 //! `ArrivingBackup`: writes the parts of one backup into the repository, and then its record.
 //!
-//! Every kind of backup ends here: a local one, a received one, and each round of a continuous one.
+//! Every kind of backup ends here: a local one, a received one, and each round of a continuous one. A `Round`
+//! names the *records* to write, each of which lists the files of one backup. There is one record, or two if
+//! a continuous backup ends and its successor begins. The checks of files use the first.
 //!
 //! 1. `new` plans the *parts*, the byte ranges of segments that the store must send.
 //! 2. The caller passes the bytes of each part to `write`, in order. A part may begin with bytes that the
@@ -14,9 +16,14 @@
 //! completes the partial file of a failed backup. `Extension` appends to the file of an earlier backup, and
 //! `Comparison` only reads such a file.
 //!
+//! Two kinds of parts wait for step 4. A resumed copy may begin in the middle of a frame, where no check can
+//! begin. A *linked* segment, a file of a record log with values of the store, has its checksums in the
+//! store's log. That kind is unrelated to `link`, with which a local backup replaces step 2 by a hard link.
+//!
 //! Invariants: a file gets its name after its new bytes are verified and durable. The record is written last,
-//! so a backup exists completely or not at all. If a file of the repository causes a failure, that file is
-//! marked or removed, so the next attempt does without it.
+//! so a backup exists completely or not at all. If a file of the repository causes a failure, the next
+//! attempt does without it: a partial file is removed, and any other file gets a *marker*, an empty file that
+//! names it as damaged or abandoned. `reject_mismatch` has the one exception.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -262,6 +269,7 @@ impl ArrivingBackup {
             self.has_rejected_file = true;
             return Ok(differs().with_context(COPIED_AGAIN));
         }
+        // A linked segment cannot be verified alone, so the file counts as the damaged side.
         if part.segment.kind == SegmentKind::Linked {
             self.reject(Marker::Damaged, &part.path)?;
             return Ok(differs().with_context(COPIED_AGAIN));
@@ -397,8 +405,8 @@ impl ArrivingBackup {
         // Linked segments come last. Their check reads the log, whose files must have their names by then.
         parts.sort_by_key(|part| part.segment.kind == SegmentKind::Linked);
         for part in &parts {
-            // The check may skip the linked values that the previous round has verified, but not if this
-            // round has copied these values again.
+            // `since` matters only for a linked segment. Its check may skip the values that the previous
+            // round has verified, but not if this round has copied these values again.
             let since = self.round.previous.as_ref().filter(|previous| {
                 part.delivery == Delivery::Extension || previous.catalog.record(part.segment.id).is_none()
             });

@@ -4,6 +4,10 @@
 //! full copy that is called its *base*. Each later round adds the new log with its streams, and replaces the
 //! record. It never adopts a compaction, so every state since the base is a prefix of its log.
 //!
+//! A *history* is a series of backups that continue each other: those of one cluster, or of one *incarnation*
+//! of a store, which a restore changes. Each replica of a cluster has its own incarnation and its own files.
+//! The *sender* is the store or the replica that is backed up in this round.
+//!
 //! `Round::continuous` takes the first of these cases that applies:
 //!
 //! 1. The repository has no continuous backup of this history: begin a base.
@@ -12,6 +16,15 @@
 //! 3. The sender's log does not continue the last backup: begin a base, and report the interruption.
 //! 4. Extend the last backup. If it has become too large or too old, also copy a share of the next base. The
 //!    round that copies the last share writes both records.
+//!
+//! The functions use four records:
+//!
+//! | record | describes |
+//! | --- | --- |
+//! | `current` | the store as it is now, after its compactions |
+//! | `base` | the same, as the beginning of a new continuous backup |
+//! | `previous` | the last continuous backup, as the repository has it |
+//! | `extended` | `previous` with the log that the store has written since |
 //!
 //! Invariants: the log of a record has no hole. A new base begins exactly where its predecessor ends, unless
 //! the store has dropped log that no round has copied. No round extends a backup that lacks a file for good.
@@ -101,7 +114,8 @@ impl Round {
         // A restore takes the highest number as the newest state. So a backup must also end once another
         // backup has a higher number.
         let needs_successor = excess_bytes > 0 || span >= span_max || !is_newest;
-        // The successor must begin exactly where the extended backup ends.
+        // The successor must begin exactly where the extended backup ends. The two differ only if an idle
+        // node has sent a state from before the end of the backup; see `extend`.
         let is_base_due = needs_successor && extended.catalog.last_frame == base.catalog.last_frame;
 
         // The store may have compacted some segments of the backup. The round asks only for the others.
@@ -216,15 +230,17 @@ fn can_bridge(
     Ok(is_same_timeline && bridge::reaches_back_to(&base.catalog, previous.catalog.last_sequence))
 }
 
-/// The segment of `record` that has the same file as `segment`: the same id, nonce and length.
+/// The segment of `record` that has the same file as `segment`: the same id, nonce and length. The *nonce* is
+/// a random value that tells apart two segments with the same id.
 fn same_file<'a>(record: &'a BackupRecord, segment: &SegmentRecord) -> Option<&'a SegmentRecord> {
     let candidate = record.catalog.record(segment.id)?;
     let is_same = candidate.nonce == segment.nonce && length_of(candidate) == length_of(segment);
     is_same.then_some(candidate)
 }
 
-/// Calls [`extend`]. Also returns `None` if the store has abandoned the history of `previous`, or if the
-/// result needs a file that neither the repository nor the store has.
+/// Calls [`extend`]. Also returns `None` if the result needs a file that neither the repository nor the store
+/// has, or if `previous` is *abandoned*: an earlier attempt has found that the store has other bytes than a
+/// sound file of that backup.
 fn extend_if_whole(
     backups: &Backups,
     markers: &Markers,
@@ -251,6 +267,7 @@ fn extend(previous: &BackupRecord, current: &BackupRecord) -> Option<BackupRecor
     if incarnation_of(previous) != incarnation_of(current) {
         return None;
     }
+    // The epoch grows at each open for writing, so it shows a crash that may have lost commits.
     let has_same_commits = new.epoch == old.epoch && new.last_sequence == old.last_sequence;
     if has_same_commits && new.last_frame < old.last_frame {
         // An idle node sends its last snapshot, which can lack later frames that have no commit. The backup

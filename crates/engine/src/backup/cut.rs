@@ -14,8 +14,8 @@
 //! keys. In the backup the keys would come back. So `read` notes such removals, and `finish` writes the
 //! tombstones again.
 //!
-//! Invariant: no frame is changed, so a segment keeps its contents under its nonce. The tombstones get a new
-//! segment.
+//! Invariant: no frame is changed or added in a copied segment. Its *nonce*, the random value that identifies
+//! the segment, thus still stands for the same contents. The tombstones get a new segment.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -157,6 +157,7 @@ impl<'a> Cut<'a> {
     fn is_after_point(&self, next: &FrameHeader) -> bool {
         match self.point {
             None => false,
+            // The log ends right after the requested commit, so the kept frames decide, and not `next`.
             Some(RestorePoint::Sequence(sequence)) => self.sequence >= sequence,
             Some(RestorePoint::Time(time)) => next.time > time,
         }

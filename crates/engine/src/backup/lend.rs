@@ -49,7 +49,7 @@ struct LentSegment {
 /// The end of a backup in the log of its store.
 #[derive(Clone, Copy, Debug)]
 pub struct BackupPosition {
-    /// The incarnation of the store.
+    /// The incarnation of the store: the random id that tells it from its restored copies.
     pub incarnation: [u8; 16],
     /// The last commit.
     pub sequence: Sequence,
@@ -71,7 +71,8 @@ impl BackupPosition {
         decode_sent(record).map(|record| Self::of(&record))
     }
 
-    /// Whether the log has gained nothing but sync markers since `earlier`.
+    /// Whether the log has gained nothing but *sync markers* since `earlier`. These are frames without a
+    /// commit, which record the time and how far the log is durable.
     ///
     /// A continuous backup needs no round for these. Otherwise it would never rest: each round syncs the log
     /// of a server, and the server then writes another marker.
@@ -131,7 +132,8 @@ impl Store {
 }
 
 impl LentBackup {
-    /// A backup of the store in `dir`. All segments in `catalog` must be sealed.
+    /// A backup of the store in `dir`. All segments in `catalog` must be *sealed*: the catalog gives their
+    /// lengths, even that of the active segment.
     pub(super) fn new(dir: &Path, catalog: Catalog, environment: Environment) -> Self {
         let segments = HashMap::from_iter(catalog.segments.iter().map(|segment| {
             let path = dir.join(names::segment(segment.id, segment.kind));

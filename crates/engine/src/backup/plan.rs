@@ -8,11 +8,16 @@
 //! 3. It has the partial file of a failed backup: resume that copy.
 //! 4. Copy the whole segment.
 //!
-//! A name does not prove the contents of a log segment: a store that is set back to an older copy writes
-//! other frames into the same segment. So the plan also requests the end of the log that the repository has,
-//! in order to compare it. An extension or a resumption begins with such an overlap, and a reused log gets a
-//! part that only compares. Earlier segments need no comparison, because the store drew the random nonce of
-//! their successor after it had sealed them.
+//! The name of a file has the id of its segment, its length, and its *nonce*, a random value that the store
+//! draws when it begins the segment. Yet a name does not prove the contents of a log segment: a store that is
+//! set back to an older copy writes other frames into the same segment. So the plan also requests the end of
+//! the log that the repository has, in order to compare it. An extension or a resumption begins with such an
+//! *overlap*, and a reused log gets a part that only compares. Earlier segments need no comparison, because
+//! the store drew the nonce of their successor after it had sealed them.
+//!
+//! For example, the repository has 500 KiB of a log segment that has grown to 800 KiB. The part is an
+//! extension that requests 436 to 800 KiB, and its `known` is 500 KiB. It begins earlier if the last frame in
+//! the repository does.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -108,7 +113,9 @@ impl Plan {
         if let Some(log) = last_reused_log {
             planner.prepend_comparison(&mut plan, log, log)?;
         }
-        // Also compare the newest log segment that both the store and the previous round have.
+        // Also compare the newest log segment that both the store and the previous round have. The loop above
+        // misses that segment if the round does not ask for it, as when the store has less of it than the
+        // backup.
         for log in sent.of_kind(SegmentKind::Log).rev() {
             if let Some(stored) = planner.previous_of(log) {
                 planner.prepend_comparison(&mut plan, log, stored)?;

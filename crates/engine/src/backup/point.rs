@@ -27,7 +27,8 @@ use crate::write::committer::Committer;
 pub(super) struct BackupPoint {
     /// The catalog, with every segment sealed.
     pub(super) catalog: Catalog,
-    /// From this segment on, the log of the store may still grow, or may not be durable.
+    /// From this segment on, the log of the store may still grow, or may not be durable. `None` if the store
+    /// has no active segment.
     pub(super) first_unsealed: Option<SegmentId>,
 }
 
@@ -63,8 +64,8 @@ impl BackupPoint {
             note();
             let mut catalog = state.log.catalog.current().clone();
             writer.record_state(&mut catalog);
-            // Read the retention watermark now, before later commits can move it beyond the end of the
-            // backup.
+            // The *retention watermark* is the oldest commit that programs can still read by sequence. Read
+            // it now, before later commits can move it beyond the end of the backup.
             catalog.retention_watermark = catalog.retention_watermark.max(state.batches.oldest_or_next());
             let active = &writer.active;
             let sealed = Sealed {
@@ -80,6 +81,7 @@ impl BackupPoint {
         })
     }
 
+    /// Captures the state of a store that is open for reading only.
     fn of_reader(state: &StoreState) -> Result<Self> {
         state.lifecycle.check_open()?;
         // The open has skipped damaged parts of the log.

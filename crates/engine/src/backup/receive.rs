@@ -9,6 +9,10 @@
 //! 4. It plans a single backup or a round of a continuous backup, and returns an `ArrivingBackup`. The caller
 //!    writes the missing bytes into that.
 //!
+//! The argument `cluster_id` also serves a *plain* store, one that is no replica. Its sender passes the
+//! store's *incarnation*, the random id that tells it from its restored copies. `former_ids` are the ids that
+//! a cluster had before an operator recovered it, which gives it a new id.
+//!
 //! Invariant: file names are computed from the numbers in the record, never taken from the sender.
 
 use std::path::Path;

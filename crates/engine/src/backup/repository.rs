@@ -4,7 +4,8 @@
 //! The file `repository`, the *header*, names the *owner*: a store or a cluster. If it is lost or damaged,
 //! the other files name the owner. Each backup has a *record*, `NNNNNNNN.backup`, which lists its files in
 //! the directory `segments`. A *history* is a series of backups that continue each other. A restored copy of
-//! a store has the same owner as the original, but begins another history.
+//! a store has the same owner as the original, but another *incarnation*, a random id. So it begins another
+//! history.
 //!
 //! Invariants: a segment is complete and durable before a record refers to it. Segments without a record are
 //! leftovers. Records change atomically, so readers need not exclude a new backup. Writers lock the header.
@@ -244,7 +245,7 @@ impl Backups {
     }
 
     /// Whether the store may have lost commits between the backup with the number `earlier` and the `later`
-    /// one.
+    /// one, as in a power cut. `fork.rs` has the rules.
     fn may_have_lost_commits(&self, earlier: u64, later: &BackupRecord) -> Result<bool> {
         let earlier = self.record(earlier)?;
         let markers = self.markers()?;
@@ -432,7 +433,7 @@ pub(super) fn describe(point: RestorePoint) -> String {
 
 /// The incarnation of the store from which a backup came.
 pub(super) fn incarnation_of(record: &BackupRecord) -> [u8; 16] {
-    // An unreadable identity gets an incarnation of its own. Restoring the backup reports the error.
+    // All unreadable identities share an incarnation of zeros. Restoring such a backup reports the error.
     Identity::decode(&record.catalog.identity).map(|identity| identity.incarnation).unwrap_or_default()
 }
 

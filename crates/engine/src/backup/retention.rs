@@ -9,6 +9,10 @@
 //! The rules apply to each *history* separately. The backups of a store are one history, and those of each
 //! restored copy of the store are another.
 //!
+//! A removal needs two locks. `lock`, the lock of the repository, keeps out new backups and other removals
+//! during all steps. `lock_segments` keeps out restores and verifications, and is held only while step 3
+//! removes files.
+//!
 //! Invariants: a removal needs no free space. A rule removes a backup only in favour of a sound one. Records
 //! go first, and durably, so that no record outlives its files.
 
@@ -105,6 +109,8 @@ impl Backups {
             let successor_start = successor_starts.insert(self.history_id(&record), start_ns);
             // The newest backup of a history has no successor, and always stays.
             let Some(successor_ns) = successor_start else { continue };
+            // For example, a backup of Monday has a successor of Friday. It is the one that goes back to
+            // Thursday, so its age counts from Friday.
             if is_expired(record.taken_ns.max(successor_ns)) {
                 removed.insert(number);
             }
@@ -161,7 +167,7 @@ impl Backups {
             return Ok(());
         }
         // Fail early if a restore is running, because the removal would be refused after all the reads. The
-        // reads themselves hold no lock, because a restore must not wait for them.
+        // reads themselves do not hold this lock, because a restore must not wait for them.
         drop(self.lock_segments(LockMode::Exclusive)?);
         let mut histories: BTreeMap<[u8; 16], Vec<BackupRecord>> = BTreeMap::new();
         for number in self.numbers()? {

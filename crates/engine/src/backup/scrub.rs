@@ -45,9 +45,9 @@ pub struct BackupScrub {
 }
 
 impl BackupScrub {
-    /// Checks that all files of the newest backup exist, and rereads about `bytes_max` of the repository. A
-    /// linked segment is read as a whole. If this returns damage, the backup needs a round even if the store
-    /// is idle.
+    /// Checks that all files of the newest backup exist, and rereads about `bytes_max` of the repository;
+    /// with 0, it rereads no segment. A linked segment is read as a whole. If this returns damage, the backup
+    /// needs a round even if the store is idle.
     ///
     /// # Errors
     ///
@@ -71,6 +71,8 @@ impl BackupScrub {
             let Some(segment) = record.catalog.record(id) else { continue };
             let start = unfinished.as_ref().map_or(0, SegmentCheck::position);
             let result = self.verify_file(backups, record, segment, unfinished, budget);
+            // The budget pays for the whole rest of the file. If the check has stopped inside the file, that
+            // uses up the budget, and so ends the step.
             let unread_bytes = length_of(segment).saturating_sub(start);
             budget = budget.saturating_sub(unread_bytes.max(FILE_BYTES_MIN));
             if let Some(damage) = damage_in(result)? {

@@ -1,14 +1,20 @@
 //! `BackupSource`: lends backups of a directory that another process writes, for a continuous backup.
 //!
-//! Each round of that backup calls `lend`, copies the new bytes, and calls `release_before`. `lend` usually
-//! builds no index. It reads the catalog, and the headers of the frames since its last call, to find the end
-//! of the log.
+//! Each round of that backup calls `lend`, copies the new bytes, and calls `release_before` once they are
+//! durable. `lend` finds the end of the log in one of two ways:
+//!
+//! - Usually it reads the catalog, and the headers of the frames since its last call (`seal`). That builds no
+//!   index.
+//! - If the writer was killed, or the store is a replica with values in its record log, it opens the store
+//!   (`lend_by_opening`).
 //!
 //! The source talks to the writer through *flags*, which are locks that other processes can see:
 //!
 //! - A *pin* (`Flag::Pin`) keeps the writer from removing the file of a segment.
 //! - A *hold* (`Flag::Backup`) asks the writer not to compact the log from a segment on. The writer may
 //!   overrule it.
+//! - `Flag::Reader` keeps a recovery from moving frames, and `Flag::FrequentBackup` announces that the next
+//!   round comes soon.
 //!
 //! Invariants: a file of a lent backup stays pinned until that backup unpins it or is dropped. The log is
 //! held from the end of the last durable round on. Before the first such round, the whole log is held.
@@ -61,7 +67,8 @@ pub struct BackupSource {
 #[derive(Clone, Copy, Debug)]
 struct Tail {
     segment: SegmentId,
-    /// The epoch of the store at that time. After a change of the epoch, the segment is read from its start.
+    /// The epoch of the store at that time, which grows at each open for writing. After a change of the
+    /// epoch, the segment is read from its start.
     epoch: u32,
     /// The offset, the frame and the commit at which the part ends.
     end: Sealed,
@@ -104,8 +111,8 @@ impl BackupSource {
     /// path leads to another directory now; a new source follows that one.
     pub fn lend(&mut self) -> Result<LentBackup> {
         self.check_in_place()?;
-        // The log from this segment on may not be durable. Read this before the observation: afterwards, the
-        // writer may have sealed a segment that the observation has found unsealed.
+        // The log from this segment on may not be durable. Read this before `observe` reads the catalog:
+        // afterwards, the writer may have sealed a segment that `observe` has found unsealed.
         let first_unsealed = unlisted::first_unsealed(&*self.options.environment.disk, &self.dir)?;
         let (observed, pins) = self.observe()?;
         let Observed { mut catalog, frame: published_frame, .. } = observed;
@@ -198,7 +205,6 @@ impl BackupSource {
         // The capture has recorded the present time. But a new writer may already have made commits that this
         // backup lacks, so the backup claims only the time of the log that it has read.
         catalog.time = pinned.log.time;
-        // The open store would keep all files, so the backup takes over its pins.
         let pins = open_flags(&self.dir, &self.options)?;
         // The open store would keep all files until it is dropped. So the backup gets pins of its own, which
         // it can end one by one.

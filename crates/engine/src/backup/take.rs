@@ -8,6 +8,9 @@
 //!
 //! If a file in the repository turns out to be unusable, it is marked or removed, and steps 3 and 4 run
 //! again.
+//!
+//! A cluster takes the *snapshot* of a replica in the same way, with `backup_noting`, but verifies no files.
+//! `seal_segment` and `lend_reserve` prepare for such a snapshot.
 
 use std::path::Path;
 
@@ -251,9 +254,9 @@ impl LocalBackup<'_> {
             return Ok(false);
         }
         let disk = self.backups.disk();
-        // The file must have the length of the record, with two exceptions. A record log goes on writing to a
-        // linked segment. And a disk that cannot truncate mapped files leaves the unused end of a log
-        // segment.
+        // The file must have the length of the record, with two exceptions. A segment of the kind `Linked` is
+        // a file of a record log, which goes on writing to it. And a disk that cannot truncate mapped files
+        // leaves the unused end of a log segment.
         let may_be_longer = match segment.kind {
             SegmentKind::Linked => true,
             SegmentKind::Log => !disk.truncates_mapped_files(),
