@@ -183,8 +183,10 @@ impl Scrub {
 
     /// Continues the scrub, if the option is set.
     ///
-    /// With `wait`, this sleeps between reads, and runs until no pass is due or the store is closed. Without
-    /// `wait`, it reads each segment at full speed, and returns as soon as the next read is not yet due.
+    /// The background task passes `wait`. The call then sleeps between reads, and runs until no pass is due
+    /// or the store is closed. A caller that must not sleep passes `None`. The call then reads each segment
+    /// at full speed, and returns as soon as the next read is not yet due. So the limit on the speed holds
+    /// only on average.
     pub(crate) fn run(&self, wait: Option<&Wait<'_>>) {
         let state = &self.state;
         if state.options.scrub_bytes_per_second == 0 {

@@ -12,6 +12,9 @@
 //! | stream: one long value | the checksum of each chunk, and of the whole value |
 //! | linked: values in a file of a record log | each value, when an entry refers to it (`linked.rs`) |
 //!
+//! A frame is *acknowledged* if it is known to have been written completely, so that a fault in it is damage
+//! and no torn write.
+//!
 //! Damage does not end the work. The verifier adds it to the report, and goes on with the next readable
 //! frame.
 //!
@@ -244,7 +247,8 @@ impl<'a> Verifier<'a> {
         FrameReader { source, kind: record.kind, nonce: record.nonce, alignment: self.input.alignment, end }
     }
 
-    /// Verifies a segment whose acknowledged frames are known to reach exactly to offset `end`.
+    /// Verifies a segment whose acknowledged frames are known to reach exactly to offset `end`: a sealed
+    /// segment, or the active segment of an open store.
     fn verify_sealed(
         &mut self,
         record: &SegmentRecord,
@@ -340,6 +344,7 @@ impl<'a> Verifier<'a> {
         self.add_damage(path, offset, sequence, None, what);
         self.advance(lost_bytes);
         if let Some((_, next_header)) = next_frame {
+            // The loss is reported already, so the next frame must not also count as out of order.
             last_frame = FrameNumber(next_header.number.0 - 1);
             // How many of the lost frames were commits is unknown.
             self.last_sequence = UNKNOWN_SEQUENCE;
