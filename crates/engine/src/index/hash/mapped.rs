@@ -72,7 +72,8 @@ pub(super) struct MappedPages {
 struct Group {
     bytes: Bytes,
     /// One number for each line of the group, and one for the end. Its lowest bit says whether the line is
-    /// closed. The other bits count the entries in all earlier lines of the group.
+    /// closed. The other bits count the entries in all earlier lines of the group. For example, lines with
+    /// 3, 8 and 2 entries, of which only the full line is closed, have the numbers 0, 2 * 3 + 1 and 2 * 11.
     starts: Box<[u16; BLOCK_PAGES * LINES + 1]>,
 }
 

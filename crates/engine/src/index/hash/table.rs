@@ -4,17 +4,31 @@
 //! Each operation finds a hash in the same steps:
 //!
 //! 1. It mixes the hash with the secret of the store.
-//! 2. The [`State`] chooses a page from the leading bits. The next bits are the *fingerprint*, which a slot
-//!    stores beside its address. The lowest bits choose the *home line*, a cache line of slots in the page.
+//! 2. The [`State`] chooses a page from the leading bits, and so *consumes* them (`choice.consumed`). The
+//!    next bits are the *fingerprint*, which a slot stores beside its address. The lowest bits choose the
+//!    *home line*, a cache line of slots in the page.
 //! 3. It reads the lines from the home line on, and continues past each *closed* line: a line whose last slot
 //!    is not empty. Each entry whose fingerprint matches is a *candidate*.
 //!
-//! The table grows by splitting one page at a time. A split removes the first bit of each fingerprint in the
-//! page, so an old entry has a short fingerprint and matches more hashes.
+//! A slot is empty, holds an entry, or is marked as *deleted*. Only the last slot of a line gets that mark.
+//! The slot is then free for an insertion, but keeps the line closed, so that lookups reach later entries.
 //!
-//! Invariants: one thread at a time, the *writer*, calls `set`, `replace` and `remove`. A split stores in
-//! this order: new page, state, old page, state. The parent module proves that no reader then misses an
-//! entry.
+//! The table grows by splitting one page at a time. A split removes the first bit of each fingerprint in the
+//! page, so an old entry has a short fingerprint and matches more hashes. While the split runs
+//! (`choice.is_rewritten`), a reader cannot tell which fingerprints have lost that bit already.
+//!
+//! | lookup | what it examines | if a split interferes |
+//! | --- | --- | --- |
+//! | `find`, `candidates` | each candidate in turn | it tries both fingerprints, or starts again |
+//! | `first` | the first candidate, without a read of the log | it answers `Unsure` |
+//! | `first_after_others` | the candidates, until one may have the sought key | it answers `Unsure` |
+//! | `misplaced` | the candidates, until one has a corrupted key | it answers `None` |
+//!
+//! A batch divides `first` in two halves, so that its cache misses overlap. The first half is `start`, or
+//! `start_ahead` or `start_for_write`, which also prefetch. The second is `first_from` or `first_with_hint`.
+//!
+//! Invariants: one thread at a time, the *writer*, changes the table. A split stores in this order: new page,
+//! state, old page, state. The parent module proves that no reader then misses an entry.
 
 mod checkpoint;
 
@@ -174,6 +188,7 @@ impl SlotTable {
                 }
                 Search::Absent { other_keys, free } => (other_keys, free),
             };
+            // Short fingerprints also match other hashes, so only the log can confirm the collisions.
             if other_keys >= COLLISIONS_MAX {
                 let collisions = self.count_collisions_and_refill(page, hash, choice, &mut hash_of);
                 if collisions >= COLLISIONS_MAX {
@@ -285,8 +300,9 @@ impl SlotTable {
         differing >> (u64::BITS - known_bits) == 0
     }
 
-    /// The first candidate for a hash that is not known to belong to another key. `hash_of_another` returns
-    /// the hash of an entry if its key is readable and is not the sought key.
+    /// The first candidate that may have the sought key. `hash_of_another` reads a candidate, and answers:
+    /// - `None` to take it, because it has the sought key or its key could not be read.
+    /// - `Some` with its hash to pass over it, because it has another key.
     pub(crate) fn first_after_others(
         &self,
         hash: u64,
@@ -303,7 +319,7 @@ impl SlotTable {
                     match hash_of_another(slot.address()) {
                         None => return Probe::At(slot.address()),
                         Some(entry_hash) if self.fits_slot(mixed, choice, slot, entry_hash) => {}
-                        // The key does not fit its slot, so it was corrupted.
+                        // The key does not fit its slot, so it may be the sought key, corrupted.
                         Some(_) => return Probe::Unsure,
                     }
                 }
@@ -312,20 +328,19 @@ impl SlotTable {
         })
     }
 
-    /// The fast path: the first candidate for a hash. A batch divides this probe in two, so that its cache
-    /// misses overlap: it calls a `start` method for many hashes, and then [`Self::first_from`] for each.
+    /// The fast path: the first candidate for a hash.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first(&self, hash: u64) -> Probe {
         self.first_from(&self.start(hash))
     }
 
-    /// Prefetches the home line of a hash, and the next line, into which a full line overflows.
+    /// Only prefetches, as [`Self::start_for_write`] does.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn fetch(&self, hash: u64) {
         self.start_for_write(hash);
     }
 
-    /// Starts [`Self::first`], and prefetches the home line of the hash and the next line.
+    /// Starts [`Self::first`], and prefetches the home line and the next line, into which it overflows.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn start_for_write(&self, hash: u64) -> PendingProbe<'_> {
         let started = self.start_ahead(hash);
@@ -335,7 +350,7 @@ impl SlotTable {
         started
     }
 
-    /// Starts [`Self::first`], and prefetches the memory that it will read.
+    /// Starts [`Self::first`], and prefetches the home line.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn start_ahead(&self, hash: u64) -> PendingProbe<'_> {
         let started = self.start(hash);
@@ -437,7 +452,8 @@ impl SlotTable {
         })
     }
 
-    /// Finds the page of a hash. Only the writer may call this, because it never sees a split in progress.
+    /// Finds the page of a hash, and copies it into memory if it is only in the checkpoint. Only the writer
+    /// may call this, because it never sees a split in progress.
     #[cfg_attr(optimized, inline(always))]
     fn page_to_write(&self, mixed: Mixed) -> WriteTarget<'_> {
         let choice = self.state().choose_page(mixed);
@@ -564,7 +580,8 @@ fn search(
             }
             other_keys += 1;
         }
-        // The last slot is filled last and emptied first, so it shows whether the line has room.
+        // The last slot is filled last and emptied first, so the line has room if that slot is empty or
+        // deleted. A deleted slot also keeps the line closed, so the search for the key then goes on.
         if !slots[LAST].is_entry() && free.is_none() {
             free = first_free(&slots).map(|slot| (SlotPosition { line, slot }, distance));
         }
