@@ -12,6 +12,19 @@
 //! A lookup by hash runs steps 2 and 3 for each key with that hash. It also finds *hash-only* entries, which
 //! were stored under a hash without a key.
 //!
+//! | lookup | result |
+//! | --- | --- |
+//! | `newest`, `see_newest` | step 1 alone: the newest entry of a key, live or not |
+//! | `find` | the live version of a key |
+//! | `find_key_or_hash` | the same, or the live hash-only entry of its hash if that is newer |
+//! | `all_with_hash_in` | all live keys with a hash |
+//! | `newest_with_hash_in` | the most recently written of those |
+//! | `newest_live_in` | the most recently written live entry of any hash |
+//!
+//! A *keyspace* is the store's own set of keys, or a namespace. It has one *space* for its keys, and one for
+//! its hash-only entries. `key_hash` is the hash of a key alone. `hash` is what the index uses: `key_hash`
+//! mixed with the keyspace. The *rank* of an entry is its commit and its position there, so it orders writes.
+//!
 //! If an address has no entry, compaction has moved the entry, and the lookup starts again.
 //!
 //! Invariant: a read at or after the oldest snapshot returns no version newer than its view, and misses none
@@ -126,6 +139,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// All live entries of a keyspace with this key hash, with or without a key, in no particular order.
+    /// Outside a collision bucket, it omits unreadable entries.
     pub(crate) fn all_with_hash_in(
         &self,
         keyspace: Keyspace,
@@ -188,6 +202,8 @@ impl<E: Entries> Index<E> {
     /// Whether a key was not written after `view`, which must be in use.
     pub(crate) fn is_unchanged(&self, space: Space, key: &[u8], hash: u64, view: View) -> bool {
         let range_deletes = self.range_tombstones();
+        // The view is in use, so the index still has every later tombstone. A key without an entry was
+        // therefore not written since. `is_missed` is true only in a test that plants this bug.
         let is_missed = |newest: &Version| newest.is_tombstone() && planted(Bug::DeleteMissed);
         let Some(newest) = self.newest(space, key, hash).filter(|newest| !is_missed(newest)) else {
             return true;
@@ -464,7 +480,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The version that a view sees of a key whose newest version is at `address`.
+    /// Steps 2 and 3 for a key whose newest version is at `address`: returns its live version at `view`. If
+    /// compaction has moved that entry, the ordered index supplies its new address.
     fn visible(
         &self,
         (space, key): (Space, &[u8]),

@@ -16,6 +16,15 @@
 //! A hash that too many keys share leaves the hash index for a *collision bucket*. So a miss in the hash
 //! index means "absent" only if the hash certainly has no bucket.
 //!
+//! A *hash-only* entry was stored under a hash, without a key. A caller that reads the entry itself asks for
+//! a candidate:
+//!
+//! | function | returns | serves a caller that |
+//! | --- | --- | --- |
+//! | `first_candidate` | the first candidate | compares the key |
+//! | `candidate_after_others` | the first that may have the key | could not use the first candidate |
+//! | `only_candidate` | a candidate that has no rival | has only a hash, and no key to compare |
+//!
 //! Invariant: every answer of the fast path is correct. It leaves uncertain cases to [`Index::see_newest`]:
 //! damage, long values, hash-only entries, a split of the page in progress, and collision buckets.
 

@@ -9,7 +9,12 @@
 //! 3. [`Index::relocate`] gives the new addresses to the garbage queue and to both indexes.
 //! 4. [`Index::moves_are_done`] frees the memory of the first step.
 //!
-//! Commits continue meanwhile, so a version may be dropped between its copy and its relocation.
+//! Commits continue meanwhile, so a version may be dropped between its copy and its relocation. The *writer
+//! lock* keeps them out of the index during one check or relocation. The lock owns the garbage queue, so its
+//! guard is named `garbage` here.
+//!
+//! Compaction also copies some tombstones that are not needed in this sense (`Move::only_hides`). These get
+//! their new addresses only in the ordered index.
 //!
 //! Invariant: an entry reported as unneeded stays unneeded, because a replaced and dropped version never
 //! returns.

@@ -3,7 +3,7 @@
 //! The *group leader*, the thread that commits for all waiting callers, asks a [`Resolver`] for one key after
 //! the other while it builds the frames. An entry can therefore record its *key revision*: the commit that
 //! created its key, and the number of writes since. [`Index::apply`] reuses the results instead of repeating
-//! the lookups.
+//! the lookups. Commits that are in the log already get their previous versions from `Index::resolve`.
 //!
 //! A lookup has two cache misses: the slot in the hash index, and then the entry in the log. The resolver
 //! makes the misses of many keys overlap, with a pipeline over chunks of 16 keys. When the caller reaches
@@ -227,7 +227,8 @@ impl<E: Entries> Index<E> {
     }
 
     /// Looks up the newest version of any kind of key, in its collision bucket or in all slots that match its
-    /// hash.
+    /// hash. Unlike `Index::see_newest`, it does not check a miss for damage. Nor does it check for a new
+    /// bucket, because only the group leader adds keys.
     fn previous_slow_path(&self, index_key: &IndexKey<'_>) -> Option<PreviousVersion> {
         let IndexKey { space, key, hash } = *index_key;
         if let Some(in_bucket) = self.buckets.read(hash, |bucket| bucket.find(space, key)) {

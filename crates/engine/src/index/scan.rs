@@ -13,10 +13,11 @@
 //!
 //! Invariant: a scan returns each key once and in order, even during compactions and merges.
 //!
-//! The log reader of a scan may hold segments that compaction has removed since. The scan must not take a
-//! *long* key from those. A run stores only the beginning of such a key, and the walk reads the rest from the
-//! current segments. So the walk may have passed over the tombstone of that key, if its segment was removed
-//! too.
+//! A scan reads entries through a *log reader*, which keeps its segments readable even after compaction has
+//! removed them. The scan must not return a *long* key from such a segment. A run stores only the beginning
+//! of a long key, and the walk reads the rest from the segments that still exist. If compaction has removed
+//! a value and its tombstone, the walk cannot tell that both have the same key, and may skip the tombstone.
+//! The log reader would still show the value, and the deleted key would reappear.
 
 mod fast_path;
 mod keys;
