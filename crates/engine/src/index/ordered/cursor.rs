@@ -13,10 +13,12 @@
 //!
 //! When compaction moves an entry, it *relocates* the record: it changes the address in place, but only in
 //! the runs that are still in the list. So a cursor whose runs were merged keeps old addresses. It reports
-//! that it is *stale* if such an address leads to no entry.
+//! that it is *stale* if such an address leads to no entry. To tell, its methods take `runs`: the list as it
+//! is now, in contrast to the snapshot `sources`.
 //!
 //! A run stores only the first 127 bytes of a *long* key, and the rest must be read from the log. If that
-//! entry is damaged, the version appears under every key that it could have.
+//! entry is damaged, the version appears under every key that it could have. If compaction has removed all
+//! entries of the key, the key is *gone*, and the cursor skips it when it cannot order it.
 //!
 //! Invariant: a cursor reads the records as of its creation. It yields each key once, with its versions
 //! adjacent and newest first.
@@ -92,7 +94,8 @@ pub(crate) struct Cursor {
     streak: Slice,
     /// The keys after the streak, if the range lies in several sources.
     merge: Option<Box<Merge>>,
-    /// The number of runs in which the cursor has sought its bounds.
+    /// The number of runs in which the cursor has sought its bounds. It is only a statistic, from which the
+    /// ordered index decides whether a merge pays.
     pub(super) seeks: usize,
 }
 
@@ -138,6 +141,8 @@ impl RunList {
             let mut older_slices = Vec::new();
             let mut seeks = 0;
             for (source, run) in needed_runs() {
+                // `seeks` counts the runs that are finished, so it is also the position of this run in
+                // `approaches`. A run beyond that array begins its seek only now.
                 let approach = match approaches.get(seeks) {
                     Some(Some((_, approach))) => *approach,
                     _ => run.approach_range(bounds),
@@ -200,6 +205,9 @@ enum KeyState {
 impl Merge {
     /// Returns the versions of the next key in its newest source, and puts the others into `older`. The
     /// result is empty at the end of the range.
+    ///
+    /// For a key in the sources 1, 2 and 4, the iterator returns the slice of 1, and sets `older` to
+    /// `[2, 4]`. The last step reverses that to `[4, 2]`, so that the cursor pops 2 first.
     #[inline]
     fn next_key(&mut self, sources: &Sources, runs: &RunList, keys: &dyn Keys) -> Result<Slice, Stale> {
         self.older.clear();
@@ -226,10 +234,17 @@ impl Merge {
     }
 
     /// Adds the damaged versions to the versions of the current key, and returns the slice of the newest
-    /// source.
+    /// source. `older` is newest first before and after the call, because `next_key` reverses it later.
     ///
     /// A damaged version is first yielded alone. It then joins each key up to the next readable key of its
-    /// run, so that no older version shows through.
+    /// run, so that no older version shows through. Here all keys have the same stored part, and `?` is
+    /// damaged. It may be a newer version of `a` or `b`, but not of `e`, because it lies before `c`:
+    ///
+    /// ```text
+    /// source 1:  ?  c
+    /// source 2:  a  b  e
+    /// yielded:   (?)  (? a)  (? b)  (c)  (e)      one pair of parentheses for each key
+    /// ```
     #[cold]
     fn add_damaged(&mut self, newest: Slice, key_state: KeyState) -> Slice {
         self.older.push(newest);
@@ -238,6 +253,7 @@ impl Merge {
             self.iterator.key().clone_into(&mut self.damaged_key);
             self.damaged.clear();
         }
+        // The iterator reports a damaged key alone, so `older` then holds only `newest`.
         if key_state == KeyState::Damaged {
             self.damaged.extend_from_slice(&self.older);
         } else {
@@ -245,6 +261,7 @@ impl Merge {
             // run, and needs no further repeats.
             self.damaged.retain(|damaged| self.older.iter().all(|slice| slice.source != damaged.source));
             self.older.extend_from_slice(&self.damaged);
+            // A lower source is newer, so this brings the newest slice to the front.
             self.older.sort_by_key(|slice| slice.source);
         }
         self.older.remove(0)
@@ -339,13 +356,16 @@ impl Cursor {
             #[cfg(any(test, feature = "sim"))]
             crate::env::sim::steps::count();
             let pointer = run.pointer(record);
+            // Every version of a key but the newest has the same-key flag.
             if !pointer.is_same_key() {
                 out.push(pointer.address());
             } else if is_forward {
                 // This is an older version of the key that was just appended. Skip all its older versions.
                 records.start = run.versions(record, &(record..records.end)).end;
             } else {
-                // Backward, the oldest version of a key comes first. Jump to its newest version.
+                // Backward, the oldest version of a key comes first. If the key has the records 4 to 6, then
+                // `record` is 6 and `newest` is 4. The end becomes 5, so the next round takes 4 and appends
+                // it. The `min` keeps the loop from taking `record` again if the streak has no newer version.
                 let newest = run.versions(record, &(records.start..record + 1)).start;
                 records.end = record.min(newest + 1);
             }

@@ -18,6 +18,8 @@
 //! Gaps that touch are joined, so a queue keeps one gap in any order of its ids. That gap grows all the time,
 //! and a transaction is often older than its newest part. So the last 256 *additions* to the shared gaps are
 //! remembered. An older view uses the gap without the later additions, if all of them are still remembered.
+//! For example, a scan at commit 10 finds `a..f` dead, and one at commit 20 adds `f..k`. A scan from `a` then
+//! jumps to `k` at commit 20, but only to `f` at commit 15, where the keys from `f` on may still be live.
 //!
 //! **A private gap** serves only the view that found it. It also covers keys that were written after that
 //! view. No write splits it, because the rows of a view never change. The validation of a transaction looks

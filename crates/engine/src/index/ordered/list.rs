@@ -12,7 +12,14 @@
 //! 4. Under the lock, it replaces its inputs by its output.
 //!
 //! The list begins with the *current runs*. The *history runs* follow, with versions that only old views
-//! need. A history run has a *cutoff view*, at and after which no reader needs the run.
+//! need. A history run has a *cutoff view*, at and after which no reader needs the run. Only in
+//! `is_current` and `are_current` does "current" mean something else: that a run is still in the list.
+//!
+//! After an open, the runs of the checkpoint are *deferred*: they enter the list only at their first use.
+//! Until then, the list has only newer runs.
+//!
+//! In the arguments, `keys` reads long keys from the log, of which a run stores only the beginning. `filter`
+//! tells a merge which views still see a version.
 //!
 //! Invariants:
 //! - The list is newest first. A record is newer than all records of its key in later runs.

@@ -6,7 +6,9 @@
 //! that applies:
 //!
 //! 1. If many records are *dead* (replaced, deleted or expired), it merges all current runs. The dead records
-//!    are dropped, or move to *history runs*, which only old views read.
+//!    are dropped, or move to *history runs*, which only old views read. During writes, "many" is a quarter.
+//!    In an idle store or after a request by a long scan it is a sixteenth. After a long idle time, one
+//!    dead record is enough.
 //! 2. If the store is idle or a long scan has asked for a merge, it merges down to one current run, if that
 //!    is worth its cost.
 //! 3. Otherwise it merges the runs that are due by their size. Scans count the extra work that several runs
@@ -322,7 +324,8 @@ impl OrderedIndex {
     }
 
     /// Appends the newest version of each of the next keys of a cursor to `out`. `rows` numbers these keys
-    /// from the start of the scan: `100..150` asks for 50 keys after the first 100.
+    /// from the start of the scan: `100..150` asks for 50 keys after the first 100. The cursor keeps its own
+    /// position; the numbers only show when the scan has become long.
     pub(crate) fn fill(
         &self,
         cursor: &mut Cursor,

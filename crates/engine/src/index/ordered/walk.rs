@@ -86,15 +86,17 @@ pub(crate) trait Visitor {
 /// The answer of a visitor for one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Visited {
-    /// Continue with the next version.
+    /// Continue with the next version. The key counts as live, so no gap will cover it.
     Continue,
-    /// The view does not include this version.
+    /// The view does not include this version. The walk may skip further versions that are too new.
     TooNew,
-    /// A newer version has already decided this key.
+    /// The visitor already has the version of this key that its view sees. The walk skips the older ones.
     Older,
-    /// The key is dead for the view of the scan, and for all later views.
+    /// The view sees this key as deleted or expired. The walk skips the older versions, and the key may
+    /// become part of a gap.
     Dead,
-    /// There is no entry at this address.
+    /// There is no entry at this address. If compaction has moved the entry, the visitor gets the version
+    /// again with its new address.
     Missing,
     /// End the walk.
     Stop,
