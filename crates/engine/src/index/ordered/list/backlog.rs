@@ -18,7 +18,8 @@
 //! Invariants:
 //! - The backlog is bounded: the writer flushes a full buffer itself.
 //! - A reader finds each record that was appended before its call, and finds it once.
-//! - A flush holds the lock `writer`. It sorts a long buffer without the lock `backlog`, so appends go on.
+//! - A flush holds the list's lock `writer`, on whichever thread it runs. An append that fits takes only the
+//!   lock `backlog`. A flush sorts a long buffer without that lock, so appends go on.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -72,6 +73,7 @@ impl RunList {
         let added = BufferSize::of(records.clone());
         let mut backlog = self.backlog();
         if !backlog.has_room_for(added, keys.scratch()) {
+            // Both paths below flush. The next buffer may grow long again, unless a reader needs it too.
             backlog.is_read = false;
             drop(backlog);
             if !added.is_within(BufferSize::SHORT) {
