@@ -25,7 +25,10 @@
 //! ```
 //!
 //! A run stores only the first 127 bytes of a *long* key. If heads tie in all these bytes, the iterator reads
-//! their whole keys from the log.
+//! their whole keys from the log. If that fails, `next` reports the key alone as an `UnreadableKey`.
+//!
+//! Before each `next`, a scan may ask for a *streak*: many keys of one source that precede those of all other
+//! sources. The scan then reads these records itself, and the iterator continues after them.
 //!
 //! Invariants:
 //! - The heads that are not taken are sorted by their ranks.
@@ -244,8 +247,8 @@ impl MergingIterator {
     ///
     /// # Errors
     ///
-    /// If the order depends on an unavailable long key. The error has its records, and the iterator can
-    /// continue.
+    /// If the order depends on an unavailable long key. The error has its records in one source, `older` is
+    /// unchanged, and the iterator can continue.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn next(
         &mut self,
@@ -366,7 +369,8 @@ impl MergingIterator {
                 older.push(self.take_key(1, sources));
                 return Ok(());
             }
-            // Skip the columns in which both keys are equal.
+            // Skip the columns in which both keys are equal. Stop at the last of them, because the loop below
+            // advances `column` before it compares.
             let equal_columns = equal_bytes.saturating_sub(self.prefix_len) / COLUMN_BYTES;
             column = column.max(equal_columns.saturating_sub(1));
         }

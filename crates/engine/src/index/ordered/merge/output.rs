@@ -1,6 +1,7 @@
 //! Merges adjacent runs into two new runs. The *current run* gets the versions that new readers need. The
 //! *history run* gets those that only views before its *cutoff view* need. Versions that no view needs are
-//! dropped. A [`MergeFilter`] tells the merge which views see a version.
+//! dropped. A [`MergeFilter`] tells the merge which views see a version: `Nobody`, only the `Older` views
+//! before the cutoff, or also the `Current` views from the cutoff on.
 //!
 //! The merge handles one key at a time:
 //!
@@ -259,6 +260,10 @@ impl<'a, F: MergeFilter> Output<'a, F> {
 
     /// Drops the ended versions in `kept`, or moves them to the history run. It starts with the oldest
     /// version, and stops at the first version that must stay where it is.
+    ///
+    /// For example, a tombstone that every view includes is alone in `kept`. A merge with the oldest run of
+    /// all drops it. A merge with only the oldest current run moves it to the history run, because an older
+    /// history run may have a value that the tombstone must still hide.
     fn remove_ended(&mut self) {
         for position in (0..self.kept.len()).rev() {
             let KeptVersion { run, record, kind, is_history, is_replaced } = self.kept[position];
