@@ -119,7 +119,9 @@ impl Fences {
         let last_child = (((starts.len() - 1) >> shift) - first_child).min(words.len());
 
         // `words[i]` belongs to child `i + 1`. So the number of smaller words is the last child that
-        // certainly begins before the key.
+        // certainly begins before the key. For the words 10, 20, 20, 30 and a key with the word 20, that is
+        // child 1, and `ties` is `1..3`. The result is then child 1, plus one for each tie whose child begins
+        // before the key. So `ties.start` is always the best child so far.
         let word = key_word(key, *prefix_len);
         let child = words_below(words, word).min(last_child);
         let mut ties = equal_words(words, child..last_child, word);

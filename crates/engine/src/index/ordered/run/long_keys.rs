@@ -106,7 +106,9 @@ impl Run {
     /// long key.
     ///
     /// No search can order gone keys, so each search would have to pass them all. The run therefore remembers
-    /// them. They stay gone, because a published run gets a relocation while the old entry exists, or never.
+    /// them. That is safe for a run that readers can see: compaction gives it a new address only while the
+    /// old entry still exists, so a gone key never becomes readable again. The output of a merge gets its new
+    /// addresses later, just before readers see it, and the merge then clears this cache.
     #[cold]
     pub(crate) fn gone_around(&self, record: usize, keys: &dyn Keys) -> Option<Range<usize>> {
         if let Some(cached) = self.gone_keys.around(record) {
