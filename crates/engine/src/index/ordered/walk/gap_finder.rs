@@ -160,7 +160,8 @@ impl<'a> GapFinder<'a> {
         self.rows_since_live = 0;
     }
 
-    /// The walk has met a key that no gap may cover. That key ends both stretches.
+    /// The walk has met a key that no gap may cover. That key ends both stretches. This only notes the row,
+    /// so that live rows stay cheap. `count_absent` starts the new stretches when a row needs them.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn pass_live(&mut self, row: Row, cursor: &Cursor) {
         if cursor.is_beside_damage() {
@@ -193,6 +194,9 @@ impl<'a> GapFinder<'a> {
 
     /// The walk has met a version that is too new, so an older version of its key may still be live. Returns
     /// the position to jump to, if that key lies in a known gap.
+    ///
+    /// The key counts as absent at once. If an older version is live after all, `pass_live` ends the stretch
+    /// before the key, so no gap covers it.
     pub(super) fn pass_too_new(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
         if cursor.is_beside_damage() {
             self.reset();
