@@ -106,6 +106,7 @@ impl Poller {
         let generation = follower.generation();
         // Each run ends the last subscription.
         let was_subscribed = self.subscription.take().is_some();
+        // A leader has nothing to follow. Its hook wakes this task when it is deposed.
         if generation.is_writer() {
             return None;
         }
@@ -113,6 +114,8 @@ impl Poller {
         // 1. If nothing was committed since the last poll, back off and prepare to sleep.
         let state = &generation.store.state;
         let pause_min = if state.wakeups.has_watches() { WATCHED_PAUSE } else { BUSY_PAUSE };
+        // The task may sleep only if it subscribes in this run, and then finds that nothing is happening.
+        // Every other case sets `must_poll`, and the task runs again after `pause`.
         let mut must_poll = true;
         if generation.word(Word::Version) == self.version {
             self.pause = (2 * self.pause).max(pause_min);
@@ -181,8 +184,9 @@ impl Poller {
         deadline.map(|at| Duration::from_nanos(at.0.saturating_sub(now.0)))
     }
 
-    /// Examines a store without new commits, and takes over if a shared store has no leader. Returns whether
-    /// the store may change without a notification.
+    /// Examines a store without new commits, and takes over if a shared store has no leader. Returns `true`
+    /// while a writer is starting or is writing a group. That writer may next change only the mapped head,
+    /// which causes no notification, so the task must go on polling.
     fn check(&mut self, follower: &Follower, generation: &Generation) -> Result<bool> {
         if follower.is_writer_starting()? {
             return Ok(true);
@@ -222,7 +226,8 @@ impl Poller {
 }
 
 /// One run of the maintenance task: opens the next generation if one is due, or else merges runs of the
-/// index. `reload_at_ns` is the earliest time for the next such open.
+/// index. `reload_at_ns` is the earliest time for the next such open. Returns the time until the next run;
+/// `None` to sleep until the poll task wakes this one.
 fn maintain(follower: &Follower, reload_at_ns: &mut u64) -> Option<Duration> {
     let generation = follower.generation();
     if generation.is_writer() {

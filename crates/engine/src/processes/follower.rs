@@ -14,6 +14,22 @@
 //! In a shared store, a generation can be the writer, or *leader*. It stays the leader until another process
 //! *deposes* it. Each new writer has a higher *epoch*, which the head shows.
 //!
+//! A reader may have no *reliable head*, which is a map that shows every later writer: the file may not exist
+//! yet, or its map may become stale, as on overlayfs. `HeadReader::head` is then `None`. Such a reader looks
+//! at the file itself. If no writer has come, it gets a *lease*, and takes the fast path for the next 10 ms.
+//! That is safe, because its *flags*, locks that other processes can see, delay the first commit of a writer.
+//! Once a writer has come, the reader maps the head again, or opens the next generation.
+//!
+//! So a generation is in one of these states:
+//!
+//! | state | `source` | `replayer` | a read that misses the fast path |
+//! | --- | --- | --- | --- |
+//! | leader | `Own` | `None` | goes ahead |
+//! | deposed leader | `Own` | `None`, except within `replace` | opens the next generation |
+//! | reader with a reliable head | `Other` | `Some` | applies the new frames |
+//! | reader without one | `Other` | `Some` | renews its lease, unless a writer has come |
+//! | stopped reader | `Other` | `None` | opens the next generation |
+//!
 //! Invariant: a read sees every commit that was acknowledged before it began, or fails.
 //!
 //! Lock order: `earlier`, the replayer of an older generation, the replayer of a newer one.
@@ -73,7 +89,8 @@ pub(crate) struct Generation {
     epoch: AtomicU64,
     /// In a writer, the last commit before its own.
     led_since: Option<Sequence>,
-    /// `None` in a writer, and once the generation has stopped following.
+    /// `None` once the generation has stopped following. A writer has none either, except while
+    /// `Follower::replace` lets a deposed leader catch up for its watches.
     replayer: Mutex<Option<Replayer>>,
 }
 
@@ -211,7 +228,13 @@ impl Follower {
         }
     }
 
-    /// The slow path of [`Self::current`]: catches up with the log, or opens new generations until one can.
+    /// The slow path of [`Self::current`]. Each round of the loop meets one of these cases:
+    ///
+    /// - The generation leads, or it catches up. The loop ends, and the read uses this generation.
+    /// - The generation cannot catch up. The follower opens the next one, and the next round tries that.
+    /// - That open fails. The generation is *suspended*, so that its reads fail with the error.
+    /// - This process is a forked child, which can neither catch up nor open. The generation is suspended
+    ///   too, unless it has no reliable head and no writer has come.
     #[cold]
     fn refresh(&self, mut generation: Guard<Arc<Generation>>) -> Guard<Arc<Generation>> {
         loop {
@@ -243,7 +266,8 @@ impl Follower {
             generation = self.current.load();
         }
 
-        // A reader without a reliable head gets here only if no writer has come, so it has no new commits.
+        // The watches may have new commits to report. But a reader without a reliable head has only renewed
+        // its lease, so it has none.
         let is_polling_for_writer =
             matches!(&generation.source, Source::Other(reader) if reader.head().is_none());
         if !is_polling_for_writer {
@@ -257,8 +281,8 @@ impl Follower {
         generation
     }
 
-    /// Whether `generation` is still polling for its first writer. This takes no lock, so a forked child may
-    /// call it.
+    /// Whether `generation` has no reliable head, and no writer has come since its open. This takes no lock,
+    /// so a forked child may call it.
     fn has_had_no_writer(&self, generation: &Generation) -> bool {
         let Source::Other(reader) = &generation.source else { return false };
         let has_no_head =
@@ -268,13 +292,18 @@ impl Follower {
 
     /// Applies the published frames to `generation`, whose locked replayer is `replayer`.
     ///
-    /// Returns `false` if only a new generation can go on. Errors are dropped here, because the open of that
-    /// generation finds and reports any lasting error.
+    /// Returns whether `generation` can go on serving reads, which is not the same as success:
+    ///
+    /// - A reader that has caught up returns `true`.
+    /// - A reader or a deposed leader that fails is stopped, and returns `false`. The error is dropped,
+    ///   because the open of the next generation finds and reports any lasting error.
+    /// - A deposed leader that has caught up keeps its replayer, and still returns `false`.
+    /// - A generation without a replayer does nothing, and returns `false`.
     fn catch_up(&self, generation: &Generation, replayer: &mut Option<Replayer>) -> bool {
         let Some(following) = replayer else { return false };
         match &generation.source {
-            // A deposed leader catches up only for its watches. It needs a new generation even after a
-            // success.
+            // Only `replace` gets here. It gives a deposed leader a replayer, so that the watches of that
+            // generation see the commits of the new leader. Reads need the next generation anyway.
             Source::Own(head) => {
                 if following.catch_up(head).is_ok() {
                     return false;
@@ -292,7 +321,8 @@ impl Follower {
 
     /// The part of [`Self::catch_up`] for a reader. Returns whether it has all acknowledged commits.
     fn catch_up_reader(&self, generation: &Generation, reader: &HeadReader, replayer: &mut Replayer) -> bool {
-        // A reader without a reliable head gets a *lease* if no writer has come yet.
+        // Only a reader without a reliable head gets a lease, and only if no writer has come. If one has
+        // come, this call may give the reader a reliable head instead.
         let has_lease = reader.renew_lease(&self.flags, &self.clock, replayer);
         if has_lease {
             return true;
@@ -304,6 +334,7 @@ impl Follower {
             return true;
         }
         self.has_seen_writer.store(true, Ordering::Relaxed);
+        // A writer has come. If the reader still has no reliable head, only a new open can follow it.
         let Some(head) = reader.head() else { return false };
         if replayer.catch_up(head).is_err() {
             return false;
@@ -394,7 +425,7 @@ impl Follower {
         let is_watched = old_state.wakeups.has_watches();
         if is_watched {
             // This registration stands in for the watches that will move over, so that the new generation
-            // acts as a watched store from the start.
+            // acts as a watched store from the start. Nothing removes the registration.
             new_state.wakeups.add_watch(|| ());
         }
 
@@ -403,6 +434,8 @@ impl Follower {
         self.catch_up(&new, &mut new.replayer());
         let mut old_replayer = old.replayer();
         if let Source::Own(head) = &old.source {
+            // `old` is a deposed leader. It gives up its log writer, and gets a replayer that continues after
+            // its own last commit.
             *old_replayer = old.store.demote(head);
             if !is_watched {
                 // Only watches need the old generation to catch up.
@@ -424,8 +457,8 @@ impl Follower {
         let expiries_before = old_state.expiries_before() + old_state.index.expiry_log_end();
         new_state.followed.get_or_init(|| Followed { generations: self.this.clone(), expiries_before });
 
-        // 3. Switch. The old state stays readable for its snapshots, even if a failed reload has suspended
-        // it.
+        // 3. Switch. A failed reload may have suspended the old state. `suspend(None)` ends that suspension,
+        // so that the snapshots of the old state can read again.
         self.current.store(Arc::new(new));
         old.stop(&mut old_replayer);
         drop(old_replayer);

@@ -11,7 +11,9 @@
 //! which keeps other members from taking over meanwhile.
 //!
 //! A *turn* is a short lease on some keys, with which a contended transaction can finish. Writes to those
-//! keys wait for it. The process that commits keeps the queue of turns.
+//! keys wait for it. The process that commits keeps the queue of turns, and a *ticket* is a place in that
+//! queue. The turn of an exclusive transaction is a *lock*. After a change of the leader, a *handover* is
+//! pending until the holders of the old leader's locks have them again.
 //!
 //! Invariant: the drop of a handle closes the store, except in a forked child.
 
@@ -104,9 +106,15 @@ enum QueuedTurn<'a> {
 }
 
 impl Handle {
-    /// Opens the store for writing: as a member of a shared store, or as the only writer.
+    /// Opens the store for writing. The options decide the role:
+    ///
+    /// - With `shared`, the handle is a member. It is the only writer if the file system has no sockets.
+    /// - With `join_shared` alone, the handle is a member if other members run. If none runs, it still tries
+    ///   to be one if the last writer shared the store, or if `admit_shared` is set.
+    /// - In all other cases the handle is the only writer.
     pub(crate) fn open(path: &Path, options: &Options) -> Result<Self> {
         let (dir, mut options) = find_and_hold(path, options, options.create)?;
+        // Whether an error concerns the file `name` of the store. The test searches the message for its path.
         let is_about = |error: &Error, name| error.to_string().contains(&*dir.join(name).to_string_lossy());
 
         // A tool with `join_shared` does as the other writers do.
@@ -312,6 +320,7 @@ impl Handle {
         let committer = &store.committer;
         committer.check_writable()?;
         let keys = || written_keys(&committer.state, jobs.iter().filter_map(Job::batch));
+        // A *fence* is a condition that lets a commit succeed only under an intact lock (`write/turns.rs`).
         let has_fence = false;
         let ticket = committer.turns.write(turn_of_thread(), has_fence, keys);
         wait_for_turns(&ticket, &store.state.options)?;

@@ -12,6 +12,10 @@
 //! *slot*, a number that no other living member has. A leader that is paused while idle can be *deposed*:
 //! another member takes over, and the former leader goes on as an ordinary member.
 //!
+//! Members learn of each other through *flags*, advisory locks that end with their process, and through the
+//! *head*, a small mapped file. The head shows the *epoch*, a number that grows with each new leader. A
+//! *turn* is a short lease on some keys for a contended transaction; `turns.rs` has the waits for it.
+//!
 //! Invariant: a request whose connection breaks is repeated with the same id. Its receipts then keep the
 //! leader from executing a commit twice. A request to a paused leader is abandoned. It keeps its slot busy in
 //! the leader, so it cannot take place after a later request of this member.
@@ -43,7 +47,8 @@ use crate::write::executor::Executor;
 use crate::write::job::{Job, JobResult};
 use crate::write::queue::{Leader, Queue};
 
-/// The pause between two attempts to find a leader.
+/// The pause between two attempts to find a leader. The limits below count these pauses: an open waits for
+/// about half a second, and a write for about five seconds.
 const PAUSE: Duration = Duration::from_millis(2);
 /// A leader holds the lock for a moment before it raises its flag. After this many pauses, an open concludes
 /// that the holder of the lock is not a leader.
@@ -158,7 +163,12 @@ impl Member {
     }
 
     /// Opens the store for the first time: as the leader if the store has none, and otherwise as a reader. A
-    /// leader also gets its server.
+    /// leader also gets its server. Each round of the loop tries three things:
+    ///
+    /// 1. If a leader has published the epoch in the head, follow it.
+    /// 2. Take the lock, and lead.
+    /// 3. If the holder of the lock has the flag `Leader` and a socket, follow it, although it may still
+    ///    be opening the store. If it has the flag `Exclusive`, it admits no other writer, so fail.
     fn lead_or_follow(
         flags: &Flags,
         options: &Options,
@@ -442,7 +452,7 @@ impl Member {
         self.queue.close(self);
 
         // 1. A leader syncs when it closes its store. Any other member that has written asks the leader to
-        // sync.
+        // sync. A leader gets a *permit* here, which keeps others from deposing it until the close has ended.
         let permit = self.follower.generation().permit();
         let has_written = self.has_led.load(Ordering::Acquire) || lock(&self.session).needs_sync;
         let has_other_leader = matches!(permit, Ok(None));

@@ -13,8 +13,11 @@
 //! | renewal | `send_renewal` | `answer_claim` | after a claim: keeps the lock of an exclusive transaction |
 //!
 //! A *turn* is a short lease on some keys, with which a contended transaction can finish. Writes to those
-//! keys wait for it. A *slot* is a number that no other living member has. The leader stores the results of a
-//! member's jobs under that number, as *receipts*, so that it can answer a repeated request.
+//! keys wait for it. A *claim* names the keys of a turn or of a waiting write. The turn of an exclusive
+//! transaction is a *lock*. Only such a transaction has a `Lease`, which it must keep renewing.
+//!
+//! A *slot* is a number that no other living member has. The leader stores the results of a member's jobs
+//! under that number, as *receipts*, so that it can answer a repeated request.
 //!
 //! Each end of a connection buffers its reads and writes. A field that a later version has added is on the
 //! wire only if the [`Protocol`] of the connection has it.
@@ -220,6 +223,7 @@ impl Request {
         // A turn has a length, and a write has none.
         let length = input.option(Decode::number)?.map(Duration::from_millis);
         let mut purpose = if length.is_some() { Purpose::Turn } else { Purpose::Write };
+        // The wire has no field for `is_lock`. The lease, which follows, makes a claim exclusive.
         let is_lock = false;
         let mut claim = Claim::new(keys, length.unwrap_or_default(), is_lock);
         if protocol.has_leases() {
@@ -262,7 +266,7 @@ fn receive_commit(
 }
 
 /// Sends jobs and waits for their results. `durability` applies to batches without their own. A job has no
-/// result if a turn holds it back.
+/// result if a turn holds it back. `is_repeated` says that the member has sent the request `id` before.
 pub(super) fn send_jobs(
     connection: &mut Connection,
     id: u128,

@@ -17,6 +17,12 @@
 //! keys takes a *ticket* in the queue of turns, and waits. The turn of an exclusive transaction is called a
 //! *lock*.
 //!
+//! All commits of a member share one connection, so a commit should not wait there. The member therefore lets
+//! the server *return* a batch that a turn holds back: the server answers without a result, and the member
+//! waits on another connection, with a *claim*, and sends the batch again. `run_once` returns such batches
+//! one by one. The other batches of a request, such as those of `commit_all` and of a member with version 1
+//! of the protocol, share one ticket, for which `pass_turns` waits.
+//!
 //! Invariant: at most one connection uses a slot at a time. So the late request of a dead member cannot
 //! replace the receipts of the next one, and a repeated request finds the receipts of the first attempt.
 
@@ -238,6 +244,7 @@ impl Shared {
                 Request::Command(command) => connection.answer_command(&command.run(store))?,
                 Request::Jobs { id, is_repeated, jobs } => {
                     let slot = slot.ok_or(io::ErrorKind::InvalidData)?;
+                    // Waits until the holders of the previous leader's locks have them again.
                     self.handover.finish();
                     let ticket = pass_turns(store, &jobs, older_member.turn.take(), &connection);
                     let is_turned_away = ticket.as_ref().is_some_and(Ticket::is_turned_away);
@@ -272,11 +279,13 @@ impl Shared {
     /// Waits until the queue grants the claim; `None` if the queue refuses it.
     fn wait_in(&self, turns: &Queue, claim: &Claim, purpose: Purpose) -> Option<Ticket> {
         if let Purpose::Resume(grant) = purpose {
-            // A resumed lock must be granted at once, or another transaction has had the keys.
+            // The member has this lock from the previous leader. The queue must grant it at once, or another
+            // transaction has had the keys.
             let resume = || turns.turn_with_id(claim, grant.id).filter(Ticket::is_ready);
             return self.handover.resume(grant.epoch, resume).filter(Ticket::is_intact);
         }
         self.handover.finish();
+        // A *fence* is a condition that lets a commit succeed only under an intact lock (`write/turns.rs`).
         let has_fence = false;
         let ticket = match purpose {
             Purpose::Write => turns.write(None, has_fence, || claim.keys().clone()),

@@ -11,7 +11,11 @@
 //! 2. The member opens another connection, and waits there in the leader's queue for the keys of the batch.
 //! 3. It sends the batch again. The other connection stays open meanwhile, which keeps later turns waiting.
 //!
-//! Beyond 64 waiting writes, those to the same namespaces share one thread and one connection.
+//! Beyond 64 waiting writes, those to the same namespaces share one thread and one connection. The jobs of
+//! `commit_all` must keep their order, so they take step 2 before they are sent, and wait together.
+//!
+//! The turn of an exclusive transaction is a *lock*. An *impatient* write does not wait for a long lock: the
+//! leader *turns it away*, and the write fails.
 //!
 //! A transaction first waits behind the other transactions of its process. It then asks the leader for its
 //! turn, on a connection of its own. Beyond 128 turns, a member's optimistic transactions get none.
@@ -171,7 +175,8 @@ fn write_claim(keys: KeySet) -> Claim {
 }
 
 /// Lets the leader return `job`. Call the resulting function after the job has run: it gives the batch if the
-/// leader returned it.
+/// leader returned it. The result of the job is then a conflict that only stands in for the missing answer,
+/// and the caller must ignore it.
 fn allow_return(job: &mut Job) -> impl FnOnce() -> Option<Batch> + use<> {
     let returned = Arc::default();
     if let Job::Commit(batch) = job {
@@ -352,7 +357,8 @@ impl Member {
             let mut answers = self.send_jobs(first_request(pending))?;
             let sent = answers.len();
             // Only the jobs after the last answered job can be sent again. An earlier returned job fails,
-            // because it must not run after a later job.
+            // because it must not run after a later job. With the answers `[Some, None, Some, None]`, three
+            // jobs are settled, the second of them with an error, and the fourth is sent again.
             let settled = answers.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
             answers.truncate(settled);
             for answer in answers {
@@ -376,8 +382,9 @@ impl Member {
         write_claim(written_keys(&self.follower.current().store.state, batches))
     }
 
-    /// Waits until the keys of `claim` may be written. Later turns on these keys wait until the result is
-    /// dropped.
+    /// Waits until the keys of `claim` may be written, and returns the *admission*: the connection that holds
+    /// the place in the leader's queue. Later turns on these keys wait until it is dropped. Fails if the
+    /// leader turns the claim away.
     fn wait_to_write(&self, claim: &Claim) -> Result<Option<Connection>> {
         let ClaimReply { ticket_id, connection } = self.ask(claim, Purpose::Write)?;
         // A missing ticket means a refusal only if the protocol is new enough to have leases.

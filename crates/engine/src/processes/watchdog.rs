@@ -13,6 +13,18 @@
 //! A running leader of any version answers a probe without the commit queue or the disk, except while it
 //! opens or closes the store. So a leader that is merely slow keeps answering.
 //!
+//! The watchdog counts three series of checks without an answer. One check can extend several of them:
+//!
+//! | series | what else the check finds | the wait fails after |
+//! | --- | --- | --- |
+//! | stopped | The system reports the leader's process as stopped. | 5 checks |
+//! | silent | The leader has the store fully open, so it should answer. | 60 checks |
+//! | unanswered | The system does not reveal the leader's process. | 600 checks |
+//!
+//! A longer `lock_timeout` raises these limits. A leader counts as *paused* if it is stopped, or has been
+//! silent for 3 checks. The wait for a visible process that runs and is opening or closing the store has no
+//! limit.
+//!
 //! The leader serves only one connection of a member's commits at a time. So the member's next request cannot
 //! overtake a request whose wait has failed.
 //!
