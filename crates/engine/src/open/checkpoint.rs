@@ -66,7 +66,8 @@ pub(super) struct Replayed {
     /// The checkpoint that was used, and its index.
     pub(super) checkpoint: Option<Arc<IndexSource>>,
     pub(super) checkpoint_index: Option<Index<LogEntries>>,
-    /// The range tombstones that hide entries in `checkpoint_index`.
+    /// The range tombstones that hide entries in `checkpoint_index`. A *range tombstone* deletes all older
+    /// keys of a range, which stay in the index until a sweep removes them.
     pub(super) live_ranges: Vec<RangeId>,
 }
 
@@ -125,8 +126,8 @@ pub(super) fn find(
     Ok(found)
 }
 
-/// The newest checkpoint that matches `catalog`, which is the one that an open would try. Its indexes are not
-/// verified.
+/// The newest checkpoint that matches `catalog`, for a reader that becomes the writer and has its indexes
+/// already. Unlike `find`, this verifies no section of the indexes, and fails if it cannot read a file.
 pub(super) fn newest_fitting(state: &StoreState, catalog: &Catalog) -> Result<Option<Arc<CheckpointFile>>> {
     let disk = &*state.environment.disk;
     for (_, path) in checkpoint::reader::list(disk, &state.dir)? {
@@ -239,7 +240,8 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
         }
     }
     let buckets = file.tuples(SectionKind::Collisions)?;
-    // Each entry of a collision bucket takes two pairs of words, and no pair may be left over.
+    // A *collision bucket* holds the keys that have the same hash. Each of its entries takes two pairs of
+    // words, and no pair may be left over.
     let (buckets, []) = buckets.as_chunks::<2>() else { return None };
     let deadlines = match file.of_kind(SectionKind::Deadlines).next() {
         Some(section) => {
@@ -279,7 +281,8 @@ fn tombstones_of(file: &CheckpointFile) -> Option<Vec<(u64, Address)>> {
     file.tuples(SectionKind::Tombstones)?.into_iter().map(tombstone).collect()
 }
 
-/// Decodes an entry of a collision bucket, which takes two pairs of words.
+/// Decodes an entry of a collision bucket, which takes two pairs of words. Its *rank* is its place in the
+/// order of writes: its commit, and its position in that commit.
 fn bucket_entry([[hash, address], [sequence, ordinal]]: &[[u64; 2]; 2]) -> Option<BucketEntry> {
     let rank = (Sequence(*sequence), u32::try_from(*ordinal).ok()?);
     Some(BucketEntry { hash: *hash, address: Address::checked(*address)?, rank })

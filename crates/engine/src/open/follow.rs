@@ -135,7 +135,8 @@ impl OpenStore {
         Replayer::new(Arc::clone(state), flags, writer.state, map_bytes(Some(head), &state.options)).ok()
     }
 
-    /// Retires this reader, and returns a writer with the same state and indexes.
+    /// Returns a writer with the same state and indexes, and *retires* this reader: its background tasks end,
+    /// and its drop closes nothing.
     ///
     /// `recovered` comes from [`Replayer::finish`], so the indexes have the whole log.
     pub(crate) fn promote(&self, recovered: Recovered, lock: WriterLock) -> Result<Self> {

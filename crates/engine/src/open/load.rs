@@ -13,8 +13,8 @@
 //! 5. Assemble the state that answers reads.
 //! 6. Add the write path and the maintenance.
 //!
-//! Invariant: nothing is created or changed, including the lock file, before the identity was checked.
-//! No content is changed before the log was read and found valid.
+//! Invariant: nothing is created or changed, including the lock file, before the identity was checked. No
+//! frame is changed before the log was read and found valid.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -72,7 +72,7 @@ use crate::write::settings::RECORDING;
 /// How a store is opened.
 #[derive(Debug)]
 pub(super) enum Role {
-    /// For writing. The writer has a publisher if other processes can read beside it.
+    /// For writing. The *publisher* shows the commits to other processes; `None` if none can read beside it.
     Writer(Option<Arc<Publisher>>),
     /// For reading. `Observed` fixes the catalog and the end of the log, and is not needed if a lock excludes
     /// writers.
@@ -217,8 +217,9 @@ pub(super) fn load(
     let reserve = Arc::new(reserve.kept_small(options.count_overhead));
     let torn_bytes = recovered.active.as_ref().map_or(0, |active| active.torn_bytes);
     let mut log_state = recovered.state;
-    // The files have every version that a view needs from right before this commit on; 0 if unknown.
+    // The catalog records from which commit on the files have all older versions; 0 if unknown.
     let recorded_history = recovered.catalog.history;
+    // `tail` is the offset at which the log ends.
     let (context, writer, tail) = if read_only {
         let tail = match &recovered.active {
             Some(active) => {
@@ -269,12 +270,15 @@ pub(super) fn load(
     if let Some(Retention::Commits(count)) = options.retention {
         batches.keep_newest(count);
     }
-    // The index of a checkpoint knows only the state at that moment, without the dead versions before it.
+    // `recorded_history` says what the files have, and `history_begin` what the index will have. The index of
+    // a checkpoint lacks the older versions, so its history is empty, and begins at the next commit.
     let has_old_versions = checkpoint_index.is_none() && recorded_history.0 > 0 && !policy.skips();
     let keeps_history = has_old_versions && options.history_bytes != Some(0);
     let history_begin =
         if keeps_history { recorded_history.max(batches.oldest_or_next()) } else { next_commit };
-    // The history includes the versions that its first commit replaced, so views reach one commit further.
+    // The history includes the versions that its first commit replaced, so views reach one commit further. If
+    // the files have all from commit 5 on and the batch log begins at 8, the history begins at 8, and the
+    // oldest view is that of commit 7.
     let oldest_view = Sequence(history_begin.0 - 1);
     // This view has the time that the log records. Step 6 handles the entries that have expired since.
     let now = View { sequence: log_state.last_sequence, tail, time: log_state.time };

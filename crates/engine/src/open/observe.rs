@@ -13,6 +13,11 @@
 //! 4. If a writer runs, take the last frame from the head. Otherwise the caller must scan for the end of the
 //!    log.
 //!
+//! A reader has a *reliable* map of the head unless the file is missing, or the map may miss the next writer,
+//! as on overlayfs. After a successful attempt, the reader keeps `Reader` and its pins. It keeps `Scanning`
+//! only if no writer runs, and `Polling` only if it has no reliable map. If the catalog is lost, it keeps all
+//! three flags.
+//!
 //! Invariants: every segment of an observed catalog is pinned, so its file exists. A reader raises its flags
 //! before it tests those of the writer, and the writer does the same. So at least one sees the other.
 
@@ -68,6 +73,7 @@ pub(crate) fn observe(flags: &Flags, options: &Options) -> Result<Observation> {
     loop {
         let waited = Duration::from_nanos(clock.monotonic_ns() - begun_ns);
         match try_observe(flags, options) {
+            // The reader waits briefly for a lock without a flag, and long for a writer that is recovering.
             Ok(Some(observation)) => return Ok(observation),
             Err(error) if error.kind() != ErrorKind::Locked || waited > FLAG_WAIT_MAX => return Err(error),
             Ok(None) if waited > RECOVERY_WAIT_MAX => {
@@ -121,9 +127,9 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
         if !have_same_writer || lacks_newest_segment() {
             return Ok(None);
         }
-        // The writer has published a newer catalog during this attempt, and the frame may refer to a stream
-        // that only the newer catalog lists. If the catalog was behind the head from the start, another
-        // attempt would not help.
+        // If the writer has published a newer catalog during this attempt, the frame may refer to a stream
+        // that only the newer catalog lists, so the caller must try again. If the catalog was behind the head
+        // from the start, another attempt would not help. `earlier_generation` tells the two cases apart.
         if word(Word::Catalog) > catalog.generation.max(earlier_generation) {
             return Ok(None);
         }

@@ -9,8 +9,12 @@
 //! 5. Stop the background tasks, unmap the files, and truncate those that could not be truncated while
 //!    mapped.
 //!
-//! A reader skips the first three steps. A *retired* store has stopped its tasks, and its drop closes
-//! nothing, because snapshots or a new owner still use its state.
+//! A *short run* is a program that closes the store soon after its open. Its background tasks have had little
+//! time to compact, so it *owes* compactions in proportion to its writes.
+//!
+//! A reader skips the first three steps, and so does a writer that another process has replaced. A *retired*
+//! store has stopped its tasks, and its drop closes nothing, because snapshots or a new owner still use its
+//! state.
 //!
 //! Invariant: after a successful close, the next open knows the end of the log and that it is durable.
 //!
@@ -148,7 +152,9 @@ impl OpenStore {
         self.committer.turns.close();
         let _compacting = state.exclude_compaction();
 
-        // A store whose next open must replay the whole log gives up its checkpoint here.
+        // While range deletes can be undone, compaction needs an index that was built from the whole log. If
+        // such a compaction is due, this call removes the checkpoint, so that the next open builds that
+        // index.
         let wants_checkpoint = !self.maintenance.forgo_checkpoint();
         let close_writer = || self.close_writer(wants_checkpoint);
         let result =

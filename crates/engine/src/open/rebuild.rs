@@ -67,7 +67,8 @@ impl IndexBuilder {
         Self { tail: Some(Tail::new(&self.scratch)), ..self }
     }
 
-    /// Builds the indexes as of `now`, and counts the live bytes of each segment.
+    /// Builds the indexes as of `now`, and counts the live bytes of each segment. The caller passes a
+    /// `checkpoint_index` exactly if it has called `after_checkpoint`.
     ///
     /// Without a checkpoint, the indexes serve views at the commit `oldest` and later. With one, they
     /// continue its index and serve only the view `now`.
@@ -121,8 +122,10 @@ impl Replay for IndexBuilder {
         self.frame_sequence = header.sequence;
         self.entries_in_frame = 0;
         self.replayed_bytes += header.frame_length();
-        // A close leaves an empty frame after the checkpoint. To note that frame, the segment would have to
-        // load its frame starts and page checksums from the checkpoint, which slows down the open.
+        // A segment notes the offsets at which its frames start, and a checksum for each page. A close leaves
+        // an empty frame after the checkpoint. To note that frame, a segment that the checkpoint covers would
+        // have to load both lists from the checkpoint, which slows down the open. So the builder skips such a
+        // frame within the first page of the replay.
         let is_first_page = self.replayed_bytes < PAGE;
         let is_left_by_close = header.entries == 0 && is_first_page && segment.is_covered();
         if is_left_by_close {
@@ -171,6 +174,8 @@ impl Replay for IndexBuilder {
 
         if let Some(tail) = &mut self.tail {
             let index_key = IndexKey { space, key, hash: space.hash(key) };
+            // A tail has only log segments, and moved entries lie in compacted segments. So `position` equals
+            // `ordinal` here.
             tail.push(segment, head, layout, index_key, (sequence, position));
             return;
         }

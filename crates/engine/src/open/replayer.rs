@@ -97,7 +97,8 @@ struct Group {
     /// The keys of the entries that change a namespace or a setting, or delete a range. A frame with such an
     /// entry is the last one of its group.
     system_keys: Vec<Vec<u8>>,
-    /// The other segments in which the entries have their values. The number is the end of the value in a
+    /// The other segments in which the entries have their values. A *stream* is a file with one value, and a
+    /// *linked segment* is a hard link to a segment of a record log. The number is the end of the value in a
     /// linked segment, and 0 for a stream.
     references: Vec<(SegmentId, u64)>,
 }
@@ -189,8 +190,8 @@ impl Replayer {
         self.is_outdated
     }
 
-    /// Lowers the flags that protect a reader while it has no reliable map of the head, and must poll the
-    /// file.
+    /// Lowers the flags that delay a writer while this reader has no reliable map of the head. Until then the
+    /// reader polls the file, and trusts each look for a short time, a *lease* (`processes/head_reader.rs`).
     pub(crate) fn end_leases(&self) -> Result<()> {
         self.flags.lower(Flag::Scanning)?;
         self.flags.lower(Flag::Polling)
@@ -330,7 +331,8 @@ impl Replayer {
         }
     }
 
-    /// Adds the group to the indexes, makes its commits visible, and applies the retention.
+    /// Adds the group to the indexes, and makes its commits visible. Then applies the *retention*: this
+    /// reader forgets the commits that the writer has pruned.
     fn apply(&mut self) -> Result<()> {
         self.check_references()?;
         self.state.time.raise(self.log.time);
@@ -391,8 +393,13 @@ impl Replayer {
         Ok(())
     }
 
-    /// Replays the rest of a log whose lock this process has taken. Returns the result that recovery would
-    /// have had, or `None` if the caller must open the store anew.
+    /// Replays the rest of a log whose lock this process has taken, and returns the result that recovery
+    /// would have had. Returns `None` if the caller must open the store anew, which is so in these cases:
+    ///
+    /// - The log continues in segments that the catalog does not list.
+    /// - The log has no active segment, or that segment has outgrown the map of this reader.
+    /// - The store has linked segments.
+    /// - This store is outdated.
     pub(crate) fn finish(&mut self) -> Result<Option<Recovered>> {
         if self.has_unlisted_frames()? {
             return Ok(None);
@@ -457,7 +464,8 @@ impl Replayer {
     }
 }
 
-/// The tombstone of a range whose commit's frame begins at `frame_start`.
+/// The tombstone of a range whose commit's frame begins at `frame_start`. The tombstone hides the entries of
+/// the view right before that commit.
 fn tombstone_of(RangeKey { id, span }: RangeKey, frame_start: LogOffset) -> RangeTombstone {
     let (commit, _) = id;
     let before =

@@ -10,6 +10,15 @@
 //!
 //! The log still holds dead entries that had left the index: expired keys, deleted ranges and dropped
 //! namespaces. They must not return to the hash index, because the counts of the checkpoint exclude them.
+//! A *sweep* is the background work that removes the entries of a deleted range or namespace from the index.
+//! The newest value of a key goes to these places:
+//!
+//! | the value | run | group |
+//! | --- | --- | --- |
+//! | lies under a range delete that was swept | no | no |
+//! | had expired and left the index, or belongs to a dropped namespace | yes | no |
+//! | has a hash that collides, so that a bucket holds it | yes | no |
+//! | any other | yes | yes |
 //!
 //! After the replacement of a group, the store may count some dead entries of that group as live bytes, those
 //! of dropped namespaces too, until it compacts their segments.
