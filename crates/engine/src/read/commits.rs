@@ -52,8 +52,8 @@ struct ChangeFilter {
 type PositionHint = (SegmentId, u64);
 
 impl StoreState {
-    /// Reads a retained commit, without the keys that range tombstones deleted. `None` if it is not retained
-    /// or does not exist yet.
+    /// Reads a retained commit; `None` if it is not retained or does not exist yet. Unlike `Commits`, this
+    /// omits the keys that range tombstones deleted, because its caller, `Store::batch`, returns only puts.
     pub(crate) fn commit_record(
         &self,
         keyspace: Keyspace,

@@ -13,6 +13,11 @@
 //! path (`lookup.rs`) answers everything else: older versions, expired keys, long values, several entries
 //! with one hash, and damage.
 //!
+//! `fast_path` takes steps 1 and 2 for a *plain* entry: one with the key of a user, and a tombstone or an
+//! unchunked value. If the first candidate is anything else, `second_attempt` repeats them. Both end in
+//! `answer`. A read is *by hash* if an entry without its key may answer it: the target is a hash, or it is a
+//! `KeyOrHash` in a store that has had hash-only entries. Such a read needs extra checks.
+//!
 //! Invariant: a read without a snapshot returns a state that was published at some moment during the call.
 //! The fast path holds the segment table while it lends a value, so a compaction cannot unmap the bytes.
 
@@ -193,7 +198,7 @@ impl<'a> PointReader<'a> {
         )
     }
 
-    /// A value, by the general path.
+    /// A value, by the general path alone. `get` gives the same result, and tries the fast path first.
     pub(crate) fn value(self, target: Target<'_>) -> Result<Option<Value>> {
         self.general_path(target, |hit| self.state.value_of(hit))
     }
@@ -288,6 +293,8 @@ impl<'a> PointReader<'a> {
         read_entry: impl FnOnce(&Entry<'_>) -> Option<T>,
     ) -> FastAnswer<T> {
         let StoreState { index, log, .. } = self.state;
+        // An unpinned read by hash is valid only if no commit is published during it, so each answer compares
+        // this value again. For all other reads it is `None`, and the comparison always holds.
         let sequence_before = self.guard_sequence(target);
         // The index mixes the keyspace into each hash.
         let hash = self.keyspace.mixed(key_hash);

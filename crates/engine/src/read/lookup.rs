@@ -148,7 +148,8 @@ impl StoreState {
         self.lifecycle.check_open().and(result)
     }
 
-    /// Calls `read`. Returns `Continue` if it failed because compaction has moved the entry since the lookup.
+    /// Calls `read`, and returns its result as `Break`. Returns `Continue` if the caller must look the entry
+    /// up again: `read` has failed because compaction has moved the entry since the lookup.
     pub(crate) fn try_read<T>(&self, hit: &Hit, read: impl Fn(&Hit) -> Result<T>) -> ControlFlow<Result<T>> {
         match read(hit) {
             Err(_) if self.segment_of(&hit.version).is_none() => ControlFlow::Continue(()),
