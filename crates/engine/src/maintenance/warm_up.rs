@@ -75,7 +75,8 @@ impl Maintenance {
     /// One run of the warm-up task: maps the new part of the log, and takes one step of a preload. Returns
     /// whether steps are left.
     ///
-    /// The work ends early when `continues` returns `false`. `wait` makes the pauses of the rate limiter.
+    /// The work ends early when `continues` returns `false`. A step that ends early still counts as taken.
+    /// `wait` makes the pauses of the rate limiter.
     pub(super) fn warm_up(
         &self,
         warm_up: &mut WarmUp,
@@ -191,6 +192,8 @@ impl Maintenance {
 
     /// Maps the cached extents that no checkpoint covered at the open, from where `mapped` has left off. Asks
     /// `continues` before each extent, and returns whether it has finished.
+    ///
+    /// This does job 1 of the module's header with `Pages::AsCached`, and job 3 with `Pages::Huge`.
     fn map_written(
         &self,
         mapped: &mut MapProgress,
