@@ -14,6 +14,16 @@
 //! before its value, including the key. A segment is *covered* if the open took its description from a
 //! checkpoint instead of reading its frames.
 //!
+//! A segment has several sizes:
+//!
+//! | method | bytes |
+//! | --- | --- |
+//! | `end` | the file, up to the published end |
+//! | `disk_bytes` | `end`, plus the linked segment that this segment owns |
+//! | `input_bytes` | `disk_bytes` without the header and the dictionary, plus the dead streams |
+//! | `live_bytes` | the entries that a reader can still reach |
+//! | `hiding_bytes` | the tombstones that stay only to hide older entries in other segments |
+//!
 //! [`verified_keys`] and [`verified_values`] track the verified keys and values. [`frame_starts`] is a sparse
 //! index of the frames. [`preload`] fills a cold page cache. [`dictionary`] expands compressed values.
 //!
@@ -91,7 +101,8 @@ pub(crate) struct Segment {
     pub(crate) payload_length: u64,
     /// In a stream segment, the checksum of the value.
     pub(crate) payload_checksum: u32,
-    /// While the lease can be upgraded, a commit may still refer to the stream segment.
+    /// The *lease* of a stream segment. A commit that will refer to the stream holds the strong reference.
+    /// Compaction keeps the file meanwhile, although no entry refers to it yet.
     lease: Weak<()>,
     /// The slot in the segment table, to which addresses refer.
     slot: OnceLock<u32>,
@@ -199,7 +210,9 @@ impl Segment {
         Self { verified_keys: Some(VerifiedKeys::new(covered.end)), sections: Some(sections), ..self }
     }
 
-    /// A copy of this segment with a longer map, for an open that continues to append to the file.
+    /// A copy of this segment with a longer map, for an open that continues to append to the file. The copy
+    /// has no slot until it replaces this segment in the segment table, and it verifies the covered keys and
+    /// all values anew.
     pub(crate) fn remapped(&self, map: StoreMap) -> Self {
         Self {
             frame_starts: self.frame_starts().copy().into(),

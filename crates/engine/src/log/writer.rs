@@ -124,8 +124,8 @@ pub(crate) struct LogWriter {
     pub(crate) active: ActiveSegment,
     /// Each frame records this number. A recovery starts a new epoch, to tell new frames from stale ones.
     pub(crate) epoch: u32,
-    /// The last assigned frame number, the last commit, the greatest time, the last durable frame, and the
-    /// retention watermark.
+    /// The last assigned frame number, the last commit, the greatest time, the durable watermark, and the
+    /// *retention watermark*, which is the oldest commit that programs may still read by its sequence.
     pub(crate) state: LogState,
     /// The highest durable watermark in a written frame.
     pub(crate) written_watermark: FrameNumber,
@@ -247,10 +247,13 @@ impl LogWriter {
         FrameWriter::with_buffers(buffers, self.active.segment.nonce, alignment, self.active.tail)
     }
 
-    /// Writes a group from [`LogWriter::begin`].
+    /// Writes a group from [`LogWriter::begin`]. The caller must publish the new end of the segment before
+    /// readers can use the frames.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn write(&mut self, frames: FrameWriter<'_>) -> Result<(), WriteFailure> {
         debug_assert!(frames.position() <= self.active.capacity, "space was reserved for the group");
+        // The blocks are allocated, but a file system that copies on write needs new ones. If the disk
+        // reserve has to supply them, the segment takes no more ordinary writes.
         let written = self.context.reserve.overwrite(|| frames.write_to(&*self.active.file));
         let used_reserve =
             written.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.active.segment.path, &e)))?;
@@ -317,12 +320,15 @@ impl LogWriter {
         self.sync_file()
     }
 
+    /// Syncs the active segment alone, and raises the durable watermark. The caller must have sealed all
+    /// earlier segments.
     fn sync_file(&mut self) -> Result<(), WriteFailure> {
         self.context.sealer.sync(|| self.active.sync())?;
         self.note_sync(self.state.last_frame)
     }
 
-    /// Records that a sync has covered the frames up to `last_frame`.
+    /// Records that a sync has covered the frames up to `last_frame`. Fails if the active segment was
+    /// removed, because such a sync has made nothing durable.
     pub(crate) fn note_sync(&mut self, last_frame: FrameNumber) -> Result<(), WriteFailure> {
         self.syncs += 1;
         self.check_not_removed()?;
