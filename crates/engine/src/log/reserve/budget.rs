@@ -16,6 +16,19 @@
 //! program suddenly fills the disk, the user may have to free one segment's space elsewhere. The same holds
 //! under a quota that the file system does not report as its size.
 //!
+//! These methods give the limits. The more a kind of work helps to free space, the less it must leave:
+//!
+//! | method | result |
+//! | --- | --- |
+//! | `scarce_reserve_bytes` | the full reserve; puts must leave this much available, even with ample space |
+//! | `kept_from_deletes` | the available bytes that deletes must leave, usually the floor |
+//! | `kept_from_compaction` | the available bytes that a compaction must leave, a share of the floor |
+//! | `wanted_reserve_bytes` | the length that the file should have: the full reserve, or the smaller one |
+//! | `affordable_reserve_bytes` | the wanted length, or less if the disk lacks the space for it |
+//!
+//! Some methods take `peak_bytes`: the greatest length that the reserve has had since the open, or since it
+//! last shrank because it was too long.
+//!
 //! Invariant: a compaction never lowers the available space by more than it lowers the floor.
 
 use crate::format::align_up;
@@ -186,8 +199,7 @@ impl Usage {
         round_up_coarsely(self.floor_bytes(self.longest_bytes) + (PARTS - 1) * part).max(PARTS * part)
     }
 
-    /// How much of the wanted size the reserve may take now. `peak_bytes` is the greatest length that it has
-    /// had.
+    /// How much of the wanted size the reserve may take now.
     pub(super) fn affordable_reserve_bytes(&self, peak_bytes: u64) -> u64 {
         let wanted = self.wanted_reserve_bytes();
         let available = whole_pages(self.available_bytes());
@@ -207,7 +219,7 @@ impl Usage {
         self.reserve_bytes > tolerated
     }
 
-    /// The space that deletes must leave. `peak_bytes` is the greatest length that the reserve has had.
+    /// The space that deletes must leave.
     pub(super) fn kept_from_deletes(&self, peak_bytes: u64) -> u64 {
         let catalog_change_bytes = self.catalog_change_bytes();
         // Deletes leave the floor only if it can serve a compaction. If another program has taken that space,
@@ -226,7 +238,7 @@ impl Usage {
     }
 
     /// The budget for a log segment from the reserve: a quarter of the space that is left for deletes, and at
-    /// least one page. `peak_bytes` is the greatest length that the reserve has had.
+    /// least one page.
     pub(super) fn reserved_segment(&self, peak_bytes: u64) -> SpaceBudget {
         let spare =
             self.available_bytes().saturating_sub(self.kept_from_deletes(peak_bytes) + self.creation_bytes);
