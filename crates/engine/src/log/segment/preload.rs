@@ -10,6 +10,14 @@
 //! 3. Each reader loads the extent that it needs, and the helper loads the others. One preload loads each
 //!    extent at most once.
 //!
+//! Readers report through two functions:
+//!
+//! - `before_first_read` reports an unverified page. The page counts even if it is cached, but only until the
+//!   first preload begins, and only if the open has called `allow_preload`. The open does that if the store
+//!   fits into memory.
+//! - `before_read` reports any page. A test of the page cache costs time, so the report goes on to
+//!   `before_cold_read` only in a thread that has read from a disk lately.
+//!
 //! Invariant: nothing after the published end is loaded, because a huge page there would slow down short
 //! appends.
 

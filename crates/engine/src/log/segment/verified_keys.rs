@@ -12,6 +12,10 @@
 //! `Segment::verify_key` runs all steps. A caller that decodes the head itself calls
 //! `Segment::verified_end` before it reads the head, and `Segment::verify_head` afterwards.
 //!
+//! A caller that relies on a whole frame calls `Segment::verify_frame`, which runs only step 4. It has a
+//! bitmap of its own, because the checksum of a page proves nothing about the parts of a frame on other
+//! pages.
+//!
 //! If a key turns out to be damaged, the engine does not guess it. A range returns an error for every key
 //! that it could have been. Runs whose order depends on that key are no longer merged, and a page of the hash
 //! index that depends on its hash is not split.
@@ -213,6 +217,8 @@ impl Segment {
             }
             frame_start = frame_end;
         }
+        // Only the last series of valid frames is noted. So this walk never marks a page into which a damaged
+        // frame reaches.
         if let Some(first_valid) = valid_from {
             // The header of the segment counts as valid too. Otherwise the first page could never be marked.
             let start = if first_valid <= SEGMENT_START { 0 } else { first_valid };
