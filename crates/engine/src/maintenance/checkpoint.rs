@@ -12,12 +12,17 @@
 //!    in memory, because the previous checkpoint still needs those *obsolete* segments.
 //! 5. Thaw the index, and remove the previous checkpoint.
 //!
+//! In one case the store removes its checkpoint instead of writing one. An index from a checkpoint lacks the
+//! entries that the undo of an earlier range delete needs, so compaction must wait while that undo is
+//! possible. If too much garbage gathers meanwhile, `needs_history` is true. Without a checkpoint, the next
+//! open then replays the whole log, and can compact.
+//!
 //! Invariants:
 //! - The file gets its name only when it and all frames that it covers are durable.
 //! - The previous checkpoint is removed only after the catalog has committed the pending compactions.
 //! - No compaction runs meanwhile, because the checkpoint contains addresses.
 //! - Every part of the index that comes from a file is verified at its copy.
-//! - A failure changes nothing, and [`Stats`](crate::Stats) reports it.
+//! - A failure changes nothing, unless it poisons the store. [`Stats`](crate::Stats) reports the failure.
 //!
 //! Lock order: the compaction lock for the whole time, then the group leadership for the freeze.
 
@@ -69,7 +74,8 @@ pub(crate) struct Checkpoints {
 struct CheckpointState {
     /// The checkpoint that the next open would use.
     current: Option<Summary>,
-    /// The checkpoint that was last written or found, even if it is no longer usable.
+    /// The checkpoint that was last written or found, even if it is no longer usable. The next checkpoint is
+    /// due by the growth since this one, so the loss of `current` does not restart that count.
     last: Option<Summary>,
     /// The path of the current checkpoint, if this store wrote it and has yet to replace the large runs in
     /// memory by maps of that file.
@@ -255,7 +261,8 @@ impl Maintenance {
         self.checkpoint_locked(GarbageLimit::Idle)
     }
 
-    /// Writes a checkpoint. The caller must hold the compaction lock.
+    /// Writes a checkpoint, whether or not one is due. `limit` only says whether the store is idle. The
+    /// caller must hold the compaction lock.
     pub(super) fn checkpoint_locked(&self, limit: GarbageLimit) -> Result<()> {
         let state = &self.state;
         state.lifecycle.check_writable()?;

@@ -14,6 +14,10 @@
 //!
 //! More than sixteen nearly empty log segments also make a compaction due, whatever their garbage.
 //!
+//! Two cases raise the debt. A run that writes to a store with long *streams*, values in files of their own,
+//! owes four more partial compactions. A run that has replayed the whole log while a range delete can still
+//! be undone compacts without a limit, because a later run may have to wait for that undo.
+//!
 //! Invariant: a run that crosses no boundary does no work at its close, unless it writes to a store with long
 //! streams, or has replayed the whole log for [an undo](super::undo).
 
@@ -129,8 +133,8 @@ impl Maintenance {
         !self.split_by_streams().listed.is_empty()
     }
 
-    /// Runs up to `parts` partial compactions, if the store needs any. If `threads` is given, this stops
-    /// their compactor task before it compacts.
+    /// Runs up to `parts` partial compactions, if the store needs any; `parts` must not be 0. If `threads` is
+    /// given and there is work, this first stops their compactor task for good.
     fn compact_owed(&self, parts: u64, threads: Option<&Threads>) -> Result<()> {
         let limit = GarbageLimit::Busy;
         // Expired and deleted entries must count as garbage before the garbage is measured.

@@ -31,7 +31,8 @@
 //! A read-only store has at most the last two tasks.
 //!
 //! In a shared store, other processes may *depose* the writer and take over. So a task that changes files
-//! needs a *permit*, which a deposed writer does not get; see [`with_permit`].
+//! needs a *permit*, which a deposed writer does not get; see [`with_permit`]. The sealer task and the task
+//! for the next file take none, because the writer of a shared store does their work itself.
 //!
 //! The tasks of a store run periodically until about two seconds after its last change. Then they sleep.
 //!
@@ -136,8 +137,10 @@ impl Threads {
     pub(crate) fn start(maintenance: &Arc<Maintenance>) -> Result<Self> {
         let state = &maintenance.state;
         let threads = Self::default();
-        // The hash index starts out in the map of the checkpoint. By default, readers share those pages with
-        // other processes. A writer will need a private copy anyway.
+        // The hash index starts out in the map of the checkpoint. By default, a read-only store shares those
+        // pages with other processes. A writer will need a private copy anyway. `copy_slots_within` lets
+        // lookups copy the parts that they use, if the index is small or within the limit. Its result says
+        // whether a task should copy the other parts.
         let allowed_bytes = if state.lifecycle.is_read_only() {
             state.options.index_memory_bytes.unwrap_or(0)
         } else {
@@ -390,7 +393,8 @@ impl Threads {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends the long work of all tasks, and waits for the compactor task.
+    /// Ends the long work of all tasks, and waits for the compactor task. Nothing resets the stop signal, so
+    /// only a store that is about to close may call this.
     pub(super) fn stop_compactor(&self) {
         self.stop.set();
         if let Some(compactor) = self.compactor.get() {
