@@ -7,6 +7,10 @@
 //!    step 2 are merged in by key.
 //! 4. It verifies the inputs and the index again, and checks that it has omitted no live entry.
 //!
+//! If memory is short and neighbouring keys lie far apart, step 3 would cost a disk read for each entry.
+//! `compact_inputs` then runs a sort in place of these steps, if no segment is damaged and the disk has space
+//! for the sort.
+//!
 //! In key order, each entry costs several cache misses. So if a caller waits for the compaction and the store
 //! fits into memory, up to eight threads share the reading. These *helpers* verify the inputs, and read
 //! neighbouring ranges of keys into buffers. The calling thread writes the buffers in order.
@@ -175,7 +179,8 @@ impl Maintenance {
         limiter: &RateLimiter<'_>,
     ) -> Result<u64> {
         let state = &self.state;
-        // All ranges use the same view: the oldest snapshot at the last garbage collection.
+        // All ranges use the same view: the oldest snapshot at the last garbage collection. Without helpers,
+        // or with a damaged segment, each space is one range. A *space* is one kind of key in the index.
         let oldest_snapshot = state.index.oldest_snapshot();
         let divides = damaged.is_empty() && self.uses_helpers(limiter);
         let mut writer = RangeWriter {

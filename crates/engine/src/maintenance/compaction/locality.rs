@@ -96,6 +96,8 @@ impl Sample {
                 entries * SPARSE_DIVISOR < ranges * RANGE_KEYS as u64
             }
         };
+        // A range has `RANGE_KEYS` sampled entries, and stands for `entries_per_range` entries of the store.
+        // That ratio gives the number of all entries in the segment, and so their average length.
         let estimated_entries = entries * self.entries_per_range / RANGE_KEYS as u64;
         let are_short = segment.live_bytes() / ENTRY_BYTES_MAX <= estimated_entries;
         if is_slow && are_short { entries } else { 0 }

@@ -11,6 +11,12 @@
 //! The *swap* then replaces the inputs by these segments, and updates the index from `moved`. After a
 //! failure, the compaction calls `Output::discard` instead.
 //!
+//! Two functions can end a full segment. `make_space_for_frame` does so when a finished frame does not fit.
+//! That is too late for an output with compression dictionaries, where each segment may have its own: the
+//! values in the frame are compressed already. So `prepare_segment` then looks ahead before each entry, ends
+//! the segment with `finish`, and chooses the next dictionary. If a frame still does not fit, its new segment
+//! gets the same dictionary as the previous one.
+//!
 //! Invariant: after [`Output::finish`], every segment is sealed and durable. The catalog lists none of them
 //! before the swap, so the next open removes the output of an interrupted compaction.
 
@@ -460,6 +466,7 @@ impl<'a> Output<'a> {
         let mut unread = &self.encoded[..];
         let entries = self.pending.iter().map(|entry| {
             let head = unread.split_off(..entry.head_bytes).expect("every head is encoded");
+            // `encoded` ends too early only if `push` has left out the value of the last entry.
             let value = unread.split_off(..entry.value_bytes).unwrap_or(last_value);
             (head, value)
         });

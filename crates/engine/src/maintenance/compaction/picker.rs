@@ -10,6 +10,10 @@
 //! 3. `Maintenance::choose` picks the segments with the largest share of dead bytes, up to about one segment
 //!    of live data. The compaction calls it again after each such part.
 //!
+//! Step 3 has three exceptions. If the hiding bytes exceed the dead ones, `choose` asks for a full
+//! compaction. If there are too many nearly empty log segments, it takes the oldest log segments, whatever
+//! their garbage. If the best part includes the active segment, it asks for a new segment first.
+//!
 //! A commit is *retained* while watches and programs may still read it by its sequence. The *retention
 //! watermark* is the oldest retained commit.
 //!
@@ -42,7 +46,8 @@ const SHORT_LOGS_PER_LONG: usize = 4;
 /// before the next compaction is due.
 const NEW_GARBAGE_DIVISOR: u64 = 64;
 
-/// How much garbage a store tolerates before it compacts.
+/// How much garbage a store tolerates before it compacts. Other maintenance, such as checkpoints, also uses
+/// this type to tell a busy store from an idle one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GarbageLimit {
     /// During writes: half of the live bytes.
@@ -192,8 +197,8 @@ impl Candidate {
 }
 
 impl Maintenance {
-    /// Whether there is enough garbage for a compaction. Returns `false` while another thread holds the
-    /// compaction lock.
+    /// Whether there is enough garbage for a compaction. This first releases old versions, which turns them
+    /// into garbage. Returns `false` while another thread holds the compaction lock.
     pub(crate) fn compaction_is_due(&self, limit: GarbageLimit) -> bool {
         let Ok(_compacting) = self.state.compaction_lock.try_lock() else { return false };
         let compaction_state = self.compaction_state();
@@ -381,7 +386,8 @@ impl Maintenance {
     }
 
     /// The segments that a compaction or a sort may take, ascending by id: the compacted segments, and the
-    /// oldest log segments without a retained commit. Leaves out the `damaged` ones.
+    /// oldest sealed log segments that have no retained commit and that no backup holds. Leaves out the
+    /// `damaged` ones. The list is empty while compaction waits for the undo of a range delete.
     pub(super) fn inputs(&self, damaged: &BTreeSet<SegmentId>) -> Vec<Arc<Segment>> {
         let state = &self.state;
         // A compaction would drop entries that the undo of a range delete may still need.

@@ -10,7 +10,15 @@
 //!   Background work runs one part after another, through `Maintenance::compact_garbage`.
 //!
 //! Both kinds end in `Maintenance::write`, which fills the output and swaps it for the inputs. If the disk
-//! has no space for the copy, both continue [in steps](super::stepwise).
+//! has no space for the copy, both continue [in steps](super::stepwise). Background work also turns to a full
+//! compaction if most of the garbage consists of tombstones. The calls go down from row to row:
+//!
+//! | level | full | partial |
+//! | --- | --- | --- |
+//! | entry | `compact` | `compact_garbage_until` |
+//! | takes the lock, and commits the result | `run_exclusively` | `run_exclusively` |
+//! | chooses the inputs, and retries | `compact_whole`, `compact_at_once` | `compact_parts` |
+//! | finds and copies the entries | `compact_inputs`, in `full.rs` | `compact_part`, `write_kept` |
 //!
 //! Many functions take a set `damaged`. A function that finds damage in an input adds that segment to the
 //! set, and fails. The caller sees that the set has grown, and tries again without the segment.
@@ -55,8 +63,9 @@ pub struct CompactReport {
     pub entries: u64,
     /// Segments that were skipped because a value in them fails its checksum.
     pub damaged_segments: u64,
-    /// Log segments that were skipped because they follow a damaged one. The log must have no gap.
-    /// Without damage, the log segments that stay for a continuous backup. They may hold deleted entries.
+    /// Intact log segments that were skipped. If `damaged_segments` is above 0, they follow a damaged one,
+    /// and the log must have no gap. Otherwise they stay for a continuous backup. They may hold deleted
+    /// entries.
     pub held_back_segments: u64,
 }
 
@@ -139,7 +148,8 @@ impl Maintenance {
         if erases_keys {
             state.index.drop_invisible();
         }
-        // `commit_pending` replaces the checkpoint only if a compaction is pending.
+        // `commit_pending` replaces the checkpoint only if a compaction is pending. Otherwise an old
+        // checkpoint survives, and a requested compaction must replace it below.
         let keeps_checkpoint = !self.has_pending() && self.checkpoints.current().is_some();
         state.counters.compaction_ended();
         // Only a busy store keeps compactions pending, that is, swapped in memory alone. Many of them then

@@ -108,8 +108,11 @@ pub(super) struct Scan {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TombstoneRule {
     /// Whether segments outside the inputs may have older entries, which the tombstones must go on hiding.
+    /// Only compacted segments can have them: compaction takes the log from its oldest segment on, so the
+    /// remaining log has only newer entries.
     pub(super) keeps_tombstones: bool,
-    /// The oldest snapshot of the index at the start of the compaction. Newer tombstones stay in any case.
+    /// The oldest snapshot of the index at the start of the compaction. The index keeps the versions that
+    /// this view or a later one sees. Tombstones that are newer than this view stay in any case.
     pub(super) oldest_snapshot: View,
 }
 

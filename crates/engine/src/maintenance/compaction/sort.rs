@@ -17,9 +17,9 @@
 //!
 //! Two limits apply to `sort_if_due`:
 //!
-//! - A sort writes its entries twice, into at most half of the free disk. If that is too little, it sorts the
-//!   segments in equal parts, one after the other. A part has a minimum size, so a store stays unsorted if
-//!   less than half of its size is free.
+//! - A sort writes its entries twice, into at most half of the free disk. If that is too little, it divides
+//!   the segments into equal parts, and each call sorts the first part. A sort for key order must take an
+//!   eighth of all keys, so a store stays unsorted if less than about half of its size is free.
 //! - A budget bounds all sorts of an open store, in proportion to the bytes that it held at the open or has
 //!   appended since. The checkpoint that follows a sort is not charged to it.
 //!
@@ -91,7 +91,8 @@ fn first_part(inputs: &[Arc<Segment>], bytes_max: u64) -> usize {
 
 impl Maintenance {
     /// Sorts the cold segments that make ranges slow or need a dictionary, if there are enough of them.
-    /// Returns whether it has attempted a sort.
+    /// Returns whether it has attempted a sort. An attempt that finds a damaged segment returns `true`, and
+    /// no error.
     pub(crate) fn sort_if_due(&self, wait: Option<&Wait<'_>>) -> Result<bool> {
         let state = &self.state;
         if !state.options.auto_compact {
@@ -134,7 +135,7 @@ impl Maintenance {
     }
 
     /// Chooses the inputs of a sort that the budget and the disk allow, and charges the budget. Returns
-    /// `None` if no sort is due.
+    /// `None` if no sort is due. If the active segment is among the inputs, this seals it.
     fn choose_sort(
         &self,
         sorts: &mut SortState,

@@ -19,9 +19,9 @@
 //! and a requested compaction waits up to ten seconds for the other processes of a shared store to release
 //! the files.
 //!
-//! Invariant: a step drops a tombstone only if the oldest snapshot at the start of the pass includes it, and
-//! if this pass has written all other compacted segments. These segments hold no version that the tombstone
-//! hides.
+//! Invariant: a step drops the last tombstone of a deleted key only if the oldest snapshot at the start of
+//! the pass includes it, and if this pass has written all compacted segments outside the step. These segments
+//! hold no version that the tombstone hides.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -294,7 +294,9 @@ fn copy_pays(garbage: u64, bytes: u64, is_disk_full: bool) -> bool {
 }
 
 /// How many of the oldest log segments to rewrite. The log must keep no gap, so a segment's garbage must also
-/// pay for the copy of the segments before it that have not paid for themselves.
+/// pay for the copy of the segments before it that have not paid for themselves. For example, take four
+/// segments of 64 MiB with 2, 0, 3 and 1 MiB of garbage, on a disk that is not full. The first pays for
+/// itself, the third pays for the second too, and the fourth does not pay. The result is 3.
 fn paying_prefix_length(logs: &[Arc<Segment>], is_disk_full: bool) -> usize {
     let mut length = 0;
     // The sums over the segments after the first `length`.
@@ -317,7 +319,8 @@ fn copy_bytes(segment: &Segment) -> u64 {
     segment.live_bytes() + segment.hiding_bytes()
 }
 
-/// The bytes that a compaction of the segment frees.
+/// The bytes that a compaction of the segment frees. Unlike the garbage of the picker, they exclude the
+/// hiding tombstones, which a step usually has to copy.
 pub(super) fn garbage_bytes(segment: &Segment) -> u64 {
     let unused = segment.input_bytes().saturating_sub(copy_bytes(segment));
     if segment.kind == SegmentKind::Log {

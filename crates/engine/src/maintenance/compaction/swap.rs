@@ -57,8 +57,8 @@ impl Maintenance {
             state.index.prepare_moves();
         }
 
-        // 1. List the files to remove. A cached replay of old commits would keep files in use, so it ends
-        //    first.
+        // 1. List the files to remove. A read of old commits may have cached a *replay*, a second state that
+        //    was built from the log. That state would keep files in use, so the cache drops it first.
         let input_ids: BTreeSet<SegmentId> = inputs.iter().map(|segment| segment.id).collect();
         state.replayed.release();
         let unused = self.unused_streams(&input_ids, &output);
@@ -68,8 +68,7 @@ impl Maintenance {
         removed_ids.sort_unstable();
 
         // 2. Sync the log. Before that, verify the lists that may lie in temporary files: the moved entries,
-        //    and
-        // the garbage of the index. `verify_garbage` fails after damage in either.
+        //    and the garbage of the index. `verify_garbage` fails after damage in either.
         output.moved.verify();
         let verified = state.index.verify_garbage();
         // This is the first commit at which the store can still be read after the swap. It is read before the
