@@ -6,9 +6,10 @@
 //! - The store is *quiet* after ten checks with few or no writes. It then also sorts cold segments, maps the
 //!   runs of the index from the checkpoint, and moves segments into huge pages.
 //!
-//! The run then takes the steps of `Compactor::run_steps`. Each step may ask for an early next run with
-//! [`NextRun::within`]. If none does and the store is idle and quiet, the task arms its triggers, and sleeps
-//! until an event or a timer wakes it.
+//! The run then takes the steps of `Compactor::run_steps`, unless another thread holds the compaction lock.
+//! Each step may ask for an early next run with [`NextRun::within`]. If none does and the store is idle and
+//! quiet, the task arms its triggers, and *sleeps* until an event or a timer wakes it. Even then
+//! `Compactor::run` returns a delay, of at most a minute, so that the task goes on checking the reserve.
 //!
 //! Invariant: the task sleeps only after a run in a quiet store has found no work.
 
@@ -163,7 +164,7 @@ impl Compactor {
             self.sort(maintenance, stop, next);
         }
 
-        // 4. Write a checkpoint.
+        // 4. Write a checkpoint. `Ok(false)` means that none is due and no compaction is pending.
         match maintenance.checkpoint_if_due(limit) {
             Ok(false) if limit == GarbageLimit::Idle => self.renew_checkpoint(maintenance, next),
             Ok(false) => {}
@@ -215,9 +216,9 @@ impl Compactor {
         self.idle_since = Uptime::now().awake;
     }
 }
+
 /// Records the result of a step for the statistics, and asks for another run. A success may make other work
-/// due.
-/// A failure leaves the store unchanged or poisons it, and the step is retried after a second.
+/// due. A failure leaves the store unchanged or poisons it, and the step is retried after a second.
 fn record<T>(state: &StoreState, work: &'static str, result: Result<T>, next: &mut NextRun) {
     let has_succeeded = state.background_errors.succeeded(work, result);
     next.within(if has_succeeded { PERIOD } else { SECOND });
