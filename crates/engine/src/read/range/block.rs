@@ -10,7 +10,10 @@
 //!
 //! A block keeps only locations, so it holds no map. Returning a row then takes two slices of its segment. If
 //! a step cannot decide a key, the blocks stop, and the general path in `range.rs` continues after the last
-//! row.
+//! row. That happens if the newest version is too new for the view, if the entry is damaged or its value is
+//! not in one piece, if compaction has removed its segment, and at a run of dead keys.
+//!
+//! `likely_some!` and `likely_ok!` act like `?`, and mark the early return as rare.
 //!
 //! Invariants:
 //! - The blocks have the same rows as `Index::scan`, and stop before the first key that they cannot decide.
@@ -31,8 +34,8 @@ use crate::read::snapshot::PinnedView;
 use crate::state::log_entries::{any_head, fetch_in, plain_head};
 use crate::value::Value;
 
-/// After this many dead keys in a row the general path continues, because it records the gap for later
-/// ranges.
+/// After this many dead keys in a row the general path continues, because it records such a *gap* without
+/// live keys, which later ranges can then skip.
 const DEAD_KEYS_MAX: usize = 4;
 const BLOCK_ROWS_MAX: usize = 25;
 /// A longer value has a block of its own, because the caller may stop before it.
@@ -160,7 +163,8 @@ impl Blocks {
         Self { direction, versions, rows, given: 0, passed: 0, stop: None }
     }
 
-    /// The place of the next row. `None` after the last block, and if the store is closed.
+    /// The place of the next row. `None` at the end of the range, at a key that the blocks cannot decide, and
+    /// if the store is closed. `is_complete` tells the first case from the others.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn next(&mut self, pinned: &PinnedView, table: &Table) -> Option<RowLocation> {
         // A closed store may have released its index, which must not look like the end of the range.
@@ -186,6 +190,7 @@ impl Blocks {
         self.rows.clear();
         self.given = 0;
         if self.stop.is_none() {
+            // The block also ends with the last row that the range expects its caller to take.
             let count = block_rows(self.passed).min(self.versions.expected_rest().unwrap_or(usize::MAX));
             self.stop = self.read_rows(count, pinned, table).err();
         }
@@ -249,8 +254,8 @@ impl Blocks {
         if self.versions.is_complete() { Err(Stop::End) } else { Ok(()) }
     }
 
-    /// Skips the keys before the first key that `is_inside` accepts. `is_inside` must accept all later keys
-    /// too.
+    /// For a seek: skips the keys before the first key that `is_inside` accepts. `is_inside` gets keys with
+    /// the number of their namespace, and must accept all later keys too.
     ///
     /// This works only if that key is in the current block or among the prepared addresses. Otherwise the
     /// result is `None`, and the caller must discard the blocks.

@@ -42,7 +42,7 @@ impl Snapshot {
         let state = &self.pinned.state;
         let len =
             self.recorded_len().unwrap_or_else(|| state.count_live(self.pinned.keyspace, self.pinned.view));
-        // Checked last, because the scan may find that its runs are lost.
+        // The check comes last, because a scan that finds a part of the index lost makes the store fail.
         state.lifecycle.check_open().map(|()| len)
     }
 
@@ -55,7 +55,8 @@ impl Snapshot {
         Ok(self.len()? == 0)
     }
 
-    /// The number of entries, if it is known without a scan.
+    /// The number of entries, if it is known without a scan. This may first make the index note the keys that
+    /// have expired, which also wakes the watches.
     pub(super) fn recorded_len(&self) -> Option<u64> {
         let state = &self.pinned.state;
         let view = self.pinned.view;

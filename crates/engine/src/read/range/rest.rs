@@ -10,6 +10,9 @@
 //! The first case saves a copy for each row. A range that *lends* its rows returns slices of the mapped
 //! segments, and keeps these maps alive in a [`Loan`]. So it needs to note only the location of the last row.
 //!
+//! The methods that move an end differ in their cost: `lend` notes a location, `pass` copies the key of a
+//! returned row, and `set` takes the bound of a seek.
+//!
 //! Invariant: the key of the last lent row is copied before an end moves in another way, and before the loan
 //! ends.
 
@@ -111,6 +114,9 @@ impl Rest {
     }
 
     /// Moves one end past a row for which [`Self::can_lend`] holds, and returns that row.
+    ///
+    /// This overwrites the location of the previous row. So if the other end has lent that row, the caller
+    /// must call `copy_last_key` first, as `Range::start_fast_path` does.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn lend(&mut self, location: RowLocation, direction: Direction) -> MappedRow<'_> {
         let Some(loan) = &mut self.loan else { lost_row() };

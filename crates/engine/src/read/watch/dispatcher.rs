@@ -82,8 +82,10 @@ impl StoreState {
     }
 
     /// Reads the one expiry or commit between `from` and `to`, and adds the wakers of the watches that it
-    /// affects. Returns `to`, with the place of the next frame after a commit. After `None`, all idle watches
-    /// must look for themselves.
+    /// affects. Returns `to`, with the place of the next frame after a commit.
+    ///
+    /// Returns `None` if the expiry is lost, or if the commit is unreadable or drops a namespace. The caller
+    /// then wakes all idle watches, and each looks for itself.
     fn dispatch(&self, from: Position, to: Position, wakers: &mut Vec<Waker>) -> Option<Position> {
         let mut visit = |keyspace, key: &[u8]| self.idle_watches.take_affected(keyspace, key, wakers);
         if from.expiry < to.expiry {
@@ -98,10 +100,14 @@ impl StoreState {
     /// The first commit from `from` on that may change one of `keys`, as far as one summary shows.
     ///
     /// Returns `from` if no summary covers it. It may then build a summary for the next call, and adds the
-    /// number of its keys to `work`.
+    /// number of its keys to `work`, the count by which the poll of a watch limits itself.
+    ///
+    /// For example, commit 300 lies in the block `256..384`. If a summary of `256..290` exists, the call
+    /// builds one that begins at 290. That one may end before 300 too, and a later call then builds the next.
     pub(super) fn skip_commits(&self, keys: &WatchedKeys, from: Sequence, work: &mut usize) -> Sequence {
         let block_start = Sequence(from.0 - from.0 % SUMMARY_COMMITS);
         let block_end = Sequence(block_start.0 + SUMMARY_COMMITS);
+        // Only a block that later commits have completed gets summaries.
         let is_block_past = block_end <= self.published.sequence();
         if !is_block_past || self.wakeups.watches() < SUMMARY_WATCHES_MIN {
             return from;

@@ -6,7 +6,12 @@
 //! 3. It reads the values, and the previous values if the watch asks for them.
 //!
 //! A large commit may come in several events, its *parts*. The watch then says how many changes it has
-//! reported, and each call returns the next *window* of the watched changes.
+//! reported, and each call returns the next *window* of the watched changes. A commit is split for one of two
+//! reasons:
+//!
+//! - The watch asks for parts (`in_parts`), and not for previous values. The first window has 4,096 changes.
+//! - The frame has lists of deleted keys, and the changes exceed `CHANGES_MAX`. Such a commit is split for
+//!   every watch, because a range tombstone can delete any number of keys.
 //!
 //! Invariant: the events of a commit contain exactly the changes to watched keys that its frame contains.
 
@@ -79,6 +84,7 @@ struct FrameScan {
     entry_numbers: Vec<u32>,
     /// The number of all entries of watched keys, kept or not.
     watched_entries: usize,
+    /// Where the frame has its lists of deleted keys.
     lists: DeletedKeyLists,
 }
 
@@ -167,7 +173,8 @@ impl StoreState {
         let read_error = |e: io::Error| Error::io("read", &segment.path, &e);
         let window = next_window(reported, in_parts);
 
-        // The first pass assumes that the frame has no lists of deleted keys.
+        // The first pass assumes that the frame has no lists of deleted keys. Such a frame is split only if
+        // the watch asks for parts.
         let kept = if in_parts { window.clone() } else { ALL_CHANGES };
         let mut scan = scan_frame(&mut frames, location, keys, &kept).map_err(read_error)?;
         let has_more = if scan.lists.offsets.is_empty() {
@@ -217,7 +224,7 @@ impl StoreState {
             View { sequence: Sequence(commit.sequence.0 - 1), tail: location.log_offset, time: commit.time };
         if self.pins.history().is_none() {
             // The group leader begins the history only after it has published the commit, so this watch may
-            // come first. The trim then begins the history.
+            // come first. A trim to sequence 0 requests no move, and begins the history.
             self.trim_history(Sequence(0))?;
         }
         if !self.pins.pin_in_history(view, self.time.now()) {
