@@ -22,6 +22,10 @@
 //! The index changes when a call is made, not when it is written, so addresses arrive late. An address is
 //! accepted only if its record was neither purged nor truncated meanwhile. [`Index::pending_truncations`]
 //! tracks the truncations that are not written yet.
+//!
+//! For example, a caller appends the records 5 to 7, truncates from 6 on, and appends another record 6. The
+//! writer then reports the addresses of 5 to 7, and the index accepts only that of 5. Next the writer reports
+//! the truncation, and then the address of the new record 6, which the index accepts.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -37,7 +41,7 @@ pub(super) struct Index {
     pub(super) first_retained: u64,
     /// The number of the next record to be appended.
     pub(super) next: u64,
-    /// The records before this number are on disk.
+    /// The records before this number are synced.
     durable_end: u64,
     /// The addresses of the written records, from `first_retained` on.
     positions: VecDeque<Address>,
@@ -125,12 +129,12 @@ impl Index {
         }
     }
 
-    /// Notes that all written records are on disk.
+    /// Notes that all written records are synced.
     pub(super) fn synced(&mut self) {
         self.durable_end = self.written_end();
     }
 
-    /// The address of the record with this number, if it is on disk.
+    /// The address of the record with this number, if it is synced.
     pub(super) fn durable_position(&self, number: u64) -> Option<Address> {
         if number < self.durable_end { self.position(number) } else { None }
     }

@@ -9,6 +9,10 @@
 //!    the last recorded sync, which may exist only in the page cache.
 //! 4. It builds the shared state, and starts the log's thread.
 //!
+//! `ReplayState::check` therefore runs up to three times. `recover_and_check` checks the log without the
+//! undecided frames, and then a copy with them, so that a refusal comes before step 3. `load` checks the real
+//! state once step 3 has replayed those frames into it.
+//!
 //! Invariant: the open changes nothing until it has read the whole log and found it valid. A log that has
 //! lost acknowledged records is refused, because its owner would break promises to other nodes.
 
@@ -168,8 +172,9 @@ impl RecordLog {
 
 /// Recovers the log in `dir`, makes it writable, and builds its state. The caller holds the lock.
 fn load(dir: PathBuf, identity: Identity, options: &RecordLogOptions) -> Result<RecordLogState> {
-    // The fence stops this writer if a writer on another mount takes the directory. Its `poisoned` holds the
-    // failure that ends all writes.
+    // The *fence* checks for each writable file that this process still owns the directory. It stops this
+    // writer if a writer on another mount takes the directory. Its `poisoned` holds the failure that ends all
+    // writes.
     let mut environment = options.environment.clone();
     let fence = Fence::new(&dir);
     ownership::take(&environment, &dir, &fence)?;
@@ -254,6 +259,7 @@ fn recover_and_check(
         recover(&environment.disk, dir, identity, &mut RecoveryPolicy::Refuse, &no_checkpoint, replayed)?;
     let first_retained = recovered.catalog.retention_watermark.0;
     replayed.check(dir, first_retained)?;
+    // `end_state` has the counters of the log after its last frame, including the undecided frames.
     let mut end_state = recovered.state;
     if let Some(active) = recovered.active.as_ref().filter(|active| !active.undecided.is_empty()) {
         // The undecided frames are replayed on a copy first, because a refusal must come before they are

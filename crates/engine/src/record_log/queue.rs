@@ -8,6 +8,11 @@
 //! - [`Queue::help`] lets a caller do the waiting work in place of the server.
 //! - [`Queue::run_on_this_thread`] serves a log without a server, and a close.
 //!
+//! Without due work, the server waits in one of two ways. It is *ticking*, and wakes by itself after a tick,
+//! while work waits or it has not called its `idle` function since the last work. A tick without work calls
+//! `idle`, with which a record log writes its sync marker. The server is then *settled*, and sleeps until it
+//! is woken.
+//!
 //! [`Queue::hold`] holds all work back, so that several calls are done together.
 //!
 //! Invariants: the state is changed and the work is added under the same lock, so both have the same order.
@@ -18,7 +23,8 @@ use std::time::Duration;
 
 use crate::env::sync::{Condvar, Mutex, MutexGuard};
 
-/// The longest delay of lazy calls and of the sync marker. `docs/format.md` §8 promises 100 ms.
+/// The longest delay of work that is not urgent, and of the sync marker. `docs/format.md` §8 promises
+/// 100 ms.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 
 /// A state with a queue of work.

@@ -18,6 +18,10 @@
 //!
 //! The log may begin at any number, because its beginning may have been freed. The first record or truncation
 //! determines where the records begin, and the final retention watermark must not be before that.
+//!
+//! For example, if the oldest segment begins with record 100, then `first` is 100 while `first_retained` is
+//! still 0. A later frame must purge at least the records before 100; otherwise records are missing. So in an
+//! accepted log with records, `first` and `first_retained` end up equal.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -45,7 +49,8 @@ const NUMBER_BYTES: usize = 8;
 #[derive(Clone, Debug)]
 pub(super) struct ReplayState {
     segments: Arc<SegmentTable>,
-    /// The number of the first record, once it is known.
+    /// The number of the record at the front of `positions`. It is `None` until the first record or
+    /// truncation.
     first: Option<u64>,
     /// The addresses of the records from `first` on.
     positions: VecDeque<Address>,
@@ -80,7 +85,7 @@ impl ReplayState {
     }
 
     /// Refuses the log if the replayed frames are invalid. `first_retained` is the retention watermark in the
-    /// catalog.
+    /// catalog, whereas `self.first_retained` comes from the frames. The catalog may lag, but never lead.
     pub(super) fn check(&self, dir: &Path, first_retained: u64) -> Result<()> {
         let mut corrupt = self.corrupt.values().chain(self.corrupt_small.values());
         if let Some(fault) = self.fault.as_ref().or_else(|| corrupt.next()) {
@@ -215,6 +220,7 @@ impl Replay for ReplayState {
         };
         let payload =
             map.slice(layout.payload, length).filter(|payload| checksum::plain(payload) == checksum);
+        // Only frames of records and frames of small records have entries.
         if self.kind != FrameKind::Records {
             return self.set_small(segment, layout, key, payload);
         }

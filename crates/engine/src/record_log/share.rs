@@ -15,6 +15,10 @@
 //! 3. If the offer comes too late, or the log has not set its feature flag yet, the segment is only marked as
 //!    *wanted*. Before its next write, the writer then sets the flag and, if necessary, begins a new segment.
 //!
+//! For example, segments of 64 MiB have a threshold of 1 MiB. A record with 64 KiB of values and 1 KiB of
+//! other bytes adds 57 KiB of credit, so about twenty such records reach the threshold. A segment that is
+//! shared stays shared to its end, even if the credit falls again.
+//!
 //! Invariant: a shared record is synced, and its bytes never change. The log sets the feature flag for linked
 //! segments first, so no recovery truncates them.
 

@@ -8,6 +8,11 @@
 //!    callbacks, and then frees the segments that a purge has emptied. This happens on the log's own thread,
 //!    or on a caller's thread.
 //!
+//! A call is *lazy* if it needs no sync of its own: a small record without a callback, or the purge that
+//! marks the first number of a new log. A group of only lazy calls is written but not synced.
+//!
+//! If `environment.background` is false, the log has no thread, and `submit` runs the second phase itself.
+//!
 //! A failure in the second phase *poisons* the log: it refuses all further calls until it is opened again.
 //!
 //! Invariants: callbacks run in the order of the calls, after the sync that covers their call and all earlier
@@ -172,6 +177,8 @@ impl RecordLogState {
     /// `decide` runs under the lock of the queue. It changes the index, and returns the operation to write,
     /// or `None` if the call has no effect. It may also queue calls that must come first. If `decide` fails
     /// or the log accepts no more calls, both the callback and the caller get the error.
+    ///
+    /// Only a call without a callback may decide `None`, because a dropped callback runs with an error.
     fn submit(
         &self,
         callback: Option<Callback>,
@@ -193,6 +200,7 @@ impl RecordLogState {
         // The callback of a refused call runs here, outside the lock, because it may call the log.
         if let Some((error, callback)) = refused {
             if let Some(callback) = callback {
+                // `call` fails only if the callback panics.
                 callback.call(Err(error.clone()))?;
             }
             return Err(error);

@@ -8,6 +8,10 @@
 //! `RecordWriter::write`, which plans their frames and writes the frames in chunks. Readers see a call as
 //! soon as it is queued, so the writer lags behind their index and has its own account of the segments.
 //!
+//! A write can fail in two ways. A *refused* write, as on a full disk, has changed nothing. After a *fatal*
+//! failure, the state of the disk is unknown. Either one ends the log if it hits the frames of calls, but the
+//! log can be set to wait for space on a full disk instead (`stop_waiting`).
+//!
 //! After a purge, the same thread calls `RecordWriter::free_segments`:
 //!
 //! 1. It finds the oldest segments whose records are all purged.
@@ -277,6 +281,7 @@ impl RecordWriter {
                 PendingFrame::Truncate(first) => frames.plain_frame(header, &first.to_le_bytes()),
                 PendingFrame::Purge(first_retained) => {
                     frames.plain_frame(header, &first_retained.to_le_bytes());
+                    // The writer is that of a store, so it keeps this record number as a `Sequence`.
                     self.writer.state.retention_watermark =
                         self.writer.state.retention_watermark.max(Sequence(*first_retained));
                     self.written.watermark_segment = Some(segment.id);
@@ -317,6 +322,7 @@ impl RecordWriter {
     /// Appends a sync marker, a frame that records how far the log is durable, unless another frame has
     /// recorded the last sync already.
     pub(super) fn append_marker_if_due(&mut self) -> Result<(), WriteFailure> {
+        // `durable_watermark` is how far the log is synced, and `written_watermark` how far a frame says so.
         if self.writer.state.durable_watermark <= self.writer.written_watermark {
             return Ok(());
         }
@@ -342,6 +348,7 @@ impl RecordWriter {
         let freed = self.purged_segments();
         let (Some(first), Some(last)) = (freed.first(), freed.last()) else { return Ok(()) };
         let is_freed = |segment| (*first..=*last).contains(&segment);
+        // `planted` is false, and `inject!` does nothing, unless a crash test has planted that bug.
         if !planted(Bug::CutBeforeSmall) {
             self.copy_out_of_freed(&is_freed)?;
         }
