@@ -19,6 +19,19 @@
 //! are not kept for the base. Its view therefore judges deadlines at the time of the next commit, or at the
 //! current time if there is none.
 //!
+//! The functions that name the oldest commit answer different questions:
+//!
+//! | function | question | in the picture |
+//! | --- | --- | --- |
+//! | `oldest_readable` | Which is the first commit of the history? | 6 |
+//! | `oldest_indexed` | From where can the index serve a snapshot? | 5 if that is the base, else 6 |
+//! | `oldest_view` | From where can a snapshot be taken, also by a replay? | 3, until a compaction |
+//! | `oldest_on_disk` | From where could an open with `whole_history` read? | 3, until a compaction |
+//! | `history_on_disk` | From where can the store be read after a compaction now? | 6 |
+//!
+//! The *oldest snapshot* is the oldest view in use. Garbage collection keeps the versions that this view or a
+//! later one sees.
+//!
 //! Invariants:
 //! - The history begins with a commit that the batch log retains, and its beginning never moves back.
 //! - Versions that a view within the history sees, and versions that its first commit replaced, are not
@@ -39,7 +52,7 @@ use crate::numbers::{LogOffset, Sequence, Timestamp};
 /// is more. So a small store has a useful history too.
 const HISTORY_BYTES_MIN: u64 = 64 << 20;
 /// The beginning of the history may lag by its length divided by this, so that not every commit reads the
-/// log.
+/// log. `tolerates_surplus` uses the same fraction as its margin.
 const LAG_DIVISOR: u64 = 64;
 /// The default limit gets a margin of itself divided by this.
 const MARGIN_DIVISOR: u64 = 16;
@@ -155,8 +168,10 @@ impl StoreState {
     }
 
     /// Moves the beginning of the history as far as the retention and the limit on its size require, and at
-    /// least to `requested`. Only the retention moves it past a range delete that [can be
-    /// undone](super::undo).
+    /// least to `requested`, which is 0 for no request. Only the retention moves it past a range delete that
+    /// [can be undone](super::undo).
+    ///
+    /// This also begins a history if there is none, and ends the history if no commit would remain in it.
     pub(crate) fn trim_history(&self, requested: Sequence) -> Result<()> {
         let newest = self.published.sequence();
         let old_begin = self.pins.history_begin();
@@ -171,9 +186,11 @@ impl StoreState {
         // Apply the retention and the request.
         let begin_min = requested.min(begin_max);
         let mut begin = first_retained.max(begin_min);
+        // The surplus stays if an undo forbids a further move, or if the watches need it.
         if begin >= begin_max || self.tolerates_surplus(surplus) {
             surplus = 0;
         }
+        // A request applies to replays too, so no replay may bring the earlier commits back.
         if begin_min > old_begin {
             self.replayed.forget_before(begin_min);
         }
@@ -262,8 +279,8 @@ impl StoreState {
         }
     }
 
-    /// The limit on the size of the history, if the options set one. While there is a watch, it allows for
-    /// the previous values that watches report.
+    /// The limit in bytes that the user has set for the history, if any. While there is a watch, the result
+    /// is at least `WATCHED_BYTES`, for the previous values that watches report.
     fn history_limit(&self) -> Option<u64> {
         let minimum = if self.wakeups.has_watches() { WATCHED_BYTES } else { 0 };
         self.history_bytes.map(|limit| limit.max(minimum))
@@ -296,6 +313,7 @@ impl StoreState {
         if self.options.whole_history {
             return self.retention_bytes().unwrap_or(u64::MAX);
         }
+        // The live bytes include the *held* bytes: the old versions that are kept only for older views.
         let current_bytes = self.live_bytes().saturating_sub(self.index.held_bytes());
         HISTORY_BYTES_MIN.max(current_bytes / 4)
     }

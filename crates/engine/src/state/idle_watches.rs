@@ -9,6 +9,9 @@
 //! 3. A watch calls `position_of`, and skips the commits and expiries that the dispatcher passed while the
 //!    watch was idle.
 //!
+//! A changed key finds its watches by hash. For example, with watches of the prefixes "a" and "user:", the
+//! key "user:7" looks up its first byte, its first five bytes, and the whole key.
+//!
 //! Invariant: an idle watch has no event between its own position and the position of the dispatcher.
 //!
 //! **Locks**, in order: `dispatching` for a whole commit, then `registry` for one key. Watches take only
@@ -69,7 +72,8 @@ struct Registry {
     idle: BTreeMap<u64, IdleWatch>,
     /// The numbers of the idle watches, in the order of their interests.
     by_interest: BTreeSet<(Interest, u64)>,
-    /// Includes the length of every prefix that an idle watch waits for.
+    /// Includes the length of every prefix that an idle watch waits for. A length stays after its watch has
+    /// left, until `insert` finds the dispatcher unused. Such a length only costs a needless lookup.
     prefix_lengths: BTreeSet<usize>,
     /// The position of the dispatcher when it last woke each watch.
     woken: BTreeMap<u64, Position>,
@@ -87,7 +91,7 @@ impl IdleWatches {
     }
 
     /// Whether all watches are idle, and none was woken since the last call. `watches` is the number of open
-    /// watches.
+    /// watches. The call resets `has_woken`, so only one caller may rely on the answer.
     pub(crate) fn have_stayed_idle(&self, watches: u64) -> bool {
         let mut registry = self.registry();
         let has_woken = std::mem::take(&mut registry.has_woken);
@@ -117,7 +121,7 @@ impl IdleWatches {
     }
 
     /// The position up to which a watch may skip, because the dispatcher has found no event for it before
-    /// that position.
+    /// that position. If the dispatcher knows nothing of the watch, the result is zero and skips nothing.
     pub(crate) fn position_of(&self, watch: u64) -> Position {
         let registry = self.registry();
         if registry.idle.contains_key(&watch) {
@@ -214,6 +218,7 @@ impl Registry {
     fn take(&mut self, watch: u64) -> Option<Waker> {
         let IdleWatch { keys, waker } = self.idle.remove(&watch)?;
         self.by_interest.remove(&(interest_of(&keys), watch));
+        // During a step, `position` is still that before the step. So the watch reads the event itself.
         self.woken.insert(watch, self.position);
         self.has_woken = true;
         Some(waker)

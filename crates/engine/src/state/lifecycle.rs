@@ -10,6 +10,17 @@
 //!   the suspension ends.
 //! - *Closed*, or *failed* because a part of its index is lost: it refuses both for good.
 //!
+//! The flag `closed` only says that reads fail now. Two other fields tell the reasons apart:
+//!
+//! | state | `closed` | `closing` | `suspension` |
+//! | --- | --- | --- | --- |
+//! | suspended | true | false | the cause |
+//! | a close has begun, and reads still work | false | true | `None` |
+//! | closed | true | true | `None` |
+//! | failed | true | true | the cause |
+//!
+//! A forked child inherits the state, but not the lock or the threads. So `check_writable` fails there too.
+//!
 //! Invariant: a poisoned or closed store never accepts a write again.
 
 use std::any::Any;
@@ -38,9 +49,9 @@ pub(crate) struct Lifecycle {
     pub(crate) poisoned: Arc<OnceLock<Error>>,
     /// Stops the writes of this process once another process has taken the store over.
     pub(crate) fence: Arc<Fence>,
-    /// Set when a close begins, to stop long work.
+    /// Set when a close begins or the store fails, to stop long work. `suspend` has no effect afterwards.
     pub(crate) closing: AtomicBool,
-    /// Whether reads fail, after a close or during a suspension.
+    /// Whether reads fail: after a close, after a failure, or during a suspension.
     pub(crate) closed: AtomicBool,
     /// Why a follower cannot read the newest commits, or why the index is incomplete.
     suspension: Mutex<Option<Error>>,

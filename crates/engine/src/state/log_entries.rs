@@ -8,6 +8,16 @@
 //!   functions decode those on an inlined fast path, and return `None` for all others.
 //! - `any_head` and `entry_of` decode an entry of any kind.
 //!
+//! A *prefetch* asks for the bytes of an entry before they are read, and changes no result. The prefetches
+//! differ in when the caller reads, and how much:
+//!
+//! | function | the caller reads | hints at a read from the disk |
+//! | --- | --- | --- |
+//! | `reach_entry`, `reach_in` | the whole entry, at once | no |
+//! | `reach_key` | a short key, at once | only for the preload of the segment |
+//! | `fetch_in` | a row of a range, soon | yes |
+//! | `PinnedReader::fetch_key` | a key, soon | yes |
+//!
 //! The file has `LogEntries` first, then its two readers, then the prefetches, and last the decoders.
 //!
 //! Invariant: an entry whose key fails verification is reported as damaged, never as another key.
@@ -93,6 +103,8 @@ impl LogEntries {
     /// Returns a function that finds the *rank* of an entry: its commit, and its position in that commit. The
     /// function returns `None` if the entry or its frame is unreadable. It remembers the last frame, so for
     /// ascending addresses it walks each frame only once.
+    ///
+    /// A system entry has the number of its frame in place of a commit, because its frame may be no commit.
     pub(crate) fn ranker(&self) -> impl FnMut(Address) -> Option<Rank> {
         let mut last_frame: Option<(Arc<Segment>, EnclosingFrame)> = None;
         move |address| {
@@ -343,10 +355,14 @@ fn with_entry_in<R>(
 
 /// The head of the entry at `offset`, and the place of its value. Returns `None` unless the entry is
 /// [plain](Plain) and its key passes verification.
+///
+/// `plain_parts` builds an `Entry` from this result, and `plain_entry` adds the key revision. A caller takes
+/// the first of the three that gives it enough.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn plain_head(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, MappedValue<'_>)> {
     let map = likely_some!(segment.kept_map());
-    // The segment requires this call before the head is read.
+    // This call must come before the head is read, because it reports a first read to the preload, which
+    // loads parts of the segment ahead of their use.
     let verified_end = segment.verified_end(offset);
     let plain = likely_some!(Plain::decode(|at, length| map.slice(at, length), offset, alignment));
     let key_end = plain.key + plain.key_length;
@@ -427,7 +443,8 @@ fn with_any_entry(segment: &Segment, address: Address, alignment: u64, read: &mu
     read(&entry_of(segment, IndexKey::encode(head.subject, &mut key_buffer), &head, &layout));
 }
 
-/// The entry of any kind at an address of this segment, unless it is damaged.
+/// The entry of any kind at an address of this segment. For a damaged entry this returns `None`, where
+/// `with_entry_in` passes a placeholder.
 #[inline(never)]
 pub(crate) fn readable_entry<'a>(
     segment: &'a Segment,

@@ -10,7 +10,8 @@
 //! 1. *Registered*: a system entry has given its name the next number.
 //! 2. *Dropped*: the name is free again, but older views still see the entries.
 //! 3. *Deducted*: the entries no longer count towards the size of the store.
-//! 4. *Swept*: no view sees the entries any more, and the sweep has removed them from the index.
+//! 4. *Swept*: no view sees the entries any more, and the sweep has removed them from the index. The sweep
+//!    may also take a namespace that was not deducted yet.
 //!
 //! Invariants:
 //! - A number is never reused. So nobody can see the entries that a dropped namespace leaves in the log: no
@@ -181,7 +182,8 @@ impl Namespaces {
         })
     }
 
-    /// Whether a keyspace exists and accepts writes.
+    /// Whether a keyspace exists and accepts writes. Unlike `is_visible`, this asks about no view: it is
+    /// false as soon as a drop is marked, even before that commit is published.
     pub(crate) fn exists(&self, keyspace: Keyspace) -> bool {
         keyspace.is_own() || self.read(|state| state.names.contains_key(&keyspace))
     }
@@ -205,7 +207,7 @@ impl Namespaces {
         self.read(|state| state.fault.clone())
     }
 
-    /// The keyspace of a name.
+    /// The keyspace of a name; `None` if no present namespace has that name.
     ///
     /// # Errors
     ///
@@ -223,7 +225,7 @@ impl Namespaces {
         self.read(|state| state.names.contains_key(&keyspace) || state.dropped.contains_key(&keyspace))
     }
 
-    /// The name of a keyspace.
+    /// The name of a namespace; `None` after its drop, and for the store's own keyspace.
     pub(crate) fn name_of(&self, keyspace: Keyspace) -> Option<String> {
         self.read(|state| state.names.get(&keyspace).cloned())
     }
@@ -287,7 +289,8 @@ impl Namespaces {
         });
     }
 
-    /// Whether no view from `oldest` on can see the entries of a namespace.
+    /// Whether no view from `oldest` on can see the entries of a namespace. Unlike `unswept`, this includes
+    /// the namespaces that are swept already.
     pub(crate) fn is_unreachable(&self, keyspace: Keyspace, oldest: Sequence) -> bool {
         self.any_dropped.load(Ordering::Acquire)
             && self

@@ -11,6 +11,10 @@
 //! - When a history ends, the newest commit becomes the *base* of the next one. The base stays readable, and
 //!   keeps its replaced versions as a pinned view does, but no expired ones.
 //!
+//! Right after `Pins::new` there is neither a history nor a base.
+//!
+//! The *retention watermark*, which several methods take, is the first commit that the log still retains.
+//!
 //! Invariant: a view is pinned before its sequence can fall behind the oldest snapshot, because both happen
 //! under one lock. That is why the methods take the present view as a closure, which they call under that
 //! lock. The invariant also holds for an older view within the history. `pins/tests.rs` checks it with Loom.
@@ -73,7 +77,8 @@ struct PinState {
 struct Base {
     sequence: Sequence,
     tail: LogOffset,
-    /// The base is readable until the retention watermark passes this commit.
+    /// The base is readable until the retention watermark passes this commit. This is the base itself, or the
+    /// watermark at the end of the history if that was later. So a base survives a prune of all commits.
     retention_watermark_max: Sequence,
 }
 
@@ -203,7 +208,8 @@ impl Pins {
         self.lock().readable_base(retention_watermark).map(|base| base.sequence)
     }
 
-    /// Pins an already pinned view once more.
+    /// Pins an already pinned view once more, or the same commit at a later time. It needs no check, because
+    /// the existing pin keeps all versions that such a view sees.
     pub(crate) fn pin_again(&self, view: View) {
         self.lock().pin(view, view.time);
     }
@@ -249,6 +255,7 @@ impl Pins {
         if !was_last_pin {
             return;
         }
+        // The view has left both sets. It was the oldest if all remaining views are later.
         let had_oldest_time = state.by_time.first().is_none_or(|(time, ..)| *time > view.time);
         let had_oldest_commit = || state.views.keys().next().is_none_or(|(_, tail, _)| *tail > view.tail);
         if had_oldest_time || had_oldest_commit() {
@@ -302,7 +309,8 @@ impl Pins {
         self.has_history.load(Ordering::Relaxed)
     }
 
-    /// The commit just before the history; `None` while there is no history.
+    /// The commit just before the history, which is one less than `history_begin`; `None` while there is no
+    /// history.
     pub(crate) fn history(&self) -> Option<Sequence> {
         self.lock().before_history.map(|before| before.sequence)
     }

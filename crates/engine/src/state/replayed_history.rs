@@ -5,6 +5,22 @@
 //! versions until a compaction drops them. To read them, `open/history.rs` replays the log into a second,
 //! read-only `StoreState`, the *replayed state*. This module caches that state for later reads.
 //!
+//! Four lower bounds decide how a commit is read:
+//!
+//! | bound | meaning | example |
+//! | --- | --- | --- |
+//! | `batches.oldest` | The first retained commit. The retention moves it. | 2 |
+//! | `replayed.first` | No replay reads an earlier commit, because its versions may be gone. | 4 |
+//! | `oldest_indexed` | The oldest commit that needs no replay. | 6 |
+//! | `pins.history_begin` | The first commit of the history. | 7 |
+//!
+//! A replay serves the commits from the greater of the first two bounds up to, but without, `oldest_indexed`:
+//! 4 and 5 in the example. The last two bounds differ there because the index also serves the *base*, the
+//! commit that was the newest when the previous history ended (`history.rs`).
+//!
+//! An *undo* reaches one commit further back. While a range delete can be undone (`undo.rs`), the state just
+//! before that delete is readable too. So if commit 4 is such a delete, a replay also serves commit 3.
+//!
 //! Invariants:
 //! - No compaction has dropped a version that a retained commit from `ReplayedHistory::first` on sees.
 //! - The cached state is released by a compaction, and after a minute without use, so it keeps neither files
@@ -22,10 +38,11 @@ use crate::numbers::Sequence;
 /// A timer runs with this period, and releases the cached state if nobody has used it since the previous run.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
-/// The part of the batch log that only a replay can read.
+/// The limit on how far back a replay may read, and the states that replays have built.
 #[derive(Debug)]
 pub(crate) struct ReplayedHistory {
-    /// The first commit that a replay may read.
+    /// The first commit that a replay may read. A compaction raises it before it drops versions. So does
+    /// `history.rs`, when it is asked to end or shorten the history, or applies a limit that the user set.
     first: AtomicU64,
     states: Mutex<States>,
 }
@@ -54,7 +71,7 @@ impl ReplayedHistory {
         self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The first commit that no compaction has made unreadable.
+    /// The first commit that a replay may read, provided that the commit is still retained.
     pub(crate) fn first(&self) -> Sequence {
         Sequence(self.first.load(Ordering::Acquire))
     }
@@ -111,8 +128,10 @@ impl ReplayedHistory {
 }
 
 impl StoreState {
-    /// The oldest commit that a replay can read, if it lies before the history.
+    /// The oldest commit that only a replay can read; `None` if there is no such commit. Ignores an undo.
     pub(crate) fn oldest_replayable(&self) -> Option<Sequence> {
+        // With `whole_history`, the open has indexed the whole log, so a replay would add nothing. With a
+        // limit of 0 bytes, the user has asked the store to keep no old versions.
         if self.options.whole_history || self.history_bytes == Some(0) {
             return None;
         }
@@ -128,7 +147,8 @@ impl StoreState {
         if self.oldest_replayable().is_some_and(|oldest| oldest <= sequence) {
             return true;
         }
-        // The state just before a range delete is readable too, as long as that delete can be undone.
+        // The state just before a range delete is readable too, as long as that delete can be undone. If the
+        // delete lies in the history, the index has that state, and `PinnedView::at` needs no replay.
         let next = sequence.next();
         next < self.pins.history_begin() && self.keeps_undo_of(next)
     }

@@ -10,13 +10,16 @@
 //! - For a day after a range delete, a window of bytes grows so that the undo of that delete fits
 //!   (`undo.rs`).
 //!
+//! One thing cuts the window short: with the default retention, `limit_short_segments` drops the oldest
+//! commits once the log has too many nearly empty segments.
+//!
 //! A log segment may have a *linked segment*: a file of a record log that holds values of its entries. The
 //! bytes of that file count towards the window too.
 //!
-//! Invariant: the retention watermark never passes a commit that ends inside the window, however long that
-//! commit is. With a window of bytes, it may lag by 1/64 of the window, so that old pages of the log are read
-//! only now and then, and not at every commit. It lags by up to a segment where the values lie in linked
-//! segments.
+//! Invariant: `apply_retention` never moves the watermark past a commit that ends inside the window, however
+//! long that commit is. With a window of bytes, the watermark may lag by 1/64 of the window, so that old
+//! pages of the log are read only now and then, and not at every commit. It lags by up to a segment where the
+//! values lie in linked segments.
 
 pub(crate) mod watch_window;
 
@@ -139,7 +142,8 @@ impl StoreState {
         oldest.header.time.0.checked_add(age_ns).map(Timestamp)
     }
 
-    /// The length of the window, if the retention counts bytes.
+    /// The length of the window in bytes, with its extensions for the watches and for an undo; `None` if the
+    /// retention does not count bytes.
     pub(crate) fn retention_bytes(&self) -> Option<u64> {
         let window = match self.current_retention() {
             Retention::Bytes(bytes) => bytes.max(self.watched_bytes()),
@@ -149,7 +153,7 @@ impl StoreState {
         Some(window.saturating_add(self.bytes_for_undo()))
     }
 
-    /// Whether the store chooses its retention itself.
+    /// Whether the retention is automatic, or is the number of bytes in `Options::default_retention`.
     fn has_default_retention(&self) -> bool {
         let retention = self.current_retention();
         retention == Retention::Automatic
@@ -199,6 +203,8 @@ impl StoreState {
                     commit.header.sequence < first_kept && commit.log_end() <= watched_start
                 })
             }
+            // Without watches the count alone gives the watermark, so no frame is read. Unlike `drop_while`,
+            // this keeps no further commit for an undo.
             Retention::Commits(count) => {
                 self.batches.keep_newest(count);
                 Ok(())
@@ -259,6 +265,10 @@ impl StoreState {
 
     /// The offset at which the last `window` bytes of the log begin. Linked segments count too. If the offset
     /// falls into a log segment with a linked segment, the window includes all of that log segment.
+    ///
+    /// For example, let the newest log segment have 10 bytes, and its linked segment 50. A window of 100
+    /// bytes then begins 50 bytes before `tail`, if no other linked segment lies on the way. A window of 30
+    /// bytes begins with that log segment.
     fn window_start(&self, tail: LogOffset, window: u64) -> LogOffset {
         // The part of the window that is left for the log itself, after the linked segments so far.
         let mut log_bytes = window;
@@ -280,7 +290,8 @@ impl StoreState {
     }
 
     /// Moves the retention watermark to the first commit for which `is_outside` is false. `is_outside` must
-    /// be false for all later commits too.
+    /// be false for all later commits too. If the undo of that first commit is kept, the commit before it
+    /// stays as well, because the undo restores its state.
     fn drop_while(&self, is_outside: impl Fn(&CommitLocation) -> bool) -> Result<()> {
         let mut cached = self.batches.oldest_location();
         let mut oldest = self.locate_oldest(&mut cached)?;

@@ -8,6 +8,9 @@
 //! 2. It looks up each listed entry in the index, and drops it from the listing unless it is *evictable*:
 //!    live, outside the protected namespaces, and without an etcd lease.
 //!
+//! The caller may also *spare* keys: those that the commit which needs the space writes or has conditions on.
+//! A search does not return a spared entry, but keeps it listed for later searches.
+//!
 //! The listings last from one search to the next, so that a dead entry is read only once. The compacted
 //! segments come before the log, one after the other by their last commits, so the order is approximate.
 //!
@@ -114,8 +117,9 @@ impl StoreState {
         selection.entries
     }
 
-    /// Whether `wanted_bytes` can be evicted although the keys with a lease must stay. In a store without a
-    /// namespace of leases, the answer is yes without a search. No commit may run meanwhile.
+    /// Whether the leases leave enough to evict: `wanted_bytes`, although the keys with a lease must stay. In
+    /// a store without a namespace of leases, the answer is yes without a search, however few bytes the store
+    /// has. No commit may run meanwhile.
     pub(crate) fn leases_leave(&self, wanted_bytes: u64, is_spared: impl Fn(u64) -> bool) -> bool {
         if wanted_bytes == 0 || self.namespace_of_leases().is_none() {
             return true;
@@ -154,6 +158,7 @@ impl StoreState {
             while !has_enough && let Some(candidate) = self.next_candidate(&segment, listing) {
                 let Some(entry) = self.evictable(&segment, candidate, view) else { continue };
                 live.push(candidate);
+                // `mixed` turns the hash of the key into the hash that the index and `is_spared` use.
                 let index_hash = entry.keyspace.mixed(entry.key_hash);
                 if !is_spared(index_hash) {
                     has_enough = visit(entry).is_break();
@@ -224,6 +229,7 @@ impl StoreState {
         if !is_live_version || !self.namespaces.is_visible(keyspace, view) || self.is_protected(keyspace) {
             return None;
         }
+        // Only a key of the store's own keyspace can have a lease.
         if matches!(head.subject, Subject::Key(key) if self.has_lease(key, candidate.sequence, view)) {
             return None;
         }
