@@ -9,6 +9,12 @@
 //!    which a store keeps about itself, come first, because they register the namespaces.
 //! 5. It closes the target, which makes it durable, and renames it to the destination.
 //!
+//! Steps 3 and 4 each sort the locations of the entries: `all_locations` by their place in the files, and
+//! `live_locations` by the order of the writes. `each_entry` then reads the entries in the sorted order.
+//!
+//! Damage in a value does not stop the copy. The entry is left out, and listed in the report. If the name of
+//! a namespace is lost, its entries are copied into a namespace with a new name.
+//!
 //! Invariants: the damaged store is only read. The new store gets its name once it is complete and durable,
 //! so an interrupted copy cannot be mistaken for a finished one. Everything that is missing from the new
 //! store is in the report.
@@ -227,7 +233,8 @@ struct Location {
     address: Address,
 }
 
-/// Lets a `Sorter` sort locations, of which there may be more than fit into memory.
+/// Lets a `Sorter` sort locations, of which there may be more than fit into memory. The caller pushes each
+/// location with a sort key. `rank` only orders equal sort keys, and is not the `Rank` of the entry.
 impl Item for Location {
     fn rank(&self) -> impl Ord + use<> {
         self.address
@@ -417,6 +424,7 @@ impl<'a> Copier<'a> {
         self.report.bytes += bytes;
         self.report.streams += u64::from(is_stream);
         self.batch_bytes += bytes;
+        // `read_inline` and `copy_stream` have applied the other limit, `BATCH_BYTES`, before the put.
         if self.batch.contents.entries() >= BATCH_ENTRIES { self.commit() } else { Ok(()) }
     }
 
@@ -427,6 +435,8 @@ impl<'a> Copier<'a> {
             if !self.target.state().namespaces.exists(keyspace) {
                 self.register_unnamed(keyspace, entry)?;
             }
+            // `enter` selects the keyspace of the following puts. The incarnation identifies the target, so
+            // that a commit can refuse the namespace of another store.
             let incarnation = self.target.state().log.identity.incarnation;
             self.batch.contents.enter(StoreKeyspace { incarnation, keyspace });
         }
