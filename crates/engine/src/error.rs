@@ -100,7 +100,8 @@ impl Error {
         Self::with_source(kind, text.into(), None)
     }
 
-    /// An error that keeps a copy of `source`, the error of a system call, if there is one.
+    /// An error that keeps a copy of `source`, the error of a system call, if there is one. The result never
+    /// has `is_newer_format`, so the copies that `with_kind` and `with_context` make lose that mark.
     fn with_source(kind: ErrorKind, text: String, source: Option<&io::Error>) -> Self {
         let io = source.map(copy_of);
         Self { inner: Arc::new(Inner { kind, text, io, is_newer_format: false }) }
