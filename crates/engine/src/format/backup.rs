@@ -17,7 +17,13 @@
 //! ```
 //!
 //! A file gets the lowest version that can express it, so that older programs refuse only what they would
-//! misread.
+//! misread. The two files count their versions separately:
+//!
+//! | version | repository file | record |
+//! | --- | --- | --- |
+//! | 1 | the owner is a store | any other backup |
+//! | 2 | the owner is a cluster | the backup has linked segments, and is not continuous |
+//! | 3 | unknown | the backup is continuous |
 //!
 //! Invariant: a record that decodes has only sealed segments, which are those with a final length.
 
@@ -236,13 +242,14 @@ impl BackupRecord {
     }
 }
 
-/// The length of a sealed segment in bytes.
+/// The length of a sealed segment in bytes; 0 for a segment that is not sealed.
 pub(crate) fn length_of(segment: &SegmentRecord) -> u64 {
     segment.sealed.map_or(0, |sealed| sealed.length)
 }
 
 /// Checks the magic of a file, and returns its version, which must be one of `known_versions`.
 fn decode_version(bytes: &[u8], magic: [u8; 16], known_versions: &[u32]) -> Result<u32, BackupFault> {
+    // `HEAD` is the least length of both files, because it equals `REPOSITORY_LENGTH`.
     if bytes.len() < HEAD || bytes[..16] != magic {
         return Err(BackupFault::Foreign);
     }

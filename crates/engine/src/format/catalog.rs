@@ -1,13 +1,15 @@
 //! Encodes and decodes the catalog, the manifest of a store (`docs/format.md` §3). It lists the segments, and
-//! records the state of the log at the time when it was written. An open starts from it.
+//! records the state of the log at the time when it was written. A store keeps two copies of the catalog, and
+//! an open starts from one of them.
 //!
 //! ```text
 //! head (256 bytes) | one record (96 bytes) for each segment | 4 zeros | checksum of all bytes before
 //! ```
 //!
-//! Commits are appended to the *active* log segment. All other segments are *sealed*: they have their final
-//! length. Besides log segments there are *compacted* ones, which compaction writes, *stream* segments with
-//! one long value each, and *linked* segments, which are files of a record log that hold values of the store.
+//! Commits are appended to the *active* log segment. All other segments are *sealed*: the store appends
+//! nothing to them. Besides log segments there are *compacted* ones, which compaction writes, *stream*
+//! segments with one long value each, and *linked* segments. These are hard links to files of a record log,
+//! such as the Raft log, that hold values of the store.
 //!
 //! Invariant: a catalog that decodes has ascending ids and at most one active segment, the last of the log.
 
@@ -49,12 +51,14 @@ pub(crate) struct Catalog {
     pub(crate) durable_watermark: FrameNumber,
     /// The offset at which the last frame of the active segment ends, if `closed` is set; otherwise 0.
     pub(crate) active_end: u64,
-    /// The oldest retained commit.
+    /// The oldest commit that the *batch log* retains: the end of the log, whose commits watches and programs
+    /// read by sequence.
     pub(crate) retention_watermark: Sequence,
     /// The id for the next new segment.
     pub(crate) next_segment: SegmentId,
     /// The commit at which reads of older states begin: the state right before it, and every later state, can
-    /// still be read completely. 0 if unknown.
+    /// still be read completely. 0 if unknown. This bound is about the versions of keys, wherever they lie,
+    /// and `retention_watermark` is about whole commits in the log.
     pub(crate) history: Sequence,
     /// Ascending by id.
     pub(crate) segments: Vec<SegmentRecord>,
@@ -82,8 +86,11 @@ pub(crate) struct SegmentRecord {
 /// The facts about a complete segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sealed {
+    /// The length in bytes, with the header. The file may be longer. For a linked segment this is only a
+    /// minimum, because the record log may have appended to the file.
     pub(crate) length: u64,
     pub(crate) last_frame: FrameNumber,
+    /// The highest commit sequence in the segment. This field and `last_frame` are 0 for a stream.
     pub(crate) last_sequence: Sequence,
 }
 

@@ -10,6 +10,10 @@
 //! *chunks*, which have a checksum each. The *table* locates the sections, and lists the *covered* segments,
 //! whose entries the saved indexes include. The *head* locates the table and has its checksum.
 //!
+//! The word *slot* has two meanings here. `Head::slots` and `SectionKind::Slots` are about the hash index,
+//! whose cells are slots. `Head::next_slot` and `CoveredSegment::slot` are about *segment slots*: the small
+//! numbers that stand for segments in the address of an entry.
+//!
 //! A writer writes the sections, and then gets the table and the final head from [`Head::seal`]. A reader
 //! calls [`Head::decode`], and then [`Head::table`].
 //!
@@ -62,9 +66,9 @@ pub(crate) struct Head {
     pub(crate) sequence: Sequence,
     /// The greatest time as of `frame`.
     pub(crate) time: Timestamp,
-    /// The epoch as of `frame`.
+    /// The epoch as of `frame`. Each open for writing increments the epoch.
     pub(crate) epoch: u32,
-    /// The retention watermark as of `frame`.
+    /// The retention watermark as of `frame`: the oldest commit that can still be read by its sequence.
     pub(crate) retention_watermark: Sequence,
     /// The segment and offset at which `frame` ends.
     pub(crate) end: (SegmentId, u64),
@@ -75,7 +79,7 @@ pub(crate) struct Head {
     pub(crate) slots: (u64, u64),
     /// The number of live keys in all keyspaces, including those with a deadline.
     pub(crate) live: u64,
-    /// The next slot to assign in the segment table.
+    /// The segment slot at which the search for a free one continues.
     pub(crate) next_slot: u32,
     /// The number of covered segments in the table.
     pub(crate) segments: u32,
@@ -128,9 +132,10 @@ pub(crate) enum SectionKind {
     Deadlines,
     /// The keys whose hashes collide: hash, address, sequence, and number within the commit.
     Collisions,
-    /// Tombstones in the hash index that are no longer needed: hash and address.
+    /// The tombstones that only the views of that moment needed: hash and address. The saved hash index may
+    /// still hold them, so an open queues them for garbage collection.
     Tombstones,
-    /// Offsets of frame starts in units of 8 bytes, segment by segment.
+    /// The offsets at which some of the frames start, in units of 8 bytes, segment by segment.
     FrameStarts,
     /// A run of system entries. Newer runs come first.
     SystemRun,

@@ -10,8 +10,17 @@
 //! ```
 //!
 //! An entry that compaction has *moved* must record its *rank*: its original commit, and its number in that
-//! commit. Most moved entries are [`packed`], which squeezes the rank into the first 8 bytes or the field
-//! `rank`. The others have the field `original commit`. [`plain`] is a faster path for the common entries.
+//! commit. A *key revision* names the commit that created the key, and counts its versions. An entry has one
+//! of three forms, which store these two facts differently:
+//!
+//! | form | rank | field `key revision` |
+//! | --- | --- | --- |
+//! | in the log | follows from its position | only with the flag `REVISION` |
+//! | moved and [`packed`] | in the first 8 bytes, or else in `rank` | only if it is not the implied one |
+//! | moved, not packed | in `original commit`, with the time | always, as a part of `MOVED` |
+//!
+//! Most moved entries are packed. `EntryHead` handles all forms, and [`plain`] is a faster path for the
+//! common entries.
 //!
 //! Invariant: a head whose fields contradict each other does not decode.
 
@@ -37,7 +46,7 @@ const NAMESPACE: u16 = 1 << 3;
 const HASH_ONLY: u16 = 1 << 4;
 /// The value has a file of its own, a stream segment.
 const EXTERNAL: u16 = 1 << 5;
-/// The payload is long, so the checksums of its chunks follow it.
+/// The payload is longer than `CHUNKED_ABOVE` (1 MiB), so the checksums of its chunks follow it.
 const CHUNKED: u16 = 1 << 6;
 /// The payload is compressed.
 const CODEC: u16 = 1 << 7;
@@ -130,7 +139,8 @@ impl LinkedPlace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Moved {
     pub(crate) sequence: Sequence,
-    /// The time of the commit. Without it the entry is packed, if its numbers allow that.
+    /// The time of the commit. The packed form has no time, so `None` asks the encoder for that form. If the
+    /// entry cannot be packed, the encoder writes the time 0.
     pub(crate) time: Option<Timestamp>,
     /// The number of the entry within its commit, from 0.
     pub(crate) ordinal: u32,
@@ -493,6 +503,8 @@ impl<'a> EntryHead<'a> {
             at += length;
             at - length
         };
+        // `rank` is `Some` only in a packed entry. `Packed::rank` calls the closure, and so consumes 8 bytes,
+        // only if the entry has the field `rank`.
         let rank = fixed.packed.and_then(|word| word.rank(|| Some(u64_at(bytes, take(8)))));
         let deadline = if fixed.has(DEADLINE) { Some(Timestamp(u64_at(bytes, take(8)))) } else { None };
         let moved = if fixed.has(MOVED) {

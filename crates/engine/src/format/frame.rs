@@ -1,9 +1,10 @@
 //! The header of a frame (`docs/format.md` §5). A frame is the atomic unit of the log: a commit, a sync
 //! marker, or another [`FrameKind`]. It has a header of 64 bytes and then a body.
 //!
-//! The header begins with two checksums: one of the header itself, and one of the body. Both are *salted*:
-//! they also cover the *nonce* of the segment, which is a random value, and the epoch, the number and the
-//! offset of the frame. So stale bytes, or a copy of a frame inside a value, cannot pass for a frame.
+//! The header begins with two checksums: one of the header itself, and one of the body. The latter omits the
+//! values, because each entry has a checksum of its value. Both are *salted*: they also cover the *nonce* of
+//! the segment, which is a random value, the *epoch*, which counts the opens for writing, and the number and
+//! the offset of the frame. So stale bytes, or a copy of a frame inside a value, cannot pass for a frame.
 //!
 //! Invariant: a header verifies only in the segment and at the offset where it was written.
 
@@ -198,8 +199,9 @@ impl FrameHeader {
         Some((header, u32_at(bytes, BODY_CHECKSUM_AT)))
     }
 
-    /// Decodes a header without computing its checksum, which the caller must verify separately. Returns
-    /// `None` if a field is invalid.
+    /// Decodes a header without computing its checksum; `None` if a field is invalid. This function verifies
+    /// no checksum despite its name: the caller has verified this header before, or does so next, as `decode`
+    /// does.
     #[inline]
     pub(crate) fn decode_verified(bytes: &[u8]) -> Option<Self> {
         if (bytes.len() as u64) < LENGTH {

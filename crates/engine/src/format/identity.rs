@@ -74,9 +74,10 @@ impl FormatVersion {
 pub(crate) struct Identity {
     /// Values begin at multiples of this alignment in their segments.
     pub(crate) alignment: Alignment,
-    /// A random id, which the header of each segment repeats.
+    /// A random id, which the header of each segment repeats. A restored backup keeps it.
     pub(crate) store_id: [u8; 16],
-    /// A random id. A copy that becomes an independent store gets a new incarnation.
+    /// A random id that tells apart the stores with one `store_id`. A copy that becomes an independent store,
+    /// such as a restored backup or a replica from a snapshot, gets a new incarnation.
     pub(crate) incarnation: [u8; 16],
     /// Reserved; zeros outside a cluster.
     pub(crate) cluster_id: [u8; 16],

@@ -30,7 +30,8 @@ pub(crate) const IDENTITY_NEW: &str = "identity.new";
 pub(crate) const LOCK: &str = "lock";
 /// The words that a writer shares with the readers in other processes.
 pub(crate) const HEAD: &str = "head";
-/// The token of the last writer, if its file system is not known to be local.
+/// Names the last writer by its mount and a random number, if its file system is not known to be local. That
+/// writer stops when another one changes the file.
 pub(crate) const WRITER: &str = "writer";
 /// The socket on which the writing process of a shared store takes the commits of the other processes.
 pub(crate) const SOCKET: &str = "socket";
@@ -137,7 +138,8 @@ pub(crate) fn partial(record: &SegmentRecord) -> String {
     backed_up(&SegmentRecord { sealed: None, ..record.clone() }) + UNFINISHED
 }
 
-/// The name and the length of the longest copy of a segment among `names`.
+/// The name and the length of the longest finished copy of a segment. `names` are the files in the directory
+/// of backed-up segments.
 pub(crate) fn longest_copy<'a>(
     names: &'a BTreeSet<String>,
     record: &SegmentRecord,
