@@ -16,6 +16,17 @@
 //! For example, a key of 16 bytes takes 5 bits, a value of 100 bytes takes 7, and an ordinal below 1,000
 //! takes at most 10. That leaves 26 bits for the sequence, enough for 67 million commits.
 //!
+//! Bits 1, 3 and 4 are the usual flags for a deadline, a namespace and a hash in place of the key. The other
+//! two flags have a special meaning, because the usual flags for a codec and a key revision lie above bit 4:
+//!
+//! | bit | usual meaning | in a packed entry |
+//! | --- | --- | --- |
+//! | 0 | a tombstone | with a payload, `PACKED_CODEC`: it is compressed; without one, a tombstone |
+//! | 2 | moved | `PACKED_REVISION`: the entry stores a key revision |
+//!
+//! A *key revision* names the commit that created the key, and counts its versions. The first version of a
+//! key stores none, because its rank implies it.
+//!
 //! Invariant: each number takes the narrowest width that holds it, so an entry has one packed form.
 
 use super::{CODEC, EntryHead, KeyRevision, MOVED, PACKED_CODEC, PACKED_REVISION, Place, REVISION, Subject};
@@ -47,8 +58,9 @@ const NUMBERS_AT: u32 = 16;
 pub(super) struct Packed(u64);
 
 impl Packed {
-    /// Packs the numbers of an entry. Also returns the rank if the word has no space for it. `None` if a
-    /// number is too large for a packed entry.
+    /// Packs the numbers of an entry. `flags` are the five bits as they are stored. Also returns the rank, as
+    /// one number with the sequence above the ordinal, if the word has no space for it. `None` if a number is
+    /// too large for a packed entry.
     pub(super) fn new(
         flags: u16,
         key_length: u64,

@@ -10,7 +10,12 @@
 //!
 //! The *fixed part* has the flags, the key length, the payload length and the checksum of the payload. An
 //! entry that compaction has *moved* also records its commit. Usually it is *packed* for that: its first 8
-//! bytes have a denser encoding that includes the commit, unless the commit needs the field `rank`.
+//! bytes have a denser encoding that includes the commit, unless the commit needs the field `rank`. A moved
+//! entry that is not packed has the field `original commit`. A *key revision* names the commit that created
+//! the key, and counts its versions.
+//!
+//! `Plain` is the decoder, and also reads tombstones, moved entries and compressed values. `PlainHead` is the
+//! encoder, and writes only new entries with an uncompressed value.
 //!
 //! Invariant: the decoder accepts only plain entries, and returns the same layout as the general decoder.
 
