@@ -8,6 +8,10 @@
 //!    tombstone. System entries skip the queue, because no view reads their older versions.
 //! 4. The counts, sizes and deadlines of the live keys are updated, once for the whole group.
 //!
+//! A *hidden* change, whose key the same commit writes again, skips all four steps and is dropped at once. A
+//! range delete is no change: `Index::delete_range` has added its tombstone before, and has left the changes
+//! to the counts for step 4.
+//!
 //! Invariants: a version enters the ordered index before the hash index. No change is visible before the
 //! caller publishes it.
 
@@ -46,9 +50,11 @@ impl<E: Entries> Index<E> {
     /// The steps of [`Self::apply`].
     #[cfg_attr(optimized, inline(always))]
     fn apply_all(&self, changes: &[Change<'_>], dropped: &mut dyn FnMut(&Extent)) {
-        // Count the range deletes first: a write of these commits into a deleted range replaces no version.
+        // The deltas begin with the keys that the range deletes of these commits remove. A later write to
+        // such a key then counts as a new key; see `counted` below.
         let ranges = self.range_tombstones();
         let mut deltas = if ranges.is_empty() { Deltas::default() } else { self.take_range_deltas() };
+        // The guard of the garbage queue is the *writer lock*, under which all parts of the index change.
         let mut garbage = self.writer();
         self.append_records(changes);
         let mut last_commit = Sequence(0);
@@ -137,7 +143,9 @@ impl<E: Entries> Index<E> {
     fn make_newest(&self, change: &Change<'_>) -> Option<Version> {
         let Change { space, key, hash, version, before, slot, .. } = *change;
 
-        // The fast path for a new key: no bucket and no slot can hold an earlier version.
+        // The fast path for a new key. `before` is the version that was looked up before the commit, but
+        // `None` does not prove that the key is new. The key is new if the hash has no bucket and matches no
+        // slot.
         if before.is_none() && !self.buckets.may_have(hash) {
             let is_inserted = self.slots.insert_if_unmatched(hash, version.address);
             if is_inserted {
@@ -145,9 +153,8 @@ impl<E: Entries> Index<E> {
             }
         }
 
-        // The fast path for an overwrite. `before` is the version that was looked up before the commit. If
-        // the hash index still holds its address, that slot belongs to this key, and the hash has no
-        // collision bucket.
+        // The fast path for an overwrite. If the hash index still holds the address of `before`, that slot
+        // belongs to this key, and the hash has no collision bucket. `slot` is a hint that saves the search.
         let is_replaced = match before {
             Some(before) => self.slots.replace_at(slot, hash, before.address, version.address),
             None => false,
@@ -171,7 +178,8 @@ impl<E: Entries> Index<E> {
         let address = change.version.address;
         let rank = change.rank;
 
-        // If the hash has a collision bucket, that bucket holds all its keys.
+        // If the hash has a collision bucket, that bucket holds all its keys. The result is `None` without a
+        // bucket, and `Some(None)` if the key is new in the bucket.
         let bucket_result = self.buckets.change(hash, |bucket| bucket.set(space, key, address, rank));
         if let Some(previous_address) = bucket_result {
             return self.version_at(previous_address?);

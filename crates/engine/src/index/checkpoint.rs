@@ -5,7 +5,19 @@
 //! of pages at a time, as it was at the freeze. [`Index::thaw`] ends the freeze.
 //!
 //! **Reading.** [`Index::of_parts`] leaves the hash index and most runs in the mapped file. They are verified
-//! and loaded at their first use, or earlier by the methods here that copy, preload or verify them.
+//! and loaded at their first use, or earlier by these methods, in whose names *slots* means the hash index:
+//!
+//! | method | effect |
+//! | --- | --- |
+//! | `copy_all_slots` | copies the whole hash index into memory now |
+//! | `expect_changes` | the same, but only if a large batch of changes would need most of it |
+//! | `copy_slots_within` | copies nothing, but lets later lookups copy their groups if the table fits |
+//! | `preload_slots` | copies the remaining groups in the background, once enough were copied |
+//! | `load_runs` | loads the runs of one kind of key |
+//! | `verify_checkpoint` | loads all runs, and verifies the hash index |
+//!
+//! **Mapping.** After a checkpoint is written, `map_runs` can replace runs by their copies in that file. This
+//! frees their memory, or the older checkpoint that they were mapped from.
 //!
 //! No view exists at open. So the versions that only older views saw are omitted, or lead to no entry after
 //! loading.
@@ -212,7 +224,8 @@ impl<E: Entries> Index<E> {
     }
 
     /// Restores the index from the parts of a checkpoint. Returns `None` if they are inconsistent. Reads only
-    /// the keys in collision buckets from the log.
+    /// the keys in collision buckets from the log. The new index has no range tombstones, so the caller must
+    /// add those that `FrozenIndex::ranges` has named.
     pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts, helpers: Helpers) -> Option<Self> {
         let IndexParts { slots, groups, sizes, counts, deadlines, buckets, .. } = parts;
         let mut index = Self::new(secret, entries);

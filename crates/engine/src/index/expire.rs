@@ -9,6 +9,12 @@
 //! 3. Their sizes leave the totals that a size bound limits, and they are set aside for garbage collection.
 //! 4. If a watch is open, the keys enter the *expiry log*, a list of recent expiries in memory.
 //!
+//! Reaping takes two locks. It holds the *writer lock* (`writer`) throughout, so no commit changes the index
+//! meanwhile. It holds the lock of the live keys (`live_keys`) only briefly, and not while it reads the log.
+//!
+//! This file also has the other calls on the live keys: it assigns the counts to each published commit, and
+//! merges the sets of deadlines in the background.
+//!
 //! Invariant: expiries are handled in slices, so their memory does not depend on how many keys expire at
 //! once.
 
@@ -90,7 +96,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// Assigns the current counts to the commit `sequence`, before it is published. `is_pinned` says whether
-    /// a view of one of some commits is in use.
+    /// a view in use reads at any commit in the given range.
     ///
     /// This also discards older data that no such view needs: saved counts, and *gaps*, the cached ranges of
     /// dead keys that scans jump over.
@@ -175,6 +181,8 @@ impl<E: Entries> Index<E> {
             for version in newest.iter().take(alike.len()) {
                 versions.sizes.push((deadline, version.size));
             }
+            // Every reaped key must be held for garbage collection, even if its version was not found. The
+            // keys cannot be told apart, so each is held with the bytes of the largest version, or with 0.
             let largest_bytes = newest.iter().map(|version| version.bytes).max().unwrap_or(0);
             versions.disk_bytes.extend(std::iter::repeat_n((deadline, largest_bytes), alike.len()));
             if is_logging {
