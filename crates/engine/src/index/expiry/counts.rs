@@ -13,6 +13,10 @@
 //! for the commits 10 to 12. So a commit touches only the keyspaces that it changes, and a snapshot copies
 //! nothing.
 //!
+//! Some views have no recorded number, and `live_at` returns `None` for them: a view from before the open, a
+//! view between two commits that were published together and changed the count, and a view whose time lies
+//! outside the times for which its number holds.
+//!
 //! Invariant: the saved numbers of a keyspace have ascending, disjoint ranges of commits.
 
 use std::collections::HashMap;
@@ -162,7 +166,7 @@ impl KeyCounts {
     }
 
     /// Changes a count. Before this change, no counted key of the keyspace had a deadline before
-    /// `next_deadline`.
+    /// `next_deadline`. So if the old number is saved, it holds for the views until that time.
     pub(super) fn apply(&mut self, keyspace: Keyspace, step: Step, next_deadline: Option<Timestamp>) {
         let counter = if keyspace.is_own() { &mut self.own } else { self.named.entry(keyspace).or_default() };
         if counter.status == Status::Published {

@@ -13,9 +13,10 @@
 //! hashes and keyspaces. Two keys that agree in all three are counted twice but not distinguished, because
 //! they expire together.
 //!
-//! Invariant: a count is the number of keys whose newest version is a value, minus the reaped keys. Every key
-//! with a deadline is in `deadlines` exactly once until it is reaped. A commit is counted as a whole. Time
-//! only moves forward: a query for an earlier time gets the answer for the latest time queried.
+//! Invariant: a count is the number of keys whose newest version is a value outside every deleted range,
+//! minus the reaped keys. Every such key with a deadline is in `deadlines` exactly once until it is reaped. A
+//! commit is counted as a whole. Time only moves forward: a query for an earlier time gets the answer for the
+//! latest time queried.
 
 use std::collections::BTreeMap;
 
@@ -132,8 +133,11 @@ impl FrozenLiveKeys {
 #[derive(Debug, Default)]
 pub(crate) struct Deltas {
     /// The added plain keys minus the removed ones, in the keyspace whose count changed last. Most commits
-    /// change one keyspace, and so allocate nothing. A sum of zero counts as a change, because the views
-    /// between the commits of a group may differ.
+    /// change one keyspace, and so allocate nothing.
+    ///
+    /// A sum of zero still counts as a change. If commit 11 adds a key and commit 12 of the same group
+    /// removes it, a view at 11 sees one key more, so the counts must not answer it with the unchanged
+    /// number.
     last_count_change: Option<(Keyspace, i64)>,
     /// The earlier values of `last_count_change`, in order.
     earlier_count_changes: Vec<(Keyspace, i64)>,
@@ -278,7 +282,7 @@ impl LiveKeys {
         (uncounted_words == 0).then_some(restored)
     }
 
-    /// Drops everything but the counts.
+    /// Drops everything but the counts, when the store is closed.
     pub(crate) fn release(&mut self, scratch: &Scratch) {
         *self = Self { counts: std::mem::take(&mut self.counts), ..Self::new(scratch) };
     }
@@ -330,6 +334,8 @@ impl LiveKeys {
                         } else {
                             self.release_expired(deadline, bytes);
                         }
+                        // The size of a reaped key has left the sums already. `add_expiring` below ignores
+                        // the growth for a deadline that has been reaped, so nothing is subtracted twice.
                         growth = growth.saturating_sub_unsigned(size);
                     }
                 }
@@ -387,6 +393,7 @@ impl LiveKeys {
         while reaped.len() < limit || next_equals_last(&self.deadlines, &reaped) {
             let Some(words) = self.deadlines.pop_until(now.0) else { break };
             let deadline = Deadline::of_words(words);
+            // Until it was popped, this deadline was the next one. So the old count holds up to this time.
             self.counts.apply(deadline.keyspace, Step::Reaped(deadline.at), Some(deadline.at));
             reaped.push(deadline);
         }

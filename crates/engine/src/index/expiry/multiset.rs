@@ -29,7 +29,8 @@ use crate::index::memory::{bytes_of, tree_bytes};
 const TREE_ITEMS: usize = if cfg!(test) { 4 } else { 1 << 14 };
 /// This many items of one commit become a run at once, which costs less than inserting them into the tree.
 const RUN_ITEMS_MIN: usize = if cfg!(test) { 3 } else { 512 };
-/// [`Multiset::insert`] merges runs up to this length. Longer runs wait for [`Multiset::plan_merge`].
+/// [`Multiset::insert`] merges runs up to this length. Longer runs wait for [`Multiset::plan_merge`]. The
+/// length includes the removed items, so it never changes, and the two kinds of merge never share an input.
 const SHORT_ITEMS: usize = 2 * TREE_ITEMS;
 /// A merge needs at least this many runs of similar length.
 const RUNS_PER_MERGE: usize = 4;
@@ -241,6 +242,8 @@ impl<const N: usize> Multiset<N> {
         runs.sort_by_key(|run| run.remaining);
 
         // Find the longest prefix of the list in which the last run has at most half of the items.
+        // For runs of 3, 4, 5, 6 and 40 items that is the first four: 6 is at most half of 18, but 40 is more
+        // than half of 58.
         let mut items_so_far = 0;
         let mut prefix_length = 0;
         for (at, run) in runs.iter().enumerate() {
