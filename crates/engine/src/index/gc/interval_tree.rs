@@ -5,8 +5,8 @@
 //! is the root of that slice, and the two halves are its subtrees. Each node summarizes its subtree: the
 //! range that ends last, and the commits of all its tombstones.
 //!
-//! A search skips a subtree if all its ranges end too early, or if all its commits are wrong. It skips the
-//! right half if the root already begins too late.
+//! A search skips a subtree if all its ranges end too early, or if the caller rejects the summary of its
+//! commits. It skips the right half if the root already begins too late.
 
 use std::cmp::max_by_key;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(super) struct CommitSummary {
     pub(super) first: Sequence,
     /// The latest commit.
     pub(super) last: Sequence,
-    /// A view that includes every version that one of the tombstones deletes.
+    /// A view that includes every version that any of the tombstones deletes. Its time has no meaning.
     pub(super) before: View,
 }
 
@@ -44,6 +44,9 @@ impl CommitSummary {
 }
 
 /// The conditions on a wanted tombstone.
+///
+/// To find a range that covers the key `k`, `key` is `k`, and `accepts_lower` accepts the bounds up to `k`.
+/// To find a range that overlaps `a..b`, `key` is `a`, and `accepts_lower` accepts the bounds below `b`.
 pub(super) struct Search<'k, L, C> {
     pub(super) space: Space,
     /// The range of the tombstone must end after this key.
@@ -127,7 +130,8 @@ impl<L: Fn(&[u8]) -> bool, C: Fn(CommitSummary) -> bool> Search<'_, L, C> {
         let (left, rest) = nodes.split_at(nodes.len() / 2);
         let Some((root, right)) = rest.split_first() else { return false };
 
-        // A wanted range must end after this point.
+        // A wanted range must end after this point. Ends compare by space first, so the ranges of all earlier
+        // spaces fail this test. The ranges of later spaces pass it, and `begins_too_late` excludes them.
         let key = End { space: self.space, is_unbounded: false, key: self.key };
         let subtree_may_match = (self.accepts_commits)(root.commits) && End::of(&root.furthest.span) > key;
         if !subtree_may_match {

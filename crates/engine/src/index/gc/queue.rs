@@ -8,6 +8,10 @@
 //! | a tombstone | its own commit | a FIFO queue, 32 bytes each |
 //! | an expired key | the commit of its newest version | two heaps |
 //!
+//! Garbage collection queues an expired key once its deadline has passed for every view. The key must still
+//! wait: a view from before its newest version may see an older version, and finds that version only while
+//! the hash index has the key.
+//!
 //! A store may keep older commits readable, so many versions may wait here for long. [`Scratch`] may
 //! therefore put the two FIFO queues into files.
 //!
@@ -63,7 +67,7 @@ pub(crate) struct GarbageQueue {
     /// Compaction builds and updates this on demand, so that commits do not pay for it, and drops it when
     /// done.
     address_index: AddressIndex,
-    /// The number of relocations so far.
+    /// The number of relocations so far. `adopt` uses it to detect a move during the listing.
     moves: u64,
     /// The total size of the versions in `older` and `tombstones`.
     bytes: u64,
@@ -103,7 +107,8 @@ impl Locator {
 #[derive(Debug, Default)]
 pub(crate) struct AddressIndex {
     coverage: Coverage,
-    /// The pairs of an address and a locator from the initial listing, ascending.
+    /// The pairs of an address and a locator from the initial listing, ascending after `sort`. `None` if a
+    /// query has built this index instead; all items are then in `later`.
     sorted: Option<SpillVec<[u64; 2]>>,
     /// The versions that were indexed or moved after the initial listing.
     later: HashMap<Address, Locator>,
@@ -214,8 +219,8 @@ impl GarbageQueue {
     }
 
     /// Summarizes the queue for a checkpoint, in linear time. Returns the queued bytes of each segment, by
-    /// segment slot. Also returns the hashes and addresses of the tombstones that are still in the hash
-    /// index.
+    /// *segment slot*, the number of the segment in an address. Also returns the hashes and addresses of all
+    /// queued tombstones, which the hash index may still hold.
     pub(crate) fn summary(&self) -> (Vec<u64>, Vec<(u64, Address)>) {
         // A vector is faster than a map, and commits wait for this pass over the whole queue.
         let mut bytes_by_slot = Vec::new();
@@ -273,12 +278,13 @@ impl GarbageQueue {
         }
     }
 
-    /// Whether the version at this address is queued.
+    /// Whether the version at this address is queued as a replaced version or a tombstone. This brings the
+    /// address index up to date first, which may take a pass over both queues.
     pub(crate) fn holds(&mut self, address: Address) -> bool {
         self.find(address).is_some()
     }
 
-    /// Updates the address and the size of a queued version.
+    /// Updates the address and the size of the version at `from`. Does nothing if that version is not queued.
     pub(crate) fn relocate(&mut self, from: Address, to: Extent) {
         let Some((locator, words)) = self.find(from) else { return };
         let old_bytes = words[BYTES];

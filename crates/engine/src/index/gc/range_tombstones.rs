@@ -1,12 +1,24 @@
 //! The list of range tombstones: commits that deleted all keys of a range with one entry.
 //!
 //! The deleted versions stay in the index at first, so every read checks the versions that it finds against
-//! this list. When every view includes the commit, maintenance *sweeps* the tombstone: it removes the hidden
-//! versions from the hash index, and then from the sorted runs of the ordered index. Only then does the
-//! tombstone leave the list.
+//! this list. When every view includes the commit, maintenance removes the hidden versions from the hash
+//! index; the tombstone is then *swept*. Next they leave the sorted runs of the ordered index. Only then does
+//! the tombstone leave the list.
 //!
 //! [`RangeTombstones`] holds the current list, and a change replaces that list as a whole. A reader takes a
 //! [`RangeTombstoneSet`], an immutable snapshot, without a lock.
+//!
+//! The queries of a set differ in the tombstones that they consider:
+//!
+//! | query | looks for a tombstone that | among |
+//! | --- | --- | --- |
+//! | `hides`, `hides_version` | deletes a version | those that the view includes |
+//! | `since` | deletes a version | those after the view |
+//! | `hides_from_any` | deletes a version | all, even unpublished ones |
+//! | `touches` | may overlap a range of keys | those that the view includes |
+//! | `touches_prefix` | may cover a key with a prefix | all |
+//!
+//! A range delete also lowers the count of live keys. `DeletedTotals` collects those changes.
 //!
 //! Invariants: a tombstone hides the earlier versions in its range from every view that includes its commit.
 //! It hides no write of that commit or a later one. It stays in the list until the index holds no version
@@ -97,9 +109,10 @@ impl RangeTombstoneSet {
         self.trees().iter().any(|tree| search.finds_in(tree))
     }
 
-    /// Whether `key` lies in the range of a tombstone that `accepts_commits` accepts. The search also calls
-    /// `accepts_commits` with the summary of several tombstones, their `first` and `last` commit and their
-    /// latest `before`, to skip them all at once.
+    /// Whether `key` lies in the range of a tombstone that `accepts_commits` accepts. For one tombstone,
+    /// `first` and `last` are both its commit. The search also calls `accepts_commits` with the summary of
+    /// several tombstones, their `first` and `last` commit and their latest `before`, to skip them all at
+    /// once.
     #[inline]
     fn covers(&self, space: Space, key: &[u8], accepts_commits: impl Fn(CommitSummary) -> bool) -> bool {
         self.has_match(Search { space, key, accepts_lower: |lower: &[u8]| lower <= key, accepts_commits })
