@@ -11,6 +11,15 @@
 //! - by a lookup, once `copy_on_lookup` was called;
 //! - together with all other groups, before a large batch of changes or by the background *preload*.
 //!
+//! Four methods find a page. They differ only for a page whose block is not in memory:
+//!
+//! | method | a page in the checkpoint | any other page |
+//! | --- | --- | --- |
+//! | `in_memory` | returns `None` | returns `None` |
+//! | `with_page` | reads it in place, or copies its group | panics |
+//! | `page` | copies its group | panics |
+//! | `make` | copies its group | allocates its block |
+//!
 //! Invariant: a page never moves. So the directory grows without a copy, and readers need no lock.
 
 use std::sync::Arc;
@@ -230,7 +239,8 @@ impl Directory {
         block
     }
 
-    /// The verified bytes of a group; `None` if the checkpoint lacks it, has lost it, or was released.
+    /// The verified bytes of a group; `None` if the checkpoint lacks it, has lost it, or was released. A lost
+    /// group or a release leaves its pages empty, but the store answers no further call in either case.
     fn source_group(&self, group: u64) -> Option<Bytes> {
         if group >= self.source_groups() {
             return None;
