@@ -12,9 +12,10 @@
 //! time, and the time between two opens would not count. So the store records that it is ten years ahead, and
 //! the next open continues at the wall clock plus that *offset*.
 //!
-//! The wall clock may also be wrong now, as on a machine that starts in 1970. Adding the offset to the
-//! corrected clock would then expire all entries. So an offset ends when the wall clock has advanced by half
-//! of it. If the wall clock is still behind then, a new offset begins at the recorded store time.
+//! It may also be the wall clock that is wrong, as on a machine that starts in 1970. The store then measures
+//! an offset of fifty years, and adding it to the corrected clock would expire all entries. So an offset ends
+//! when the wall clock has advanced by half of it, as that correction does. If the wall clock is still behind
+//! then, a new offset begins at the recorded store time.
 //!
 //! Replicas must agree on their offset, so they never measure one. They use only a *permanent* offset, which
 //! the store has recorded before it became a replica.
@@ -38,7 +39,8 @@ const COARSE_ERROR_NS_MAX: u64 = 1_000_000_000;
 #[derive(Debug)]
 pub(crate) struct StoreTime {
     clock: Arc<dyn Clock>,
-    /// Store time minus monotonic time. It only grows.
+    /// Store time minus monotonic time. It only grows. On a stopped clock the monotonic time counts as 0, so
+    /// this is store time itself.
     // Relaxed: it protects no other memory. A commit raises it before `Published` releases that commit.
     ahead_of_monotonic_ns: AtomicU64,
     /// Fires when a reading notices a jump of the wall clock, because timers do not follow it.
@@ -79,7 +81,7 @@ impl StoreTime {
         self.now()
     }
 
-    /// The current store time.
+    /// The current store time. If the wall clock is ahead, this reading also advances store time for good.
     pub(crate) fn now(&self) -> Timestamp {
         if !self.clock.drives_store_time() {
             return Timestamp(self.ahead_of_monotonic_ns.load(Ordering::Relaxed));
@@ -123,7 +125,7 @@ impl ClockOffset {
     }
 
     /// Measures how far `store_time` is ahead of the wall clock. Returns this offset if it is still right
-    /// within the tolerance.
+    /// within the tolerance, no offset if the distance is small, and otherwise an offset that begins now.
     fn measured(self, store_time: Timestamp, wall_ns: u64) -> Self {
         let measured_ns = store_time.0.saturating_sub(wall_ns);
         if measured_ns.abs_diff(self.ns) <= TOLERANCE_NS {
@@ -150,7 +152,11 @@ impl StoreState {
         self.follow_wall_clock();
     }
 
-    /// Advances store time to the wall clock plus the offset, and returns the current offset.
+    /// Advances store time to the wall clock plus the offset, unless the offset has ended. Then measures the
+    /// offset again, stores it, and returns it.
+    ///
+    /// On a stopped clock, as in a replica, this changes nothing, and returns an offset only if it is
+    /// permanent.
     pub(crate) fn follow_wall_clock(&self) -> ClockOffset {
         let clock = &self.environment.clock;
         let mut offset = self.clock_offset.lock().unwrap_or_else(PoisonError::into_inner);
@@ -181,7 +187,8 @@ impl StoreState {
         }
     }
 
-    /// Converts a deadline in store time to the wall clock.
+    /// Converts a deadline in store time to the wall clock. This also updates the offset and store time,
+    /// through `follow_wall_clock`.
     pub(crate) fn to_wall_time(&self, deadline: Timestamp) -> Timestamp {
         if deadline.0 == u64::MAX {
             // This deadline stands for "never".

@@ -12,6 +12,18 @@
 //!    compactions copy the deleted entries.
 //! 4. An open from a checkpoint has no history, so compaction then [waits](StoreState::waits_for_undo).
 //!
+//! Three lower limits on commits appear here:
+//!
+//! | limit | meaning |
+//! | --- | --- |
+//! | `batches.oldest_or_next()` | the *retention watermark*: the first commit of the batch log |
+//! | `oldest_undoable()` | the first retained commit that no compaction has made unreadable |
+//! | `pins.history_begin()` | the first commit of the history |
+//!
+//! The undo of commit 7 needs the state after commit 6. So the batch log must usually retain commit 6 too.
+//! The exception is a span that began an empty batch log: the state before it, its *base*, is readable
+//! anyway.
+//!
 //! Invariant: the record is part of the commit of the range delete. So it survives kills, and reaches all
 //! processes.
 
@@ -28,6 +40,9 @@ pub(crate) const KEY: &[u8] = b"pentad/settings/undo";
 const DAY_NS: u64 = 24 * 3600 * 1_000_000_000;
 /// Once the record has this many spans, new deletes extend the last one. The first span then stops growing,
 /// so it can end after its day.
+///
+/// For example, deletes in the commits 3, 5 and 9 give the spans 3..=3 and 5..=9. Once the first span has
+/// ended, a delete in commit 12 gives 5..=9 and 12..=12.
 const SPANS_MAX: usize = 2;
 /// About the bytes that an entry and its delete take in the log, beyond the size of the entry.
 const OVERHEAD_BYTES: u64 = 32;
@@ -138,7 +153,8 @@ impl StoreState {
         self.oldest_undoable() < begin && self.undo_window().is_some_and(|window| window.first < begin)
     }
 
-    /// The recorded spans that have not ended.
+    /// The recorded spans that have not ended, oldest first. A span also ends when its last commit is no
+    /// longer undoable.
     pub(crate) fn undo_spans(&self) -> Vec<Span> {
         let mut spans = match self.verified_system_value(KEY) {
             Ok(Some(value)) => decode(&value),
