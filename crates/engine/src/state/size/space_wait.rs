@@ -6,10 +6,12 @@
 //!
 //! 1. It adds a numbered request to `SpaceRequests`, which wakes the background task that frees space.
 //! 2. The task compacts, and then marks the requests from before that compaction as served.
-//! 3. The write polls meanwhile. It tries again when a compaction has freed bytes, and gives up if its
-//!    request was served without that.
+//! 3. The write polls meanwhile. It tries again when a compaction has freed bytes. If its request was served
+//!    without that, it gives up, unless the last gain is younger than `RELEASE_NS`: other processes may still
+//!    hold the replaced files.
 //!
-//! A commit waits with `SpaceWait`, and a stream with `StreamWait`.
+//! A commit waits with `SpaceWait`, and a stream with `StreamWait`. The *reserve* is the disk space that the
+//! store sets aside for deletes and compactions.
 //!
 //! Invariant: a write waits at most [`WAIT_NS_MAX`], and only while compactions free space.
 
@@ -44,7 +46,8 @@ struct Progress {
     requested: u64,
     /// The number of the last request after which a compaction has begun and finished.
     served: u64,
-    /// The bytes that all compactions have freed, as a write last saw them.
+    /// The bytes that all compactions have freed, as any write last saw them. So only the first write that
+    /// looks notices a gain. The others try again because of `released_at_ns`.
     reclaimed_bytes: u64,
     /// The monotonic time until which the freed bytes may still be on their way back to the disk.
     released_at_ns: u64,
@@ -82,6 +85,7 @@ impl SpaceRequests {
 /// The wait of one write, over all its attempts.
 #[derive(Debug, Default)]
 pub(crate) struct SpaceWait {
+    /// The sum of all its waits so far, which `WAIT_NS_MAX` limits.
     waited_ns: u64,
 }
 
