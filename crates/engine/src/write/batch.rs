@@ -7,6 +7,10 @@
 //! This file has the public interface. [`operation`] stores the contents, [`payload`] converts the caller's
 //! values, and [`reads`] and [`writes`] serve transactions. [`spare`] saves the allocations of short batches.
 //!
+//! A *hash-only entry* is stored under the hash of a key, without the key. A *system entry* holds data about
+//! the store, outside every keyspace. Several private fields serve *replicas*, the stores of a cluster, which
+//! must all refuse the same commits even if their versions differ.
+//!
 //! A batch copies its keys and short borrowed values into one buffer, and shares owned values. So a value is
 //! copied at most once before its frame. Short batches, the tickets of the queue and the vectors of the group
 //! leader are used again. A steady stream of short puts therefore allocates nothing, with or without a sync.
@@ -77,7 +81,9 @@ pub enum Expect {
 /// *moves* a value: it writes the entry again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum CountingRules {
-    /// A moved stream counts only if it is short and has no file.
+    /// The put of a stream that waits in a file does not count towards the bytes of the commit. Neither does
+    /// a moved value that keeps its file, or that has the length of a long copied stream: above 1 MiB and up
+    /// to 32 MiB.
     #[default]
     Standalone,
     /// A short stream counts even if it has a file, because another replica may store it without one.
@@ -121,7 +127,8 @@ pub struct Batch {
     pub(crate) merges_hashes: bool,
     /// The most live keys that the commit may leave, if it adds any.
     pub(crate) keys_max: Option<u64>,
-    /// Whether each key of a deleted range counts as an entry.
+    /// Whether each key of a deleted range counts towards the limits of the commit, even if one range
+    /// tombstone deletes them all.
     pub(crate) limits_ranges: bool,
     /// Whether the batch is limited to `BATCH_OPERATIONS_MAX` operations even in a store that allows more.
     limits_operations: bool,
@@ -130,7 +137,8 @@ pub struct Batch {
     pub(crate) previous: bool,
     /// The reads of a transaction, which must still hold at the commit.
     pub(crate) reads: Vec<Validation>,
-    /// Whether it is known that no two operations touch the same key.
+    /// Whether it is known that no two operations touch the same key. The group leader then need not track
+    /// the changes within the batch. `false` is always safe.
     pub(crate) has_distinct_keys: bool,
     /// The view of a transaction. If a key that the batch deletes was live in this view and has expired
     /// since, the batch is not applied. Such a delete would write no tombstone, so two transactions could

@@ -10,7 +10,12 @@
 //! - `with_log_writer` takes the place of the group leader, so commits wait meanwhile.
 //! - `beside_commits` works on the files without the log writer, so commits go on.
 //!
-//! After a fatal failure, both *poison* the store, which then refuses all writes.
+//! After a fatal failure, both *poison* the store, which then refuses all writes. A failure is fatal if it
+//! leaves the state of the disk unknown.
+//!
+//! The log grows in its *active* segment. To *seal* a full segment is to sync it and to record its end in the
+//! catalog. A *sync marker* is a frame that records how far the log is durable. A *prune* drops old commits
+//! from those that the store retains.
 //!
 //! Invariant: only the current leader of the queue writes to the log.
 
@@ -39,13 +44,13 @@ use crate::state::store_state::StoreState;
 pub(crate) struct Committer {
     pub(crate) state: Arc<StoreState>,
     pub(crate) queue: Queue<Job, JobResult>,
-    /// Holds a batch back while a transaction has its turn on the keys of that batch.
+    /// Holds a batch back while a transaction has its *turn*, a short lease, on the keys of that batch.
     pub(crate) turns: pentad_turns::Queue,
     /// The end of the log, which the group leader uses. `None` after the close, and in a read-only store.
     pub(crate) writer: Mutex<Option<LogWriter>>,
     /// The memory that each group uses again. The group leader takes this lock after `writer`.
     pub(crate) buffers: Mutex<GroupBuffers>,
-    /// Creates segments. `None` in a read-only store.
+    /// Creates, syncs and seals segments, and needs no lock of the writer. `None` in a read-only store.
     pub(crate) context: Option<LogContext>,
     /// The range tombstones in the log.
     pub(crate) range_tombstones: LiveRangeTombstones,
@@ -124,6 +129,7 @@ impl Committer {
         const SEALED_ABOVE_BYTES: u64 = 64 << 10;
         self.with_log_writer(|writer| {
             if writer.active.tail > SEALED_ABOVE_BYTES {
+                // The 0 asks for no particular space in the new segment.
                 writer.roll(0, WritePurpose::Maintenance)
             } else {
                 Ok(())
@@ -171,7 +177,8 @@ impl Committer {
         })?;
         let is_synced = log_state.durable_watermark == log_state.last_frame;
         if is_synced {
-            // The catalog must still list the active segment.
+            // No frame needs a sync. But the catalog must list the active segment, and it does so only after
+            // the segments before it are sealed.
             return self.beside_commits(|context| context.seal_before(segment.id));
         }
         self.beside_commits(|context| context.sync_through(&segment, &*file))?;

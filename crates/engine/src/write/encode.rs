@@ -9,6 +9,9 @@
 //! 3. appends the entry to the frame of its commit,
 //! 4. records a `Change`, with which the leader updates the index after the write.
 //!
+//! The step of a *prune*, which drops old commits, may get a small frame with the oldest retained sequence.
+//! Calls into `planted` are deliberate bugs for the crash tests, and do nothing in an ordinary build.
+//!
 //! Invariant: the pass changes neither a file nor the index, so it finds the versions from before the group.
 
 mod revision;
@@ -88,6 +91,7 @@ impl Committer {
         // The resolver finds the previous versions. It gets the hashes of all items, so that it can prefetch.
         let hashes = steps.iter().flat_map(Step::items).map(|item| item.hash);
         let mut resolver = index.resolver(hashes, item_count);
+        // Only a group that may write a key twice needs `group.repeats` and `group.revisions`.
         let has_distinct_keys = matches!(steps, [Step::Commit(plan)] if plan.has_distinct_keys);
         let may_repeat = item_count > 1 && !has_distinct_keys;
         group.repeats.reset(if may_repeat { item_count } else { 0 });
@@ -124,9 +128,13 @@ impl Committer {
                     let live = previous.as_ref().filter(|previous| previous.version.is_live_at(plan.time))?;
                     Some(resolver.revision(&name, live))
                 };
+                // The *rank* orders the versions of a key: the sequence of the commit, or the number of the
+                // frame for a system entry. `note` hides an earlier change of the same key and rank from the
+                // index.
                 let commit_rank = header.rank_of(item.entry().subject);
                 let earlier_position = group.repeats.note(&name, commit_rank, changes);
                 let earlier = earlier_position.map(|at| (&changes[at], group.revisions[at]));
+                // `None` stands for the first version of a key, and for an entry that has no revision.
                 let revision =
                     if records_revisions { revision_of(item, plan, earlier, stored_revision) } else { None };
                 if may_repeat {
@@ -170,8 +178,9 @@ impl Committer {
     /// Such a key counts as new, also for the commit that deletes the range. If that commit had put the key
     /// before it deleted the range, the key has a tombstone of its own.
     ///
-    /// Call this before the lookups of the previous versions. Otherwise a sweep could remove a version that
-    /// was found, and then the range tombstone that hides it.
+    /// Call this before the lookups of the previous versions. A *sweep* removes the versions that a range
+    /// tombstone hides, in the background, and then the tombstone. After a lookup, it could remove both
+    /// before the test has seen the tombstone, and the version would count as live.
     #[cfg_attr(optimized, inline(always))]
     fn deleted_ranges(&self, steps: &[Step<'_>]) -> Option<impl Fn(&IndexKey<'_>, &PreviousVersion) -> bool> {
         let tombstones = self.state.index.range_tombstones();

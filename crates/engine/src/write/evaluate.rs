@@ -11,7 +11,12 @@
 //! [`current_state`] reads both, at the store time of the group unless the commit brings its own.
 //! [`keyspaces`], [`ranges`], [`hashes`] and [`streams`] have the operations on those.
 //!
-//! Invariant: later batches see nothing of a batch that fails or is not applied.
+//! A batch can end without a change in three ways. It is *not applied* if a condition does not hold. It
+//! *fails* with an error. Or it is *deferred*: it fails and sets `shortfall`, so that the leader makes room
+//! under the size bound and evaluates it again. A batch with a *receipt*, a system entry that records its
+//! result for a repeat of the request, can write that receipt even if it fails or is not applied.
+//!
+//! Invariant: later batches see none of the operations of a batch that fails or is not applied.
 
 pub(crate) mod current_state;
 mod hashes;
@@ -72,11 +77,11 @@ pub(crate) struct Evaluation<'g> {
     pub(super) context: Option<&'g LogContext>,
     /// The keyspace of the current operation.
     keyspace: Keyspace,
-    /// Whether the store or the group may have a hash-only entry.
+    /// Whether the store or the group may have a *hash-only* entry, which has the hash of a key but no key.
     has_hash_only: bool,
     /// Whether a hash-only entry may exist, and the current batch [merges hashes](Batch::merge_hashes).
     merges_hashes: bool,
-    /// The most entries of the current commit.
+    /// The most entries that the current commit may write.
     entries_max: usize,
     /// The rules of the current batch.
     counting_rules: CountingRules,
@@ -115,7 +120,8 @@ impl<'g> Evaluation<'g> {
             || batches.clone().any(|batch| batch.contents.operations.len() > 1 && !batch.has_distinct_keys);
         let has_hash_only = state.index.has_seen_hash_only()
             || batches.clone().any(|batch| batch.contents.summary.hash_puts > 0);
-        // The first batch has no earlier changes to read, except those of its own operations.
+        // Whether a batch may read a change of this group. The first batch can read only its own changes, and
+        // it does not if it has only conditions and blind puts.
         let reads_changes = |(position, batch): (usize, &Batch)| {
             if has_hash_only && batch.merges_hashes {
                 // Puts by hash create no key, so they do not depend on each other.
@@ -167,8 +173,9 @@ impl<'g> Evaluation<'g> {
         &self.streams
     }
 
-    /// Fills the empty `plan` from one batch; a plan is too large to be returned cheaply. If the batch fails,
-    /// or a condition does not hold, later batches do not see it.
+    /// Fills the empty `plan` from one batch; a plan is too large to be returned cheaply. `Ok` does not mean
+    /// that the batch is applied: see `plan.applied`, and `plan.answer`, which has the result of a repeated
+    /// request or the error of a batch with a receipt.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn plan(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         // A repeated request gets the result of its first commit, and is not applied again.
@@ -176,6 +183,7 @@ impl<'g> Evaluation<'g> {
             plan.answer = Some(Box::new(first));
             return Ok(());
         }
+        // These three let a batch that writes nothing be rolled back below.
         let added_before = if self.counts_keys { self.added.clone() } else { Vec::new() };
         let dropped_before = self.dropped.len();
         let streams_before = self.streams.len();
@@ -333,7 +341,8 @@ impl<'g> Evaluation<'g> {
             let deleted_before = plan.deleted;
             self.plan_operation(contents, operation, plan)?;
             if let Some(view) = batch.deletes_live_since {
-                // A transaction conflicts if a key that it deletes has expired since its view.
+                // A transaction conflicts if a key that it deletes has expired since its view. A single key
+                // can have expired only if its delete found nothing.
                 let deleted_bounds = match *operation {
                     Operation::Delete { key } if plan.deleted == deleted_before => {
                         Some([Bound::Included(key); 2])
@@ -376,7 +385,8 @@ impl<'g> Evaluation<'g> {
                 let key = bytes(*key);
                 self.delete(plan, ItemKey::given(self.keyspace, key), self.keyspace.hash(key));
             }
-            // These also delete the entry that is stored under the hash of the key alone.
+            // These also delete the hash-only entry. It is named by the plain `key_hash`, while the index
+            // finds both entries by `hash`, which also depends on the keyspace.
             Operation::Delete { key } | Operation::DeleteAny { key } => {
                 let key = bytes(*key);
                 let hash = self.keyspace.hash(key);

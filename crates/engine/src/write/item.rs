@@ -4,6 +4,9 @@
 //! gives its form for the log, and [`Item::name`], [`Item::kind`] and [`Item::size`] describe it to the
 //! index.
 //!
+//! The two forms name an entry differently. The log uses a `Subject`. The index uses key bytes in a `Space`,
+//! which tells keys, hashes and system entries apart, and the store's own keyspace from the namespaces.
+//!
 //! Items borrow keys and values from the batch, for the lifetime `'g` of the group of commits. They own only
 //! data that the evaluation has created or read. A *full key* is the number of a namespace, followed by a key
 //! in that namespace.
@@ -63,8 +66,8 @@ pub(crate) enum ItemValue<'g> {
     Owned(PayloadBytes),
     /// The value of a stream, which the commit copies from its temporary file into the log.
     Streamed(PayloadBytes),
-    /// A value that a record log has written already. The evaluation treats it like a borrowed value. The
-    /// group leader decides whether to copy it or to link to it.
+    /// A value that a *record log*, such as the Raft log of a node, has written already. The evaluation
+    /// treats it like a borrowed value. The group leader decides whether to copy it or to link to it.
     Shared(&'g SharedValue),
     /// A value after its compression. Only a finished plan has such values.
     Compressed(PayloadBytes),
@@ -80,6 +83,7 @@ impl Item<'_> {
             ItemKey::Key(key) => Subject::Key(key),
             ItemKey::Named(full) => Subject::Named(full),
             ItemKey::Found(space, key) => space.subject(key),
+            // In the store's own keyspace, the hash in the index is the plain hash.
             ItemKey::Hash(_) => Subject::Hash(self.hash),
             ItemKey::NamedHash(key_buffer) => Space::NamedHashes.subject(key_buffer),
             ItemKey::System(key) => Subject::System(key),

@@ -12,6 +12,10 @@
 //! retries. A *quick* commit is short and needs no sync. If the queue is idle, its caller runs it at once,
 //! through [`Leader::try_lead`].
 //!
+//! A job is a commit, a sync, or a *prune*, which drops old commits. Its *purpose* says how much it may use
+//! of the *disk reserve*, the space that is set aside: puts have the weakest claim, then deletes, then
+//! maintenance.
+//!
 //! Invariants: a commit becomes visible only when it has the requested durability. Sequences are published in
 //! order and without a hole. If a write or sync fails, every job of the group fails and the store accepts no
 //! later commit.
@@ -207,8 +211,9 @@ impl Committer {
         }
     }
 
-    /// Commits the first jobs as one group, and reports their results. After an obstacle, nothing was
-    /// written or reported. `steps` has an empty step for each job.
+    /// Commits the first jobs as one group, and reports their results. `steps` has an empty step for each
+    /// job. After an obstacle, nothing was written or reported. `None` does not mean success: the reported
+    /// results may be errors, and a job that turns out not to be quick gets none.
     ///
     /// It is inlined with its parts, so that the compiler removes all loops over jobs from a quick commit.
     #[cfg_attr(optimized, inline(always))]
@@ -405,8 +410,8 @@ impl Committer {
         buffers: &mut GroupBuffers,
     ) -> Result<(), WriteFailure> {
         let Group { steps, time, needs_sync, bytes, entries, .. } = *group;
-        // The fence fails if another process has taken the store over. Even a group that writes no frame
-        // checks it, because that group gives answers and updates the head file, which other processes read.
+        // The *fence* check fails if another process has taken the store over. Even a group without a frame
+        // needs it, because it gives answers and updates the head file, which other processes read.
         let fenced = writer.active.file.check_fence();
         likely_ok!(fenced.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.state.dir, &e))));
         let encoded = &mut buffers.encoded;
@@ -419,6 +424,7 @@ impl Committer {
             self.encode((encoded, &mut changes), writer, &mut frames, steps, time, linking.as_ref());
             // A lookup of this group may have met a lost part of the index, and taken a key for absent.
             likely_ok!(self.state.scratch.check().map_err(WriteFailure::Fatal));
+            // This is a deliberate bug for the crash tests. An ordinary build removes the branch.
             if planted::publishes_too_early() {
                 planted::publish_then_write(
                     self,
@@ -431,6 +437,7 @@ impl Committer {
                 )?;
                 return Ok(());
             }
+            // The readers in other processes stay awake from here until `writer.publish`.
             likely_ok!(writer.announce_group());
             likely_ok!(writer.write(frames));
         }

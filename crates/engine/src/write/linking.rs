@@ -8,6 +8,10 @@
 //!    a hard link, and lists it in the catalog. The store calls this file a *linked segment*.
 //! 2. [`Linking::entry`] encodes each value in the linked segment as a reference. Any other value is copied.
 //!
+//! An open store links each segment of the record log once at most. If a group brings a new one while the
+//! active log segment has its link already, the log continues in a new segment. A *refusal* of the link
+//! (`WriteFailure::Refused`) leaves the store as it was, so the group copies its values instead.
+//!
 //! A *nonce* is the random number in the header of a segment. Here it identifies the file under both names.
 //!
 //! Invariants:
@@ -93,6 +97,7 @@ impl Committer {
         purpose: WritePurpose,
     ) -> Result<Option<Linking>, WriteFailure> {
         let state = &*self.state;
+        // The bytes stay as the record log wrote them: uncompressed, and aligned to only 8 bytes.
         let can_link =
             state.log.identity.alignment == Alignment::Compact && state.compression == Compression::None;
         let last_shared = match items.rev().find_map(shared_value_of) {
@@ -114,6 +119,8 @@ impl Committer {
             writer.link_attempts.insert(nonce);
             self.try_link(writer, &log, &last_shared.segment)?;
         }
+        // The link may be that of an earlier group, even to another file. `Linking::contains` checks each
+        // value.
         Ok(log.linked().cloned().map(|linked| Linking { log, linked }))
     }
 

@@ -10,6 +10,10 @@
 //!    With the default retention, this work is due only after a certain amount of log, so most short commits
 //!    skip it.
 //!
+//! A *prune* is a job that drops old commits from the batch log, and the *retention* is the rule that drops
+//! them automatically. Two ends of the log appear here. The *published* tail ends after the last commit. The
+//! tail of the writer also includes later frames that are not commits.
+//!
 //! Invariant: the indexes and the batch log know a commit before its sequence is published.
 
 use super::committer::Committer;
@@ -43,7 +47,8 @@ impl Committer {
 
         let mut dead = DeadBytes::default();
         if state.wakeups.has_watches() {
-            // Reports pending expiries before this group writes their keys again.
+            // Reports pending expiries before this group writes their keys again. The encoding of the frames
+            // has already advanced the time and the last sequence in `writer.state` to those of this group.
             state.index.reap(writer.state.time);
             state.watch_window.note_write(group.bytes);
         }
@@ -52,8 +57,9 @@ impl Committer {
             state.index.apply(changes, &mut |version| dead.note(version));
         }
         self.update_namespaces(steps);
-        // A segment ends early if its streams are as long as a whole segment. A later commit in it would keep
-        // all these streams on the disk for its own retention.
+        // A *stream* here is a long value with a file of its own, which stays as long as a segment refers to
+        // it. A segment ends early if its streams are as long as a whole segment. A later commit in it would
+        // keep all these streams on the disk for its own retention.
         if !group.streams.is_empty() && writer.context.streams_fill(segment) {
             writer.active.is_full = true;
         }
@@ -154,6 +160,7 @@ impl Committer {
         let state = &*self.state;
         state.apply_retention(writer.tail());
         state.note_expiries_at(now);
+        // The first call is a deliberate bug for the crash tests, and returns `None` in an ordinary build.
         let oldest_snapshot = planted::oldest_snapshot_past_readers(state, steps)
             .unwrap_or_else(|| state.oldest_snapshot_at(now));
         state.index.collect(oldest_snapshot, &mut |version| dead.note(version));
@@ -167,7 +174,8 @@ impl Committer {
             // must leave the counts first. After a later put of such a key, nothing could find its size any
             // more.
             self.state.note_expiries_at(plan.time);
-            // The view just before the commit separates the hidden versions from later ones.
+            // The tombstone hides exactly the versions that the view just before the commit includes. Only
+            // the position of that view matters, not its time.
             let previous_sequence = Sequence(key.sequence().0 - 1);
             let before = View { sequence: previous_sequence, tail: offset, time: Timestamp::default() };
             let tombstone =

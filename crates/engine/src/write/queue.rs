@@ -9,12 +9,23 @@
 //! 3. The leader fills the tickets, steps down, notifies the next leader, and wakes the callers of its group.
 //!
 //! [`Queue::try_run`] skips all this for a quick job in an idle queue. [`Queue::exclusive`] gives the
-//! leadership to maintenance, between two groups.
+//! leadership to maintenance, between two groups. A leader that must wait for maintenance, as on a full disk,
+//! lends it the leadership in the middle of a group, with `Queue::pause`.
+//!
+//! The trait `Leader` is the code that executes jobs, and every caller passes it in. *The leader* in the
+//! comments is the thread that runs this code at the moment. Each kind of waiter sleeps in its own place:
+//!
+//! | waits for | a thread sleeps on | a future leaves its waker in |
+//! | --- | --- | --- |
+//! | space in the queue | `changed` | `space_waiters` |
+//! | its result, or its time to lead | `turn` of its ticket | `slot` of its ticket |
+//! | the leadership in `exclusive`, or the end of `close` | `changed` | |
 //!
 //! Invariants, which `queue/tests.rs` checks with Loom:
 //! - There is at most one leader at a time.
 //! - Every admitted ticket gets exactly one result, even if the leader panics.
-//! - If the queue is not empty and nobody leads, a waiter has been notified to lead, so no wakeup is lost.
+//! - If the queue is not empty, and nobody leads or pauses, a waiter has been notified to lead, so no wakeup
+//!   is lost.
 //! - Nothing ever waits for one particular future, because a future may be dropped, or never be polled again,
 //!   at any moment.
 //!
@@ -101,7 +112,7 @@ struct State<J, R> {
     /// Whether the leader of a group is in [`Queue::pause`]. No other group may begin then.
     is_paused: bool,
     /// The recent number of blocking callers: those in the last group, and those that came while it was
-    /// executed.
+    /// executed. `wait_for_callers` waits for this many jobs.
     expected_callers: usize,
     /// The number of waiting callers of [`Queue::exclusive`]. They go first.
     exclusive_waiters: usize,
@@ -191,7 +202,8 @@ impl<J, R> Queue<J, R> {
         Ok(result)
     }
 
-    /// Runs `job`: leads its group, or waits for the leader.
+    /// Runs `job`: leads its group, or waits for the leader. `bytes` is the weight of the job towards the
+    /// limits of the queue and of a group.
     pub(crate) fn run(&self, job: J, bytes: u64, leader: &dyn Leader<J, R>) -> Result<R, Closed> {
         let mut state = self.wait_for_space(leader);
         let ticket = state.admit(job, bytes, CallerKind::Thread, leader).ok_or(Closed)?;
@@ -386,7 +398,8 @@ impl<J, R> Queue<J, R> {
         if state.may_lead() { self.lead_group(state, leader) } else { condvar.wait(state) }
     }
 
-    /// Takes a group, leads it and distributes the results. Never unwinds.
+    /// Takes a group, leads it and distributes the results. Never unwinds. The caller has checked `may_lead`.
+    /// The lock is released in between, so the caller must check the returned state again.
     fn lead_group<'a>(
         &'a self,
         mut state: MutexGuard<'a, State<J, R>>,

@@ -8,6 +8,9 @@
 //! 2. [`Committer::record_settings`] commits the settings that differ from the log. The open calls it, and
 //!    maintenance calls it again later.
 //!
+//! One setting comes from no option: the *clock offset*, by which store time is ahead of the wall clock. The
+//! store measures it (`state/time.rs`), so it can change while the store is open.
+//!
 //! A *conversion* raises a size bound of version 0.1.1, which counted compressed bytes. [`bound_conversion`]
 //! computes it.
 //!
@@ -231,7 +234,8 @@ impl Committer {
         *self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the retention until the close, and durably drops the commits outside it.
+    /// Changes the retention until the close, and durably drops the commits outside it. The new retention is
+    /// not recorded, because `record_settings` records only the retention that the options state.
     pub(crate) fn set_retention(&self, retention: Retention) -> Result<()> {
         let state = &self.state;
         state.lifecycle.check_writable()?;
@@ -240,7 +244,8 @@ impl Committer {
         self.run(Job::Prune(state.batches.oldest_or_next())).map(drop)
     }
 
-    /// Durably records the settings that differ from the log. Usually there is none.
+    /// Durably records the settings that differ from the log. Usually there is none. In a store that accepts
+    /// no writes, this does nothing and returns `Ok`.
     pub(crate) fn record_settings(&self) -> Result<()> {
         let state = &*self.state;
         if state.lifecycle.check_writable().is_err() {
@@ -291,7 +296,8 @@ impl Committer {
         let state = &*self.state;
         let options = &state.options;
 
-        // A store with the default retention needs no entry.
+        // An absent entry stands for the `default_retention` of each later open. So a stated retention goes
+        // without an entry only if both it and that default are `Automatic`.
         let is_automatic = options.default_retention == Retention::Automatic;
         let retention = Update {
             wanted: options.retention.map(encode_retention),

@@ -1,8 +1,8 @@
 //! Lets batches pass the turns of transactions before they enter the commit queue.
 //!
-//! A *turn* is a short lease on keys, with which a transaction finishes under contention. An *exclusive* turn
-//! locks whole namespaces. The crate `pentad-turns` grants the turns, and holds back other writes to their
-//! keys:
+//! A *turn* is a short lease on keys, with which a transaction finishes under contention. A *lock* is a turn
+//! that stays *intact* as long as no other write changes one of its keys, and an *exclusive* turn locks whole
+//! namespaces. The crate `pentad-turns` grants the turns, and holds back other writes to their keys:
 //!
 //! 1. [`Committer::ticket`] queues the batch there, with the keys that it [may write](written_keys).
 //! 2. The caller waits until the ticket is ready, in [`wait_for_turns`] or by polling it.
@@ -11,6 +11,10 @@
 //! A *fence* is a condition that never holds. A transaction under a lock commits with a fence in place of its
 //! conditions on keys that may expire. If no other write has changed a key of the lock, the ticket *lifts*
 //! the fence, and the commit needs no such conditions. Otherwise the fence makes the commit a conflict.
+//!
+//! A batch usually waits as long as it takes. Three fields of `Admission` change that: `is_impatient`,
+//! `has_waited` and `returned`. The last two serve a *member*, a process of a shared store that sends its
+//! commits to the *leader*, the process that writes the log.
 //!
 //! Invariant: the job owns its ticket. So the ticket ends when the commit is visible, even if nobody polls
 //! its future.
@@ -34,19 +38,22 @@ pub(crate) struct Admission {
     /// The id of the turn that the caller holds. The batch does not wait for this turn.
     pub(crate) turn: Option<u64>,
     /// Whether the caller's turn is a lock on everything that the transaction read. While the lock is intact,
-    /// no other transaction can take a row that is about to expire.
+    /// no other transaction can take a row that is about to expire. So the batch asks for a lifted fence even
+    /// without such a condition, and then skips the check of `Batch::deletes_live_since`.
     pub(crate) are_reads_locked: bool,
     /// Whether the caller's turn is a lock on all keys of the namespaces that the transaction uses.
     pub(crate) is_exclusive: bool,
     /// Whether a long exclusive transaction fails the batch, instead of holding it back.
     pub(crate) is_impatient: bool,
-    /// Whether the batch comes from a *member*, another process of a shared store, that has waited for the
-    /// turns already. Only an exclusive turn then holds the batch back.
+    /// Whether the batch comes from a member that has waited for the turns already. Only an exclusive turn,
+    /// or a commit whose fence was lifted, then holds the batch back.
     pub(crate) has_waited: bool,
     /// The place of the batch in the queue of turns, from the first call of [`Committer::ticket`] on.
     ticket: Option<Ticket>,
-    /// For the batch of a member: if a turn holds the batch back, the member finds it here again. If this is
-    /// `None`, the batch goes ahead of the turn.
+    /// Set if the leader may return the batch to its member, instead of waiting for a turn. In the member,
+    /// the cell then receives the batch, so that its caller can wait and send it again. In the leader, the
+    /// cell stays empty, and only marks such a batch. If this is `None`, `processes/server.rs` takes one
+    /// ticket for all such batches of a request.
     pub(crate) returned: Option<Arc<Mutex<Option<Batch>>>>,
 }
 
@@ -78,7 +85,8 @@ impl Batch {
 }
 
 impl Committer {
-    /// The ticket of a job in the queue of turns. The first call queues the job. Only commits have a ticket.
+    /// The ticket of a job in the queue of turns. Only commits have a ticket. The first call queues the job,
+    /// and removes the fence from its batch if the ticket lifts it.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn ticket<'j>(&self, job: &'j mut Job) -> Option<&'j Ticket> {
         let Job::Commit(batch) = job else { return None };
@@ -124,7 +132,8 @@ fn is_fence(condition: &Condition) -> bool {
     condition.expect == Expect::Unmodified(Sequence(FENCE))
 }
 
-/// Blocks until a write may pass, or a signal ends the wait.
+/// Blocks until the ticket is ready, or fails if a signal ends the wait. The ticket of an impatient batch is
+/// also ready when it is turned away, so its caller must check `Ticket::is_turned_away`.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn wait_for_turns(ticket: &Ticket, options: &Options) -> Result<()> {
     if ticket.wait_unless(options.is_interrupted) {
