@@ -11,7 +11,8 @@
 //! 5. the operations on system entries.
 //!
 //! An enum is a tag, followed by the fields of its variant. Each `put_*` function writes one part, and the
-//! matching `take_*` function reads it.
+//! matching `take_*` function reads it. A *place* is a keyspace together with the id of its store. A
+//! condition without a place applies to the keyspace of the handle that commits the batch.
 //!
 //! Invariant: the decoded batch has the same effect as the original. A stream is copied in pieces, and never
 //! held in memory.
@@ -78,7 +79,10 @@ impl Batch {
             receipt: _,
             admission: _,
             previous,
+            // The leader cannot check reads against the snapshot of another process. A transaction there
+            // sends conditions instead, and never sets `deletes_live_since`.
             reads,
+            // This hint only saves work, so the decoded batch does without it.
             has_distinct_keys: _,
             deletes_live_since: _,
         } = self;

@@ -10,6 +10,10 @@
 //!
 //! The methods that take a `Span` skip the copy of the key, which is in the buffer already.
 //!
+//! One batch can write to several keyspaces. A `place` names one of them, and `None` stands for the keyspace
+//! of the handle that commits the batch. An `Enter` operation switches the place of the operations after it.
+//! Conditions are in lists of their own, so each condition stores its place.
+//!
 //! Invariant: a [`Span`] is only valid for the [`Contents`] that created it.
 
 mod loads;
@@ -59,6 +63,7 @@ pub(crate) enum Content {
     Copied(Span),
     /// A value that the caller has handed over, or the copy of a long borrowed value.
     Bytes(Bytes),
+    /// A value whose bytes the batch does not hold itself. The two other kinds are *plain*.
     Stored(Box<StoredValue>),
 }
 
@@ -136,7 +141,7 @@ pub(crate) enum Operation {
 /// A keyspace of a particular store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StoreKeyspace {
-    /// Identifies the store, so that a commit can refuse the namespace of another store.
+    /// The random id of the store, so that a commit can refuse the namespace of another store.
     pub(crate) incarnation: [u8; 16],
     pub(crate) keyspace: Keyspace,
 }
@@ -195,17 +200,18 @@ pub(crate) struct Contents {
 /// Facts about the whole batch. They are kept up to date, so that nobody has to iterate over the operations.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Summary {
-    /// Bytes of the keys and values of the operations, without streams.
+    /// Bytes of the keys and values of the operations. A stream counts only if it waits in memory.
     pub(crate) bytes: u64,
     /// Bytes of the keys in conditions, and of the values to compare with.
     pub(crate) condition_bytes: u64,
     /// The longest key of an operation, in bytes.
     pub(crate) longest_key: usize,
-    /// The longest value, in bytes.
+    /// The longest value that is not a stream, in bytes.
     pub(crate) longest_value: u64,
     /// How many operations only switch the keyspace.
     pub(crate) keyspace_switches: usize,
-    /// How many puts under a key are *plain*: their value is `Content::Copied` or `Content::Bytes`.
+    /// How many puts under a key are *plain*: their value is `Content::Copied` or `Content::Bytes`. A batch
+    /// of plain puts alone can take the fast path of the evaluation.
     plain_puts: usize,
     /// How many operations put a value under a hash.
     pub(crate) hash_puts: usize,
@@ -222,9 +228,10 @@ pub(crate) struct Summary {
     pub(super) has_spool: bool,
     /// Whether an operation or a condition covers a range of keys or a whole namespace.
     pub(crate) has_ranges: bool,
-    /// Whether a value is part of a shared record.
+    /// Whether a value is a `StoredValue::Shared`, to which the commit may link instead of copying it.
     pub(crate) has_shared: bool,
-    /// Whether an operation or condition reads the current state.
+    /// Whether an operation or condition reads the current state of the store. A delete does, because only a
+    /// live key gets a tombstone.
     pub(crate) reads_state: bool,
 }
 
