@@ -3,11 +3,15 @@
 //! The *size* of a store is the sum of the sizes of its live entries (`state/size.rs`). The group leader
 //! evaluates each batch to a *plan*, the list of entries to write, and calls `admit_plan` with it:
 //!
-//! 1. A *budget* holds the bytes that commits may add without a measurement, at most a sixty-fourth of the
-//!    bound. A commit within the budget is admitted at once.
+//! 1. A *budget* holds the bytes that commits may add without a measurement. That is at most one *step*: a
+//!    sixty-fourth of the bound, or 1 MiB if that is less. A commit within the budget is admitted at once.
 //! 2. Otherwise the leader measures the store, and compares the growth by the commit with the free bytes.
 //! 3. A commit that does not fit gets a `Refusal`. If it may fit later, the refusal has a `Shortfall`. The
 //!    leader then writes the earlier commits of the group, or calls `evict`, and evaluates the batch again.
+//!
+//! A measurement sees only published commits. The budget therefore also counts the *pending* bytes, which the
+//! earlier commits of the group add. That count is an upper estimate, so only the *first* commit of a group
+//! gets an exact verdict.
 //!
 //! The entries of the *protected* namespaces are never evicted, and may take only a share of the bound. A few
 //! of them are *exempt*: they are never refused, because a full store needs them to get room again. With the
@@ -49,7 +53,8 @@ pub(in crate::write) struct Shortfall {
     /// The bytes to evict. Zero if only the earlier commits of the group must be written.
     bytes: u64,
     /// The keys that an eviction must spare, by their hashes in the index. Each has the bytes that its entry
-    /// will take, beyond those that the protected entries count already.
+    /// will take after the commit. `shortfall_of` adds their sum to the size of the protected entries, so a
+    /// protected key has only its growth here.
     spared: BTreeMap<u64, u64>,
 }
 
@@ -68,7 +73,7 @@ pub(in crate::write) struct Candidate<'c> {
     pub(in crate::write) plan: &'c Plan<'c>,
     /// The published state, without the earlier commits of the group.
     pub(in crate::write) view: View,
-    /// Whether no commit of its group comes before it.
+    /// Whether no commit with a sequence comes before it in its group.
     pub(in crate::write) is_first: bool,
 }
 
@@ -106,6 +111,7 @@ impl StoreState {
         candidate: Candidate<'_>,
         may_evict: bool,
     ) -> Result<(), Refusal> {
+        // A replica neither refuses nor evicts.
         if !self.size.is_checked {
             return Ok(());
         }
@@ -157,7 +163,8 @@ impl StoreState {
     }
 
     /// Takes the bytes of the commit from the budget. If the budget is used up, measures the store again, and
-    /// fails unless the commit fits.
+    /// fails unless the commit fits. `overhead` matters only for such a measurement; the budget keeps the
+    /// overhead of the last one.
     fn check_size(&self, candidate: Candidate<'_>, overhead: Overhead) -> Result<(), Refusal> {
         let mut budget = self.size.budget();
         if candidate.is_first {
@@ -207,7 +214,7 @@ impl StoreState {
         if needed > free {
             let shortfall = if is_first {
                 // An evicted entry takes its overhead along, so the excess is scaled down to a size without
-                // overhead.
+                // overhead. If a fifth of `size` is overhead, an excess of 100 bytes needs an eviction of 80.
                 let excess = size + needed - bound.bytes();
                 let scaled =
                     (u128::from(excess) * u128::from(size_without_overhead)).div_ceil(size.max(1).into());
@@ -270,6 +277,7 @@ impl StoreState {
         let spared = self.spared_keys(candidate);
         // A commit that can never fit must not empty the store.
         let staying_bytes = self.protected_bytes() + spared.values().sum::<u64>();
+        // Keys with an etcd lease stay too, so the other evictable entries must cover the excess.
         let can_fit =
             staying_bytes <= bound.bytes() && self.leases_leave(excess, |hash| spared.contains_key(&hash));
         // The eviction frees one step more than needed, so that the next commits need none.
@@ -306,8 +314,8 @@ impl StoreState {
 }
 
 impl Committer {
-    /// Evicts the oldest entries for a shortfall, in one or more jobs that it passes to `commit`. Returns
-    /// whether it has deleted any entry.
+    /// Evicts the oldest entries for a shortfall, in one or more jobs. `commit` must run a job at once, and
+    /// return its result. Returns whether any entry was deleted, which need not be enough.
     #[cold]
     pub(in crate::write) fn evict(
         &self,
