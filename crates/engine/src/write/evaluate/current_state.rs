@@ -11,6 +11,15 @@
 //! A `key` parameter is the key as the user gave it, in the keyspace of the current operation. A *subject*
 //! names an entry in the whole store: by its key or by a hash alone, together with its namespace.
 //!
+//! Four methods read a value:
+//!
+//! | method | serves | counts a value from the index towards `limit_reads` |
+//! | --- | --- | --- |
+//! | `value_is` | a condition | no; it reads a stored value only if the lengths match |
+//! | `previous` | the previous values in the outcome | yes |
+//! | `with_bytes` | an increment, and values in the overlay | yes |
+//! | `value_to_move` | a rename or a new deadline | yes |
+//!
 //! Invariant: if compaction moves an entry between the two steps, the read finds the entry at its new
 //! address.
 
@@ -41,7 +50,7 @@ pub(super) struct LiveEntry<'g> {
     pub(super) at: EntryLocation<'g>,
     pub(super) deadline: Option<Timestamp>,
     /// The number of the change that wrote the entry, counted over the whole group. `None` if the entry is
-    /// older than the group.
+    /// older than the group. `find_merged` uses it to tell the newer of two entries.
     pub(super) position_in_group: Option<usize>,
 }
 
@@ -70,6 +79,8 @@ pub(super) fn condition_error(key: &[u8], expect: &Expect) -> Error {
 impl<'g> Evaluation<'g> {
     /// Whether `key` is in the expected state.
     pub(super) fn condition_holds(&self, key: &[u8], expect: &Expect) -> Result<bool> {
+        // This is `find_key`, unless the batch *merges hashes*. Then a newer entry under the hash of the key
+        // alone takes the place of the key's entry.
         let found = self.find_merged(key);
         // An unreadable entry may be a tombstone or belong to another key, so it cannot decide the condition.
         // Reading the entry returns the error that describes the damage.

@@ -7,6 +7,15 @@
 //! - A large range gets one *range tombstone*, which hides all its keys. The commit also writes a compact
 //!   list of these keys, for the batch log and for watches.
 //!
+//! A transaction and a condition have these checks:
+//!
+//! | method | asks |
+//! | --- | --- |
+//! | `range_holds` | Has a range the given number of keys, none newer than a sequence? It needs no snapshot. |
+//! | `is_unchanged` | Has no commit written what a transaction read, since its snapshot? |
+//! | `has_expired` | Has a key that it read expired since? An expiry is no commit. |
+//! | `has_expired_since` | The same for one range. It also serves the deletes of a transaction. |
+//!
 //! The group leader evaluates several commits, a *group*, before it publishes any of them. So the methods
 //! here combine two sources: the index has the *published* entries, and the *overlay* has the changes of the
 //! group so far. Both hold *full keys*, which begin with the number of their namespace, if any.
@@ -36,7 +45,8 @@ pub(crate) struct RangeDelete {
     pub(crate) key: RangeKey,
     /// The encoded list of the deleted keys.
     pub(super) keys: Vec<u8>,
-    /// The changes to the index's counts of keys and bytes.
+    /// The changes to the index's counts of keys and bytes. The group leader takes them out of the cell when
+    /// it publishes the commit, through a shared reference to the plan.
     pub(crate) losses: RefCell<DeletedTotals>,
 }
 
@@ -78,13 +88,18 @@ impl<'g> Evaluation<'g> {
 
         // Many small ranges can fill a commit. The keys under a range tombstone take no entries in it.
         let overflows_commit = plan.items.len() + found.keys.len() > self.entries_max;
+        // `usize::MAX` means that no tombstone is allowed. Without one, the caller refuses a commit that
+        // overflows.
         let tombstone_avoids_overflow = overflows_commit && threshold < usize::MAX && !self.has_older_rules();
         if found.keys.len() >= threshold || tombstone_avoids_overflow {
+            // The scan has stopped early, so `found` may lack keys. The tombstone needs a scan of its own.
             drop(found);
             return self.delete_with_range_tombstone(plan, span);
         }
 
         let FoundKeys { mut keys, size } = found;
+        // A published key that the group has put again is now listed twice. Its second delete finds it
+        // deleted, and adds nothing.
         keys.extend(self.puts_between(&span));
         plan.undo_bytes += log_bytes(keys.len() as u64, size);
         for key in keys {
@@ -105,6 +120,7 @@ impl<'g> Evaluation<'g> {
     /// `keys_max` keys, or at the first key that does not fit into the commit.
     fn find_keys_to_delete(&mut self, plan: &Plan<'g>, span: &KeySpan, keys_max: usize) -> Result<FoundKeys> {
         let has_older_rules = self.has_older_rules();
+        // `insert` returns the parts of `span` that no earlier range of this commit covers.
         let new_parts = self.ranges.get_or_insert_default().all.insert(span);
         let parts = if has_older_rules { std::slice::from_ref(span) } else { &new_parts };
         let mut keys: Vec<Bytes> = Vec::new();
@@ -333,6 +349,7 @@ impl<'g> Evaluation<'g> {
                 self.overlay.as_mut().is_some_and(|overlay| overlay.keys_between(&span).next().is_some());
             !is_written_by_group && index.is_unchanged_between(space, span.bounds(), snapshot_view)
         };
+        // A planted bug is a deliberate fault for tests. In an ordinary build, `planted` is false.
         planted(Bug::PhantomMissed) || reads.ranges.iter().all(is_same_range)
     }
 }

@@ -5,8 +5,13 @@
 //! store. The evaluation calls [`Evaluation::stream_value`] for the put of a stream. It calls
 //! [`Evaluation::moved_value`] for a stored value that a rename or a new deadline writes again.
 //!
-//! Both methods also keep two counts of the plan. The limit on the length of a batch applies to `plan.bytes`
-//! minus `plan.stream_bytes`.
+//! Both methods also keep two counts of the plan. `plan.bytes` gets the length of every value in the frame,
+//! when its item is added. `plan.stream_bytes` is the part that is copied from streams. The limit on the
+//! length of a batch applies to the difference, so these values are exempt from it.
+//!
+//! A stream is short up to 1 MiB (`SHORT_STREAM_BYTES_MAX`), and may be copied up to 32 MiB
+//! (`COPIED_STREAM_BYTES_MAX`). The options of a store can lower both lengths. The counting uses the
+//! constants, so that it is the same on all replicas.
 //!
 //! Invariant: on a replica, the choice between a copy and a file never changes whether a commit applies,
 //! because replicas may choose differently. Beside replicas of version 0.1.2 there is no choice: a file is
@@ -48,6 +53,7 @@ impl<'g> Evaluation<'g> {
         let is_short = file.length() <= SHORT_STREAM_BYTES_MAX;
         if is_short && self.is_replica() {
             // Another replica may hold this stream in memory, where it counts towards the limit of the batch.
+            // A copy below adds its length to both counts, so the stream counts once in either case.
             plan.bytes += file.length();
         }
 

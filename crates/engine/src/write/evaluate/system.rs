@@ -10,6 +10,10 @@
 //!
 //! A replica adds its own records through [`Evaluation::add_records`].
 //!
+//! A receipt has one of two kinds. `Receipt::Request` belongs to a request id that the caller has chosen.
+//! `Receipt::Slot` belongs to a job that another process of a shared store has sent, in a request of one or
+//! more jobs.
+//!
 //! Invariant: system entries are part of their commit. If the batch is refused or fails, none of its own
 //! system entries is written. A receipt and the records of a replica are then written alone.
 
@@ -38,6 +42,7 @@ impl<'g> Evaluation<'g> {
     pub(super) fn plan_system(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         let has_no_entries =
             batch.contents.system.is_empty() && plan.dropped.is_empty() && plan.ranges.is_empty();
+        // The receipt is added later. Its length is checked here, while the batch can still be refused.
         if has_no_entries && batch.receipt.is_none() { Ok(()) } else { self.add_system_entries(batch, plan) }
     }
 
@@ -160,6 +165,7 @@ impl<'g> Evaluation<'g> {
         planned: Result<()>,
     ) -> Result<()> {
         // If the last job of a request from another process writes nothing, a repeat can simply run it again.
+        // An earlier job needs its receipt, because a repeat would run it after its successors.
         if matches!(receipt, Receipt::Slot { is_last: true, .. }) && !plan.is_written() {
             return planned;
         }
