@@ -155,7 +155,8 @@ impl FileWriter {
         Ok(writer)
     }
 
-    /// Creates a spool. Its name is removed at once, so the file ends with its descriptor.
+    /// Creates a spool. Its name is removed at once, so the file ends with its descriptor. The value begins
+    /// at the usual offset, behind the unwritten place of the header.
     pub(super) fn spool(state: &StoreState) -> Result<Self> {
         let nonce = new_nonce(&state.environment, &state.dir)?;
         let path = state.dir.join(format!("{}{:032x}", names::SPOOL, u128::from_le_bytes(nonce)));
@@ -165,6 +166,7 @@ impl FileWriter {
         Ok(writer)
     }
 
+    /// Creates the empty file, with a writer that has no owner and never waits for space. `create` adds both.
     fn new(state: &StoreState, path: PathBuf, id: SegmentId, nonce: Nonce) -> Result<Self> {
         let disk = Arc::clone(&state.environment.disk);
         Ok(Self {
@@ -199,6 +201,7 @@ impl FileWriter {
             let room_in_chunk = CHUNK_SIZE - self.chunk_bytes;
             let (piece, later_bytes) = bytes.split_at(bytes.len().min(room_in_chunk));
             if self.written.is_multiple_of(SPACE_CHECK_BYTES) {
+                // This never fails. If no space comes, the write below or `finish` reports the full disk.
                 self.space_wait.until_fits(SPACE_CHECK_BYTES + self.output.buffered_bytes());
             }
             let start = self.output.end();
@@ -280,7 +283,8 @@ impl FileWriter {
 pub(crate) struct StreamFile {
     /// The record with which the catalog would list the file.
     pub(crate) record: SegmentRecord,
-    /// Whether a commit has made the file for a value that it renames, or gives a new deadline.
+    /// Whether a commit has made the file for a value that it renames, or gives a new deadline. Later
+    /// operations of its group may read such a value, but not a stream that the group itself puts.
     pub(crate) is_moved_value: bool,
     /// The descriptor of a spool, which has no name to open. Any other file is opened for each use.
     spool: Option<Box<dyn File>>,
@@ -289,7 +293,8 @@ pub(crate) struct StreamFile {
     owner: Option<Owner>,
     /// Whether the file and its name are synced.
     is_durable: AtomicBool,
-    /// Keeps compaction from removing the segment while another commit may still put it.
+    /// Keeps compaction from removing the segment while another commit may still put it. The segment holds a
+    /// weak reference to this empty value, and so can tell whether the `StreamFile` still lives.
     lease: Arc<()>,
 }
 
