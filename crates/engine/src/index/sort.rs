@@ -125,7 +125,8 @@ impl<T: Item> Sorter<T> {
         batches.push(start..records.len());
         // Larger batches take more memory here, and more batches take more memory in the merge, which holds
         // about two steps of each. Both take about the same if a batch grows with this square root of the
-        // total.
+        // total. After 1 GiB, for example, a batch has 11 MiB, and about 180 batches of two 32-KiB steps take
+        // 11 MiB too.
         self.sorted_bytes += self.unsorted.bytes();
         self.batch_bytes = self.sorted_bytes.saturating_mul(4 * STEP_BYTES).isqrt().max(FIRST_BATCH_BYTES);
         self.unsorted.items.clear();
@@ -232,7 +233,7 @@ impl<T: Item> Sorted<T> {
 
     /// Merges like [`Self::merge`], for a caller that must read the entry of each item from the log.
     /// `request` prefetches an entry, and `read` gets the result of `request` a few items later. No key may
-    /// be longer than [`KEY_BYTES`].
+    /// be longer than [`KEY_BYTES`], because only such keys are sure to be copied.
     pub(crate) fn merge_ahead<R, E>(
         &self,
         mut request: impl FnMut(&[u8], T) -> R,
@@ -304,6 +305,7 @@ impl<'r> Reader<'r> {
     /// Requests another step of the batch from the disk, if less than one requested step is still unread.
     #[inline]
     fn request_next_step(&mut self) {
+        // Both slices reach to the end of the batch, so their difference is requested and still unread.
         if self.unread.len() < self.unrequested.len() + STEP_BYTES {
             let (step, later) = self.unrequested.split_at(STEP_BYTES.min(self.unrequested.len()));
             will_read_now(step);

@@ -10,6 +10,10 @@
 //! merge to each ordered index, and tells that index how many records are dead. The number comes from the
 //! count of live keys, so it is known only for a *group* of two spaces.
 //!
+//! A merge cannot always remove all dead records. The rest are *stuck*, and do not count towards the next
+//! merge. If 1,000 records are dead and a merge removes 700, then 300 are stuck. When 350 are dead later, the
+//! round reports only 50. After a second without a write, the stuck records count again.
+//!
 //! Invariants: a mutation holds `writer`, and updates the ordered index before the hash index. The oldest
 //! snapshot never moves back.
 //!
@@ -212,7 +216,7 @@ impl<E: Entries> Index<E> {
 
     /// Forgets the *gaps* of a space, the cached ranges of dead keys that scans jump over. A merge has just
     /// removed those keys from the current runs. The gaps stay while the space has a range tombstone, because
-    /// the keys under it remain in the runs until its sweep.
+    /// the keys under it remain in the runs until its *sweep* removes them (`sweep_deleted.rs`).
     fn forget_gaps_after_merge(&self, space: Space, oldest_snapshot: &View) {
         let range_deletes = self.range_tombstones();
         if range_deletes.iter().all(|tombstone| tombstone.span.space != space) {
@@ -419,7 +423,8 @@ impl<E: Entries> Index<E> {
         self.entries.show(address, |entry| Version::of(address, entry))
     }
 
-    /// Records the last commit before an open, so that a watch reports later expiries after it.
+    /// Records the last commit before an open, so that a watch reports later expiries after it. The empty
+    /// deltas change no count, and only pass the sequence to the live keys.
     pub(crate) fn resume_after(&self, commit: Sequence) {
         self.apply_deltas(commit, Deltas::default());
     }

@@ -5,6 +5,8 @@
 //! index, and removes them from the hash index, a slice at a time. It reports each removed version as
 //! *dropped*, so that compaction can free its space.
 //!
+//! `Index::sweep` sweeps a namespace, and `Index::sweep_ranges` takes steps 2 to 4 below.
+//!
 //! A range tombstone passes through these states:
 //!
 //! 1. It enters the list of the index before its commit is published. Its keys leave the count of live keys.
@@ -12,6 +14,14 @@
 //!    marked as *swept*.
 //! 3. A rewrite of the sorted runs removes the hidden versions from the ordered index.
 //! 4. The tombstone leaves the list.
+//!
+//! Step 1 has three forms, which differ in how the count of live keys learns of the deleted keys:
+//!
+//! | the tombstone comes from | function | the deleted keys are |
+//! | --- | --- | --- |
+//! | a commit of this writer | `delete_range` | passed in, and subtracted by the next `apply` |
+//! | a replay of the log | `recall_range` | found by a scan, and subtracted at once |
+//! | a checkpoint | `restore_ranges` | missing from its count already |
 //!
 //! Invariant: a namespace is swept only when every view includes the commit that dropped it, so no caller
 //! uses its keys. The sweep removes the newest version of each key, and the garbage queue frees the others.
@@ -102,7 +112,8 @@ impl<E: Entries> Index<E> {
             let was_removed = self.forget(hash, newest.address);
             if was_removed {
                 dropped(&newest.extent());
-                // A key in a deleted range has already left the count.
+                // A key in a deleted range has already left the count. Any other key leaves it now: `replace`
+                // takes the old version, and `None` for no new one.
                 let counted = if ranges.hides_from_any(space, key, &newest) { None } else { Some(newest) };
                 deltas.replace(keyspace, hash, counted, None);
             }
@@ -197,6 +208,7 @@ impl<E: Entries> Index<E> {
         let are_all_rewritten =
             self.ordered(space).rewrite(&self.keys_of(space), &self.merge_filter_of(space));
         // A damaged run is never rewritten. It keeps its hidden versions, so the tombstones must stay too.
+        // They are marked as swept, so later calls of `sweep_ranges` pass them over.
         if !are_all_rewritten {
             return BTreeSet::new();
         }

@@ -9,6 +9,13 @@
 //! - The newest version that the oldest snapshot includes stays if it is live there.
 //! - Older versions go, because that version hides them from every view.
 //!
+//! Three cases add to this rule:
+//!
+//! - A version goes, with all older ones, if a *swept* range tombstone hides it. The versions under such a
+//!   tombstone have already left the hash index.
+//! - A damaged version stays and hides nothing, because it may belong to another key.
+//! - System entries have no history. Only the newest one counts, whatever the oldest snapshot is.
+//!
 //! Invariant: a key has every version that a view at or after the oldest snapshot can distinguish from
 //! absence, newest first. A key without a readable version appears as `""`, and no page resumes after it.
 
@@ -150,7 +157,8 @@ impl<E: Entries> Index<E> {
         addresses: &[Address],
         kept: &mut Vec<Version>,
     ) {
-        // Most keys have a single version, which the fast reader can supply.
+        // Most keys have a single version. `reader` supplies it if the entry is a tombstone, or a value in
+        // one piece under a user's key. No older version follows, so the result of `apply` does not matter.
         if let [address] = *addresses
             && let Some(entry) = reader.plain(address)
         {
