@@ -5,10 +5,14 @@
 //! segment, and as an upper bound in a compacted segment. So a scan reads an entry only if that bound is not
 //! enough, or if the key is so long that the record has only its beginning.
 //!
-//! Both scans use [`Index::decide_keys`], and differ in the callback that judges a version.
+//! `Index::scan_keys` lists the live keys, and `Index::is_unchanged_between` looks for a later write.
+//! Both use [`Index::decide_keys`], and differ in the callback that judges a version. Besides the versions,
+//! both consult the *range tombstones*, which delete all earlier versions in a range of keys.
 //!
-//! Invariants: they find the same keys as [`Index::scan`], and also the short keys of damaged entries. The
-//! check of a range misses no version that is newer than the view.
+//! Invariants:
+//! - `scan_keys` finds the same keys as [`Index::scan`]. It also finds the key of a damaged entry if the
+//!   record is enough, because it then never reads that entry.
+//! - The check of a range misses no version that is newer than the view.
 
 use std::ops::ControlFlow;
 
@@ -80,8 +84,16 @@ impl<E: Entries> Index<E> {
         is_unchanged
     }
 
-    /// Passes the versions of each key to `decide`, newest first, until it *decides* the key. Every answer
-    /// does that except [`Visited::TooNew`] and `None`. With `None`, `decide` ignores a version.
+    /// Passes the versions of each key to `decide`, newest first, until it *decides* the key. `decide` gets
+    /// the record as a `Row`, and the entry that was built from the record or read from the log.
+    ///
+    /// | answer | what `decide` gets next |
+    /// | --- | --- |
+    /// | `None`: ignore this version | the next older version |
+    /// | `TooNew` | an older version; the walk may skip others that are too new |
+    /// | `Continue`: the key is decided | the next key |
+    /// | `Dead`: the key is decided, and may become part of a gap | the next key |
+    /// | `Stop` | nothing |
     fn decide_keys(
         &self,
         scan: RecordScan,
@@ -163,6 +175,7 @@ impl<E: Entries, L: LogReader, D: FnMut(&Row, &Entry<'_>) -> Option<Visited>> Vi
             return Visited::Older;
         }
         self.is_decided = false;
+        // A reader may miss the entries that were written or moved after its creation.
         if !self.reader.is_current() {
             self.reader.renew();
         }
