@@ -9,13 +9,17 @@
 //! still fits the segments on disk. It is then *pending* until [`CatalogFile::commit`] writes it.
 //! [`CatalogFile::update`] writes other changes meanwhile, without the pending compactions.
 //!
+//! A reader in another process may *pin* a segment, so that its file outlives its entry in the catalog.
+//! `CatalogFile::discard` respects such pins. That reader writes no catalog, and takes over the writer's
+//! with `CatalogFile::follow`.
+//!
 //! Invariants:
-//! - When an update returns, both copies are durable. So the caller may use files that it has added and
+//! - When an update succeeds, both copies are durable. So the caller may use files that it has added and
 //!   remove files that it has dropped.
 //! - The catalog in memory is newer than the catalog on disk only by the pending compactions. Until their
 //!   commit, every generation lists their inputs and omits their outputs.
 //!
-//! Lock order: the catalog, then the pending compactions.
+//! Lock order: the catalog, then the pending compactions, then the summary.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -301,7 +305,8 @@ impl CatalogFile {
 }
 
 /// Replaces both copies by `catalog`. Fails with [`WriteFailure::Refused`] only while both copies are
-/// untouched.
+/// untouched, so the store may go on. After a later failure, either copy may be old or new, and the store
+/// must stop writing.
 pub(crate) fn replace(
     disk: &dyn Disk,
     dir: &Path,

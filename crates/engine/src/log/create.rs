@@ -218,6 +218,8 @@ fn new_identity(environment: &Environment, dir: &Path, plan: Plan) -> Result<Ide
     for bytes in &mut random {
         environment.random.fill(bytes).map_err(|e| Error::io("generate an identity for", dir, &e))?;
     }
+    // Each segment repeats the id of its store. The incarnation is a second id, which changes when a copy
+    // becomes an independent store. The hash index mixes the secret into its hashes.
     let [store_id, incarnation, secret] = random;
     Ok(Identity {
         alignment: plan.alignment,
@@ -359,8 +361,8 @@ pub(crate) fn grow(file: &dyn File, capacity: u64, end: u64, longest: u64) -> st
     }
 }
 
-/// Creates the durable file of a log or compacted segment. If the disk has too little free space, tries half
-/// the length, and so on. Leaves nothing behind if it fails.
+/// Creates the durable file of a log or compacted segment. If the disk has too little free space, halves
+/// `lengths.first` and tries again, down to `lengths.least`. Leaves nothing behind if it fails.
 pub(crate) fn create_segment(
     environment: &Environment,
     dir: &Path,

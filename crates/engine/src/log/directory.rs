@@ -1,6 +1,8 @@
 //! The directory of a store. Opens, checks and copies of a store begin with these functions:
 //!
 //! - [`inspect`] says what is at a path. The file `identity` makes a directory a store.
+//! - `inspect_for` can expect a *record log* instead: the Raft log of a node, which also has an identity.
+//! - `inspect_damaged` falls back on the copy of the identity in the catalog.
 //! - [`take_lock`] locks the store against other processes and handles.
 //! - [`hold`] keeps the directory open, so that a rename cannot redirect the store's writes.
 //! - [`free_parent`] checks the target of a restore or a repair.
@@ -178,7 +180,8 @@ pub(super) struct StoreLock {
 
 impl Lock for StoreLock {}
 
-/// Takes the lock of a store.
+/// Takes the lock of a store: exclusively for a writer, and shared for a reader. It never waits, and fails
+/// with `ErrorKind::Locked` if another holder is in the way.
 ///
 /// Some programs that copy a store skip the empty lock file, and administrators remove it as stale. So the
 /// directory itself is locked too. The lock file excludes older versions of Pentad, which refuse a store

@@ -8,7 +8,15 @@
 //! A *key revision* is the commit that created a key, and the count of its versions since. The first version
 //! of a key omits its key revision, because the header of its frame implies it.
 //!
-//! Invariant: every result comes from a header that passed its checksum.
+//! | function | returns | requires to be intact |
+//! | --- | --- | --- |
+//! | `frame_of` | the header, and the offsets of all entries | all keys of the frame |
+//! | `sequence_at` | the commit of an entry, even a moved one | its key, and the header unless it was moved |
+//! | `sequence_around` | the commit of the frame; none for moved entries | the header of the frame |
+//! | `implied_revision` | the key revision that an entry omits | the headers that it passes |
+//!
+//! Invariant: every result comes from a header that passed its checksum, or from the verified head of a moved
+//! entry.
 
 use std::io;
 

@@ -17,8 +17,13 @@
 //! A caller first calls [`FrameReader::verify`], and then [`FrameReader::entries`] or [`FrameReader::number`]
 //! for the contents. After damage, [`FrameReader::find_header`] finds the next frame.
 //!
-//! Invariant: a visitor sees an entry only after its frame was verified. Every length is compared with the
-//! end of the segment before it is used for a read or an allocation.
+//! Other bodies are one number, nothing, or a *dictionary* for the compressed values of a compacted segment.
+//! `verify` does not check the bytes of a dictionary; the submodule `dictionary` does. If only a header is
+//! damaged, `FrameReader::verify_without_header` may reconstruct it from the frames around it.
+//!
+//! Invariants: the visitor of `entries` sees an entry only after its frame was verified. Only `verify_keys`
+//! passes on offsets before that. Every length is compared with the end of the segment before it is used for
+//! a read or an allocation.
 
 mod dictionary;
 
@@ -205,7 +210,7 @@ impl<S: Source> FrameReader<S> {
     }
 
     /// Verifies the keys of the frame at `offset`, and meanwhile passes the offset of each entry to
-    /// `note_start`.
+    /// `note_start`. The caller must not trust these offsets unless the frame turns out to be valid.
     pub(crate) fn verify_keys(
         &mut self,
         offset: u64,
@@ -239,7 +244,7 @@ impl<S: Source> FrameReader<S> {
         };
 
         // No surviving checksum covers the kind and the sequence, so they are inferred, and compared with
-        // `next`.
+        // `next`. Frames of moved entries occur only in compacted segments, which have no commits.
         let (kind, sequence) = if next.kind == FrameKind::Moved {
             (FrameKind::Moved, Sequence(0))
         } else if are_all_system {
@@ -366,8 +371,8 @@ impl<S: Source> FrameReader<S> {
     ) -> io::Result<Option<(Layout, u32)>> {
         let alignment = self.alignment;
         let fixed = self.source.slice(at, Plain::BYTES.min(limit - at))?;
-        // Nearly every entry is plain: a tombstone, or a value in one piece, under a user's key. `Plain`
-        // decodes such an entry faster than `EntryHead` does.
+        // Many entries have no flag at all, such as the first version of a key. `Plain` decodes such an entry
+        // from its fixed part alone, faster than `EntryHead` does.
         let (layout, checksum) = if let Some(plain) = Plain::decode_first(fixed, at, alignment) {
             (plain.layout(at), plain.checksum)
         } else {

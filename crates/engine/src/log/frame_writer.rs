@@ -15,6 +15,17 @@
 //! without the values. Each value has its own checksum in its head. So the checksummed bytes are many short
 //! parts of the buffer. The writer queues these parts, and hashes many of them in one call.
 //!
+//! This frame has an entry with a short value, and an entry with a long one. Dots stand for padding:
+//!
+//! ```text
+//! in the segment   | header | head . | short | . head . | long value | . |
+//! in the buffer    | header | head . | short | . head . |            | . |
+//! queued parts              |--------|       |----------|            |---|
+//! ```
+//!
+//! So an *offset* in the segment and an *index* in the buffer differ by the start of the first frame, and by
+//! the long values before them.
+//!
 //! Invariant: an entry never takes more than [`FrameEntry::bytes_max`], so the space that the caller reserved
 //! suffices.
 
@@ -146,7 +157,8 @@ impl<'a> FrameWriter<'a> {
         }
     }
 
-    /// Allocates the buffer of a large group at once. `bytes` may include long values, which need none.
+    /// Allocates the buffer at once if the group has very many entries, and otherwise does nothing. `bytes`
+    /// may be too many, because it may count long values, which take no space in the buffer.
     pub(crate) fn reserve(&mut self, entries: usize, bytes: u64) {
         const LARGE_ENTRIES: usize = 1 << 17;
         if entries >= LARGE_ENTRIES {
@@ -330,6 +342,7 @@ impl<'a> FrameWriter<'a> {
         let Layout { payload: value_start, payload_length, end, .. } =
             Layout::new(start, self.position(), length, is_chunked, self.alignment);
         self.pad_to(value_start);
+        // Without a value, the current part of the checksum simply goes on into the next entry.
         if !bytes.is_empty() {
             self.queue_for_checksum(hasher);
             self.append_value(bytes);
@@ -340,7 +353,7 @@ impl<'a> FrameWriter<'a> {
         EntryPosition { start, end, linked_bytes: 0 }
     }
 
-    /// Appends an entry with a short value.
+    /// The fast path of `Self::append`. It must produce the same bytes as `Self::any_entry` would.
     #[cfg_attr(optimized, inline(always))]
     fn plain_entry(
         &mut self,

@@ -9,6 +9,17 @@
 //! The *members* of a shared store are the processes that may write. One of them, the *leader*, writes for
 //! all. The *epoch* is a number that grows at each open for writing.
 //!
+//! A writer that opens the store raises its flags in this order:
+//!
+//! 1. `Exclusive` or `Leader`, when it has the lock.
+//! 2. `Changing` and `Recovering`, before recovery changes a file.
+//! 3. `Publishing` and `Epoch`, when it has filled the head. It then lowers `Recovering`.
+//!
+//! Two kinds of readers cannot rely on a map of the head. One has found no head. The other has a map that may
+//! become *stale*: overlayfs copies a file when a writer opens it, and earlier maps keep the old file. Such a
+//! reader raises `Polling`, looks at the file itself, and trusts the answer for one [`LEASE`]. A new writer
+//! that sees this flag waits until the lease has ended.
+//!
 //! Neither signal is durable, and neither decides where a recovered log ends. `docs/internals/processes.md`
 //! has the protocol.
 //!
@@ -153,7 +164,8 @@ pub(crate) enum Flag {
     /// The process reads the active segment to the end of its file, or its map may become stale. So no byte
     /// of that file may change.
     Scanning,
-    /// The process has found no writer without the help of a map, and relies on that for one [`LEASE`].
+    /// The process has no map of the head that it can trust. When it finds no writer, it relies on that for
+    /// one `LEASE`.
     Polling,
     /// The process has raised `Changing`, and has not published yet. Older versions lack this flag and
     /// `Epoch`.
@@ -248,8 +260,8 @@ impl Flags {
         self.checked(self.directory.raise_all(first_byte..end_byte))
     }
 
-    /// Whether the writer of this epoch leads the store. After `false`, another writer may lead it; only the
-    /// lock of the store shows that.
+    /// Whether another holder is the writer of this epoch, and leads the store. After `false`, another writer
+    /// may lead it; only the lock of the store shows that.
     pub(crate) fn has_leader(&self, epoch: u64) -> Result<bool> {
         Ok(self.is_raised(Flag::Leader)? && self.is_raised(Flag::Epoch(epoch))?)
     }

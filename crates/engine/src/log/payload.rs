@@ -8,9 +8,16 @@
 //! - [`PayloadRef`] serves the general path. It keeps its segment alive, reads any payload, and explains
 //!   damage.
 //!
-//! A payload over 1 MiB, and any payload in a stream segment, is *chunked*: a table after it has a checksum
-//! for each 64 KiB. So a reader can verify and return one chunk at a time. Other payloads are verified as a
-//! whole.
+//! The general path finds a payload in one of three places:
+//!
+//! | place | *chunked* |
+//! | --- | --- |
+//! | in its entry | if it is over 1 MiB |
+//! | in a *stream segment*, a file with this one value | always |
+//! | in a *linked segment*, which the store shares with a record log | never |
+//!
+//! A chunked payload has a table after it, with a checksum for each 64 KiB. So a reader can verify and return
+//! one chunk at a time. Other payloads are verified as a whole.
 //!
 //! A segment remembers its verified parts in a bitmap, so that by default only the first read computes a
 //! checksum. A *part* is a chunk, or an entry from its start to the end of its payload.
@@ -70,8 +77,8 @@ pub(crate) struct PayloadRef {
     /// The key or the hash of the entry, for messages.
     pub(crate) name: Vec<u8>,
     pub(crate) key_hash: u64,
-    /// Set once this reader has verified `checksum`: against the table of a chunked payload, or against the
-    /// bytes of a payload over 1 MiB that has no table.
+    /// Set once this reader has verified `checksum`: against the table of a chunked payload, or, in spite of
+    /// the name, against the bytes of a linked payload over 1 MiB, which has no table.
     pub(crate) table_verified: OnceLock<()>,
     pub(crate) form: Encoding,
 }

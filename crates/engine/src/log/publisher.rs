@@ -6,12 +6,17 @@
 //! 1. [`WriterLock::take`] locks the store. Its flag says whether it is the only writer, or the *leader* of a
 //!    shared store, which writes for the other *members*.
 //! 2. After recovery, [`Publisher::start`] fills the head, and raises the flag that makes the head valid.
-//! 3. After each group of commits, [`LogWriter::publish`] stores the new end of the log in the head.
+//! 3. Before it writes a group of commits, `LogWriter::announce_group` keeps waiting readers awake.
+//! 4. After each group, [`LogWriter::publish`] stores the new end of the log in the head.
 //!
 //! A reader *pins* a segment with a flag while it may open that file. If such a segment leaves the catalog,
 //! the [`Publisher`] postpones the removal of its file.
 //!
-//! Invariants: the writer never waits for a reader. A frame is in the head before its commit is acknowledged.
+//! A reader that cannot trust a map of the head *polls*: it looks for a writer, and relies on finding none
+//! for one `LEASE`. If the flags show such a reader, step 2 sleeps until its lease has ended.
+//!
+//! Invariants: after its open, the writer never waits for a reader. A frame is in the head before its commit
+//! is acknowledged.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,8 +36,8 @@ use crate::format::names;
 use crate::numbers::SegmentId;
 use crate::options::Options;
 
-/// A reader that opens a store may test the lock for a moment. A writer then tries this often, once in a
-/// millisecond.
+/// A reader that opens a store may test the lock for a moment. A writer then tries this many times, a
+/// millisecond apart.
 const LOCK_ATTEMPTS_MAX: u32 = 200;
 
 /// The lock of a writer, and its flags.
@@ -107,6 +112,7 @@ fn lock_beside_readers(disk: &dyn Disk, dir: &Path, flags: &Flags, is_shared: bo
         // attempt, so the first failure is retried without the flag.
         let may_be_reader = failed_attempts == 1 || flags.is_raised(Flag::Scanning)?;
         let has_attempts_left = failed_attempts < LOCK_ATTEMPTS_MAX;
+        // A leader keeps the lock for long, so waiting for it is pointless.
         let should_retry = may_be_reader && has_attempts_left && !flags.is_raised(Flag::Leader)?;
         if !should_retry {
             return Err(locked_error);

@@ -9,7 +9,14 @@
 //! | valid | is replayed | is *undecided*: it may exist only in the page cache |
 //! | invalid | is corruption | is a torn write, and the log ends before it |
 //!
-//! The [`policy`] decides whether corruption fails the open, or is skipped. [`recover`] takes these steps:
+//! Each piece of corruption is a *finding*, which goes to `policy.report`. Under the usual [`policy`] that
+//! call fails the open. Only an open that skips damage runs the code after it.
+//!
+//! Two inputs, both in `Checkpointed`, narrow the work. A checkpoint *covers* the frames up to some point,
+//! and these are not replayed. A reader without the lock brings the catalog that it has *observed*, and the
+//! last frame that a running writer has *published*; the replay then ends at that frame.
+//!
+//! [`recover`] takes these steps:
 //!
 //! 1. It loads the catalog. If both copies are lost, [`without_catalog`] does the rest.
 //! 2. [`listed`] goes through the segments of the catalog. The catalog records the end of each *sealed*
@@ -90,7 +97,7 @@ struct Files<'a> {
     map_bytes: u64,
 }
 
-/// The facts from the checkpoints of a store.
+/// What the caller knows before recovery: the facts from the checkpoints, and from the other processes.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpointed {
     /// The highest durable watermark in any valid checkpoint. It is true even if that checkpoint does not
@@ -411,6 +418,7 @@ fn replay_sealed(
             }
             FrameStatus::NoFrame => {
                 let next = frames.find_header(offset + UNIT).map_err(io)?;
+                // A normal open refuses a damaged header. An open that skips damage tries to reconstruct it.
                 let reconstructed = match &next {
                     Some(next) if policy.skips() => {
                         let before = (state.last_frame, state.last_sequence);
@@ -454,6 +462,9 @@ fn replay_sealed(
 
 /// Checks that a frame belongs in its segment, and has the next frame number and the next sequence. If so,
 /// adds it to `state` and returns `true`. Returns `false` if the policy skips the frame.
+///
+/// A skipped frame of the wrong kind or sequence still raises `state.last_frame`, so that its successor fits.
+/// A frame with the wrong number does not.
 fn advance_state(
     segment: &Segment,
     offset: u64,

@@ -1,14 +1,17 @@
 //! The reserve: a file whose blocks are kept for work that frees space. Without them, a full disk could not
 //! be emptied, because deletes and compaction write before they free anything.
 //!
-//! Writers come here before they allocate blocks. The *available* bytes are the free bytes plus the reserve.
+//! The contents of the file do not matter, and it may be missing or short. The *available* bytes are the free
+//! bytes plus the reserve. [`budget`] computes two sizes: the *full* size, which puts must always leave
+//! available, and the *wanted* size of the file, which is smaller while the disk has plenty of space.
 //!
 //! - New data must pass [`Reserve::admit`], which first refills the reserve to its wanted size. The reserve
 //!   is then *whole*. If that fails, or too few bytes are available, the put is refused.
 //! - Deletes, compaction, opens and closes pass their work to one of the `run` methods. If the disk refuses
 //!   the work, the method truncates the reserve file, runs the work again, and refills the reserve.
 //!
-//! The contents of the file do not matter, and it may be missing or short. [`budget`] computes its size.
+//! A *quota* is a limit that the free bytes do not show. If the disk refuses a put in spite of its free
+//! bytes, the store counts as full. `Reserve::replenish` then tests whether the quota was raised.
 //!
 //! Invariants:
 //! - A write that adds data gets new blocks only while the reserve is whole. So it never gets blocks that the
@@ -221,7 +224,7 @@ impl Reserve {
             && self.usage(self.bytes()).has_space_for(2 * SEGMENTS_LEFT * segment_bytes)
     }
 
-    /// Whether `bytes` fit on the disk beside the whole reserve. This takes no lock, and never syncs.
+    /// Whether `bytes` fit on the disk beside the full size of the reserve. Takes no lock, and never syncs.
     pub(crate) fn has_space_for(&self, bytes: u64) -> bool {
         self.usage(self.bytes()).has_space_for(bytes)
     }
@@ -300,11 +303,8 @@ impl Reserve {
         }
     }
 
-    /// Admits `bytes` of new data, after which their segment has `segment_bytes`.
-    ///
-    /// # Errors
-    ///
-    /// [`ErrorKind::DiskFull`] unless the reserve is whole, and the disk has space for it and for the data.
+    /// Admits `bytes` of new data, after which their segment has `segment_bytes`. Fails with `DiskFull`
+    /// unless the reserve is whole, and `bytes` are available beside its full size.
     pub(crate) fn admit(&self, bytes: u64, segment_bytes: u64) -> Result<(), Error> {
         let mut allocation = self.allocation();
         let (mut usage, is_short) = self.refill(&mut allocation);
@@ -339,7 +339,7 @@ impl Reserve {
         if purpose == WritePurpose::Ordinary {
             return self.admit(bytes, segment_bytes).is_ok();
         }
-        // Later puts could fill the new blocks too, so even a delete must leave the whole reserve here.
+        // Later puts could fill the new blocks too, so even a delete must leave the full size here.
         self.measure().has_space_for(bytes)
     }
 
