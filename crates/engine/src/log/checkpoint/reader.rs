@@ -12,8 +12,21 @@
 //! The table has no offsets of chunks. So this reader groups the chunks of a section into *spans*, keeps the
 //! offset of each span, and adds up the lengths within a span.
 //!
+//! The file is mapped twice. The read-only map serves all checksums and most reads. The *private* map is copy
+//! on write, so that an index can change its words in place without a change of the file.
+//!
+//! | method | returns | verifies |
+//! | --- | --- | --- |
+//! | `chunk` | one chunk | that chunk |
+//! | `bytes`, `tuples`, `halves` | a part of a section, as bytes or numbers | the chunks of that part |
+//! | `section` | a whole section | all its chunks, span by span |
+//! | `words` | a part of the private map | nothing until the caller asks |
+//!
+//! Callers name a section by its index in the table, and a chunk by its index in the section.
+//!
 //! Invariant: a chunk is verified each time that it is returned, because the file may go bad under its map.
-//! Readers of the private map verify their section first, or compare what they read with the original.
+//! `words` is the exception: its callers verify their section first, or compare what they read with the
+//! original.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -237,7 +250,7 @@ impl CheckpointFile {
         self.damage.get_or_init(|| Error::damaged(&self.path, offset, text));
     }
 
-    /// Whether a whole section is valid. Reads it in long requests.
+    /// Whether a whole section is valid. Reads it in long requests. The threads of `helpers` share the spans.
     pub(crate) fn verify(&self, section: usize, helpers: Helpers) -> bool {
         let spans = self.table.sections[section].chunks.chunks(SPAN_CHUNKS).zip(&self.spans[section]);
         let numbered_spans = Vec::from_iter(spans.enumerate());
