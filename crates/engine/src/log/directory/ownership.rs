@@ -1,8 +1,9 @@
 //! Admits only one writer where locks do not work, as in a folder that a host shares with a container.
 //!
 //! The last writer to open the store owns it. Each writer has a [`Fence`]: a check that runs around its
-//! writes, and fails once another writer has taken over. An open for writing calls [`take`] before it reads
-//! the log, and [`confirm`] before and after it makes the log writable.
+//! writes, and fails once another writer has taken over. A fence checks nothing until it is *armed* with one
+//! of the two tests below. An open for writing calls [`take`] before it reads the log, and [`confirm`] before
+//! and after it makes the log writable.
 //!
 //! The *token* in the file `writer` names the owner. The *takeover word* lies in `head`, the small file that
 //! all processes map.
@@ -11,6 +12,10 @@
 //! | --- | --- | --- |
 //! | not known to be local | writes its token, changes the word | reads the token past the page cache |
 //! | local | clears and removes the file `writer` | loads the takeover word from its map |
+//!
+//! The code calls the first kind of writer *remote*. A remote writer is stopped by any change of its token,
+//! and a local writer by a change of the word. A local writer has no token, so the file `writer` exists only
+//! if the last writer was remote.
 //!
 //! If the previous writer used another mount, the open waits for a write that is under way, and for cached
 //! attributes to expire. A writer that stalls for longer between its check and its write can still do harm.
@@ -30,7 +35,7 @@ use crate::log::head::{Head, Word};
 /// How long an open waits after it has taken over from another mount. FUSE and virtiofs cache names and
 /// lengths for a second.
 const TAKEOVER_WAIT: Duration = Duration::from_millis(1200);
-/// On a full disk, the reserve gives up this much space for the token.
+/// On a full disk, the *reserve*, a file of spare blocks, gives up this much space for the token.
 const TOKEN_SPACE_BYTES: u64 = 16 << 10;
 
 /// The contents of the file `writer`.
@@ -189,7 +194,12 @@ fn write_durably(file: &dyn File, bytes: &[u8], offset: u64) -> io::Result<()> {
     file.sync_whole()
 }
 
-/// Fails if another writer has come since [`take`]. With a head, this arms the fence on a local file system.
+/// Fails if another writer has come since [`take`].
+///
+/// `take` has armed the fence of a remote writer, so that fence decides. A local writer needs the map of the
+/// head for its fence, and gets that map only after the log is writable. So its first call passes no `head`
+/// and only looks for a token, and its second call also arms the fence. Without a head, that fence stays
+/// unarmed.
 pub(crate) fn confirm(disk: &dyn Disk, dir: &Path, fence: &Fence, head: Option<&Arc<Head>>) -> Result<()> {
     let refusal = |e| Error::io("open", dir, &e).with_kind(ErrorKind::Locked);
     if fence.is_armed() {
