@@ -15,6 +15,13 @@
 //!                  ^ durable_end      ^ end
 //! ```
 //!
+//! For example, frames 1 to 5 are valid, frame 6 is damaged, and the header of frame 7 is valid. If the
+//! highest watermark is 3, then frames 4 and 5 are undecided, and the torn bytes begin with frame 6. If frame
+//! 7 records the watermark 6, then frame 6 was durable, and its loss is corruption.
+//!
+//! Under `RecoveryPolicy::Skip`, the first pass goes on after damage, so the candidates may have holes and
+//! damaged keys. Only this policy returns from a report of corruption; the usual one fails the open.
+//!
 //! Invariant: a missing frame at or below the highest durable watermark is reported as corruption. Above that
 //! watermark, the log ends before the first incomplete frame.
 
@@ -69,7 +76,8 @@ pub(super) struct ActiveScan<'a> {
     pub(super) length: u64,
     /// The last sequence of the log, in case no frame shows it.
     pub(super) fallback_sequence: Sequence,
-    /// Frames from this number on are void, because a later segment has them. Usually [`NO_VOID_FRAMES`].
+    /// Frames from this number on are void, because an earlier recovery has copied them into a later segment.
+    /// Only a recovery without a catalog needs this; all others pass [`NO_VOID_FRAMES`].
     pub(super) void_from: FrameNumber,
     pub(super) identity: &'a Identity,
 }
@@ -253,6 +261,7 @@ pub(super) fn read_active(
             _ => bad_header(&segment, tail.end, state, durable_watermark),
         };
         policy.report(finding)?;
+        // The policy has skipped the lost frames, so the log counts as reaching the watermark.
         state.last_frame = durable_watermark;
         tail.durable.last_frame = durable_watermark;
     }
@@ -280,8 +289,8 @@ fn replay_candidates(
     let io = |e| Error::io("read", &segment.path, &e);
     for Candidate { offset, header, validity } in candidates {
         // Frames can be missing before this one only under `RecoveryPolicy::Skip`. Those up to the durable
-        // watermark were acknowledged, so their loss is a finding. A hole above the watermark ends the log
-        // below.
+        // watermark were acknowledged, so their loss is a finding. After a hole above the watermark, the
+        // `else` branch below ends the log.
         let last_lost = FrameNumber(header.number.0 - 1).min(state.durable_watermark);
         if tail.undecided.is_empty() && state.last_frame < last_lost {
             policy.report(bad_header(&segment, tail.end, state, last_lost))?;

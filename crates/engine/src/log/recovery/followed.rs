@@ -12,8 +12,8 @@
 //! The *undecided* frames are the valid frames at the end of the log that may not be durable. The indexes of
 //! readers refer to them, so a recovering writer makes them durable in their place.
 //!
-//! Invariants: a reader touches no byte after the published frame. While a store has readers, no valid frame
-//! moves or changes.
+//! Invariants: a replay of published frames touches no byte after the last of them. Only `find_last_frame`
+//! searches beyond, once the writer has ended. While a store has readers, no valid frame moves or changes.
 
 use std::ops::Range;
 use std::path::Path;
@@ -96,7 +96,8 @@ pub(crate) fn replay_next(
 }
 
 /// Replays the active segment of a running writer up to the frame `last`, which that writer has published.
-/// The result has no undecided frames, because this reader has nothing to decide.
+/// The result has no undecided frames, because this reader has nothing to decide. So its `durable_end` is the
+/// end of the published frames, even if the writer has not synced them.
 pub(super) fn read_published(
     segment: Arc<Segment>,
     scan: &ActiveScan<'_>,
@@ -142,7 +143,8 @@ pub(crate) fn find_last_frame(
 }
 
 /// An offset in a replayed segment before which all frames are durable. It may be lower than necessary,
-/// because only the frame starts that the segment remembers are tested.
+/// because only the frame starts that the segment remembers are tested. The new writer makes the bytes from
+/// there on durable with `settle_in_place`.
 pub(crate) fn durable_prefix(segment: &Segment, identity: &Identity, state: &LogState) -> Result<u64> {
     let map = segment.map()?;
     let mut frames = frames_of(segment, &map, segment.end(), identity);
@@ -183,6 +185,8 @@ pub(super) fn settle_in_place(
     replay: &mut dyn Replay,
 ) -> Result<()> {
     let Some(tail) = &mut recovered.active else { return Ok(()) };
+    // The offsets decide, and not the list `undecided`. A reader that takes over has replayed all frames
+    // already, so its list is empty although their bytes must still be written again.
     if tail.durable_end >= tail.end {
         return Ok(());
     }

@@ -15,6 +15,12 @@
 //! 4. Write a catalog that seals the old segment and lists a new one. After a clean close, the writer
 //!    continues in the old segment instead.
 //! 5. Only then remove files. On a full disk, the files that no durable catalog lists are removed earlier.
+//!
+//! `resume` sees two catalogs. `recovered.catalog` is the one that recovery has found, and still tells
+//! whether the last writer closed the log. `context.catalog` is the live one, which step 2 marks as not
+//! closed.
+//!
+//! Readers in other processes limit steps 1, 3 and 4: see `Readers`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -109,8 +115,8 @@ pub(crate) fn resume(
     super::unlisted::settle(&context, &recovered.unsynced, recovered.active.as_ref(), may_trim)?;
     record_epoch(&context, epoch)?;
     if context.reserve.disk_space().is_full {
-        // The output of an interrupted compaction has the blocks of the reserve, and the next steps need
-        // them.
+        // The *reserve* is a file of spare blocks for a full disk. The output of an interrupted compaction
+        // may have taken those blocks, and the next steps need them.
         remove_orphans(&context)?;
     }
 
@@ -125,7 +131,8 @@ pub(crate) fn resume(
         }
     }
 
-    // Step 4.
+    // Step 4. If frames are still undecided, `replace_segment` also does step 3: it copies them into the new
+    // segment before it writes the catalog.
     let may_continue = recovered.catalog.closed && !is_scanned;
     let state = recovered.state;
     let writer = match recovered.active {

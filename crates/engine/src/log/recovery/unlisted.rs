@@ -46,7 +46,7 @@ pub(crate) struct Unsynced {
 
 /// Adds the unlisted segments that continue the log to `recovered`, whose catalog then seals their
 /// predecessors. An unlisted segment that does not continue the log counts as a part of the torn write at its
-/// end.
+/// end. A segment without a valid first frame is ignored.
 pub(super) fn follow(
     files: &Files<'_>,
     unlisted: &[Unlisted],
@@ -68,6 +68,7 @@ pub(super) fn follow(
     let mut dropped_bytes = 0;
     for record in records_with_frames {
         let last_frame = tail.last_valid_frame(state);
+        // `base` is the offset in the whole log at which a segment begins.
         let continues =
             record.base == tail.segment.log_offset(tail.end) && record.first_frame == last_frame.next();
         if !continues || planted(NewerBug::UnlistedSegmentIgnored) {
@@ -164,6 +165,7 @@ pub(super) fn settle(
         let start = if position == 0 { undecided.start } else { header.start };
         write_again(context, segment, start..undecided.end)?;
     }
+    // The undecided frames of the active segment are left to a later step of `resume`.
     write_again(context, &active.segment, header)?;
     uninterrupted(|| disk.sync_dir(&context.dir))
         .map_err(|e| Error::io("sync the directory", &context.dir, &e))

@@ -8,6 +8,9 @@
 //! 4. It adds the stream segments, which hold one long value each. They come last, because only the replayed
 //!    entries record their lengths and checksums.
 //!
+//! Two log segments may have the same frames, because an earlier recovery may have copied the last frames of
+//! a segment into a new one. The later segment wins, and the frames in the earlier one are *void*.
+//!
 //! The result may be incomplete. A missing segment is noticed only between two other segments, and segments
 //! that the catalog had dropped may return.
 //!
@@ -134,11 +137,11 @@ fn replay_logs(
     let Recovered { catalog, segments, state, .. } = recovered;
     for (index, LogFile { record, segment, length }) in logs.iter().enumerate() {
         let is_first_segment = state.last_frame == FrameNumber(0);
+        // Segments may overlap here, so only a jump forward shows a hole.
         if !is_first_segment && record.first_frame > state.last_frame.next() {
             report_hole_before(segment, record.first_frame, state, policy)?;
         }
-        // An earlier recovery may have moved the last frames of this segment into a new segment. So the
-        // frames here are void from the first frame of any later segment on.
+        // The frames here are void from the first frame of any later segment on.
         let later_first_frame = logs[index + 1..].iter().map(|later| later.record.first_frame).min();
         state.last_frame = state_before(record).last_frame;
         // Only the durable watermarks in this segment prove that frames after a hole in it were acknowledged.
