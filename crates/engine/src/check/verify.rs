@@ -4,6 +4,13 @@
 //! Both first check the small files: the *identity*, which names the store and its format, the two copies of
 //! the catalog, and the checkpoints. They then run a [`Verifier`] over all segments, and return one report.
 //!
+//! The two differ in which segments they read. An open store knows its segments and their ends. A locked
+//! directory may be as a crash has left it, so `verify_locked` first works out which catalog an open would
+//! use.
+//!
+//! Damage goes into the report, and the work goes on. But a directory without any usable copy of the catalog
+//! is an error, because nothing then says which segments must exist.
+//!
 //! Invariant: a verification changes nothing.
 
 use std::path::Path;
@@ -53,7 +60,9 @@ pub(crate) fn verify_locked(store: &mut LockedStore, progress: &mut OnProgress<'
     };
 
     let mut verifier = Verifier::new(input, progress);
-    // The identity was read when the store was locked, and `policy` has collected its damage.
+    // Damage in the small files belongs to no commit and no key, so each `add_damage` gets `None` for both.
+    // The identity was read when the store was locked, and `policy` has collected its damage. `Refuse` is
+    // only a placeholder, which lets this line take that list.
     let identity_faults = std::mem::replace(policy, RecoveryPolicy::Refuse).into_skipped();
     for skipped in identity_faults {
         verifier.add_damage(&skipped.file, skipped.offset, None, None, skipped.what);
@@ -70,7 +79,12 @@ pub(crate) fn verify_locked(store: &mut LockedStore, progress: &mut OnProgress<'
 /// The catalog that an open would use after a crash.
 ///
 /// A writer begins a new segment before the catalog lists it, so a crash can leave *unlisted* segments. Only
-/// recovery can tell which of them continue the log.
+/// recovery can tell which of them continue the log. Recovery runs here without a checkpoint, and only its
+/// catalog is kept.
+///
+/// The result also has the latest known *durable watermark*: the frame up to which the log was synced. The
+/// verifier needs the watermark, because a bad frame below it is damage, and one above it may be a torn
+/// write.
 fn with_unlisted_segments(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -95,6 +109,7 @@ fn with_unlisted_segments(
 /// Verifies an open store up to its published end: the last commit that readers can see.
 pub(crate) fn verify_open(state: &StoreState, progress: &mut OnProgress<'_>) -> Result<VerifyReport> {
     state.lifecycle.check_open()?;
+    // A compaction or a checkpoint would remove files that the verifier has yet to read. Commits go on.
     let _compacting = state.exclude_compaction();
     let segments = state.log.segments.all();
     let ends = segments.iter().map(|segment| (segment.id, segment.end())).collect();
@@ -117,7 +132,7 @@ pub(crate) fn verify_open(state: &StoreState, progress: &mut OnProgress<'_>) -> 
 }
 
 /// Reads the identity, both copies of the catalog and the checkpoints of an open store, and returns their
-/// damage.
+/// damage. The scrub, which verifies a store in the background, calls this too.
 pub(super) fn metadata_damage(state: &StoreState) -> Result<Vec<Damage>> {
     let disk = &*state.environment.disk;
     let mut damage = Vec::new();
