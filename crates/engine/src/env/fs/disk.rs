@@ -4,6 +4,9 @@
 //! A method of [`File`] is close to one system call, so it may be interrupted or do only a part of its work.
 //! The methods on `dyn File` at the end of this file repeat such calls until the work is complete.
 //!
+//! A method with a default is an optional ability, or has a slower portable form. A disk or a file that wraps
+//! another one must forward these methods too, or it silently hides the abilities of the inner one.
+//!
 //! The engine expects the guarantees of a POSIX file system, as listed in `docs/format.md`: a write is
 //! durable only after [`File::sync`], and a name only after [`Disk::sync_dir`]. Anything that is not synced
 //! may reach the medium in any order, partially, or not at all.
@@ -37,7 +40,8 @@ pub enum Access {
     Read,
     /// An existing file, for reading and writing.
     Write,
-    /// A new file for reading and writing, with mode 0600. Fails with `AlreadyExists` if the name exists.
+    /// A new file for reading and writing. It has mode 0600, unless the marker of a held directory gives it
+    /// wider permissions. Fails with `AlreadyExists` if the name exists.
     CreateNew,
 }
 
@@ -88,8 +92,8 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// disk resolves all paths below `dir` in the opened directory, even after the directory was moved or
     /// replaced.
     ///
-    /// `marker` is the name of a file in `dir`. New files there belong to the owner of that file, so that a
-    /// write by root does not lock the owner out.
+    /// `marker` is the name of a file in `dir`. New files there get the owner and the permissions of that
+    /// file, so that a write by root does not lock the owner out.
     ///
     /// The default returns `None`, and the caller then keeps using this disk and plain paths. A disk that
     /// wraps another disk should wrap the result too.
@@ -217,7 +221,8 @@ pub trait File: Debug + Send + Sync {
     /// [`File::sync`] guarantees durability, and it also returns any error of the early sync. The default
     /// does nothing.
     fn begin_sync(&self) {}
-    /// Fails if another process has taken the store over.
+    /// Fails if another process has taken the store over, which can happen where locks do not work. Only the
+    /// wrapper in `fence.rs` makes such a check, so the default succeeds.
     #[doc(hidden)]
     fn check_fence(&self) -> io::Result<()> {
         Ok(())
@@ -226,8 +231,8 @@ pub trait File: Debug + Send + Sync {
     fn is_unlinked(&self) -> io::Result<bool> {
         Ok(false)
     }
-    /// Drops the file from the page cache, so that the next read in a shared folder asks its server. The
-    /// default does nothing.
+    /// Drops the file from the page cache, so that the next read sees what another machine or container has
+    /// written to a folder that both share. The default does nothing.
     fn drop_cached_pages(&self) -> io::Result<()> {
         Ok(())
     }
@@ -282,8 +287,8 @@ impl dyn File + '_ {
         allocated
     }
 
-    /// Frees the unused bytes from `length` on. Returns `false` if they stay because the file is mapped, or because
-    /// a full disk cannot copy the last block.
+    /// Cuts the file to `length`, to free its unused end. Returns `false` if the end stays because the file
+    /// is mapped, or because a full disk cannot copy the last block. Any other failure is an error.
     pub(crate) fn trim(&self, length: u64) -> io::Result<bool> {
         match self.set_length(length) {
             Err(e) if e.kind() == io::ErrorKind::ResourceBusy || is_full(&e) => Ok(false),

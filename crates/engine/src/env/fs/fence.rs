@@ -3,6 +3,7 @@
 //!
 //! 1. The open of a store creates a [`Fence`], and its disk wraps each writable file in a [`FencedFile`].
 //! 2. A writer *arms* the fence with a check: a function that fails if this process no longer owns the store.
+//!    `log/directory/ownership.rs` supplies the check. An unarmed fence lets everything pass.
 //! 3. Each change of a file runs the check. A failure *poisons* the store, which then refuses all writes.
 //! 4. The close releases the fence.
 //!
@@ -29,7 +30,8 @@ pub(crate) struct Fence {
     dir: PathBuf,
     /// Empty while the fence is not armed.
     check: ArcSwapOption<Check>,
-    /// Why the store accepts no more writes.
+    /// Why the store accepts no more writes; unset while it accepts them. The first cause stays. The cell is
+    /// shared, because other failures, such as a failed sync of a directory, poison the store too.
     pub(crate) poisoned: Arc<OnceLock<Error>>,
 }
 
@@ -52,8 +54,11 @@ impl Fence {
         }
     }
 
-    /// Drops the check at the close, and with it the file or the map that the check reads. If the check fails
-    /// one last time, the fence keeps failing with that error.
+    /// Runs the check a last time at the close, and drops it, so that the fence no longer keeps the file or
+    /// the map that the check reads. After a success the fence is unarmed. After a failure it keeps failing
+    /// with that error.
+    ///
+    /// A `FencedFile` that has copied the check keeps its copy, and runs it, until that file is dropped.
     pub(crate) fn release(&self) {
         match self.check() {
             Ok(()) => self.check.store(None),
@@ -121,6 +126,11 @@ impl FencedFile {
     }
 }
 
+// The check before a change keeps a former owner from touching the files of the new one. The check after a
+// write or a sync keeps it from acknowledging bytes that came too late for the new owner's read of the log.
+// - A write has both checks.
+// - A sync writes no new bytes, so it has only the check after it.
+// - A change of the reserved space acknowledges no commit, so it has only the check before it.
 impl File for FencedFile {
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
         self.check()?;

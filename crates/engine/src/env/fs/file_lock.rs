@@ -11,6 +11,9 @@
 //! Three handlers run around each `fork`. The first locks the list `DESCRIPTORS`. The handler in the parent
 //! unlocks the list, and the handler in the child first closes every descriptor in it.
 //!
+//! The data files and maps of a store are not in this list. `parent_only.rs` takes those away from a child,
+//! but only in a program that asks for it.
+//!
 //! Invariant: `DESCRIPTORS` lists every open [`Uninherited`], and a forked child closes its copies before
 //! `fork` returns. No fork happens between the open or close of a descriptor and the change of that list.
 #![expect(unsafe_code, reason = "the standard library cannot register handlers for `fork`")]
@@ -28,7 +31,8 @@ use crate::env::{Lock, LockMode};
 
 /// The descriptor of every open [`Uninherited`].
 static DESCRIPTORS: Mutex<Vec<RawFd>> = Mutex::new(Vec::new());
-/// The number of forks between the first process and this one.
+/// How many forks have led to this process since the handlers were registered: 0 in the process that
+/// registered them, 1 in its children, 2 in their children.
 // Relaxed: only a forked child changes it, while that child has a single thread.
 static FORKS: AtomicU64 = AtomicU64::new(0);
 
@@ -79,7 +83,8 @@ fn register_fork_handlers() -> io::Result<()> {
     }
 }
 
-/// The process that opened a store.
+/// Remembers the process that opened a store or a descriptor. A forked child has a copy of this value, and
+/// finds by it that the store or the descriptor belongs to an ancestor.
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct Process {

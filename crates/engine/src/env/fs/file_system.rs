@@ -6,6 +6,19 @@
 //!
 //! A *held* directory is a directory for which the disk keeps a descriptor ([`Disk::hold`]). An *extent* is a
 //! range of blocks that the file system has allocated in one piece.
+//!
+//! The kinds differ in these points:
+//!
+//! | kind | an overwrite needs a new block | other differences |
+//! | --- | --- | --- |
+//! | ext4 | no | zeros in reserved blocks make later syncs faster |
+//! | XFS | after a reflink | the same zeros help; even an empty file needs free space |
+//! | Btrfs | usually | frees only whole extents, and reports free space late |
+//! | ZFS, bcachefs | usually | |
+//! | remote | assumed not to | locks may not reach a writer on another mount |
+//!
+//! A *reflink* is a copy of a file that shares the blocks of the original. *overlayfs*, the usual file system
+//! of a container, lays a writable *upper layer* over read-only ones, and all writes go to that layer.
 
 use std::path::Path;
 
@@ -48,7 +61,8 @@ pub(in crate::env) fn name_missing_ability(
 
 /// An id for the mount of a held directory, which differs from that of every other mount, on any machine. It
 /// is a hash of the boot id of the machine and the device number. `None` unless the file system is
-/// [`FileSystem::Remote`].
+/// [`FileSystem::Remote`]. A writer compares the id with that of the previous writer, because a lock only
+/// excludes the writers on its own mount for certain.
 #[cfg_attr(
     not(target_os = "linux"),
     expect(unused_variables, reason = "only Linux identifies its file systems")
@@ -121,7 +135,8 @@ impl FileSystem {
     ///
     /// That is `offset` itself, except on Btrfs, which frees only whole extents. The engine preallocates
     /// short extents there, and marks such a file with the attribute `NOCOW` (`chattr +C`). A file without
-    /// that attribute may consist of a single extent, so it must be cut to 0.
+    /// that attribute may consist of a single extent, so it must be cut to 0. For example, an `offset` of 600
+    /// KiB gives 512 KiB with the attribute, and 0 without it.
     #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux has Btrfs"))]
     pub(crate) fn extent_start(self, disk: &dyn Disk, dir: &Path, name: &str, offset: u64) -> u64 {
         #[cfg(target_os = "linux")]

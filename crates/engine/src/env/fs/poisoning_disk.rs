@@ -10,6 +10,10 @@
 //! The caller gets its error as usual. The wrapper poisons the store itself, so that no caller can forget
 //! that.
 //!
+//! All other calls pass through unchecked, except `hold` and `lock_dir`. These two keep the defaults of
+//! `Disk`, so a caller that needs them must use the inner disk. An open holds and locks its directory before
+//! it creates this wrapper.
+//!
 //! Invariant: after a failed sync of a directory, every later sync of that directory fails too while the
 //! store is open, and the store is poisoned.
 
@@ -30,7 +34,7 @@ pub(crate) struct PoisoningDisk {
     disk: Arc<dyn Disk>,
     /// For each directory whose sync has failed, the kind and the message of the error.
     failed: Mutex<BTreeMap<PathBuf, (io::ErrorKind, String)>>,
-    /// Also has the cell in which the store is poisoned.
+    /// Checks that this process still owns the store. Its field `poisoned` takes the cause of both cases.
     fence: Arc<Fence>,
 }
 
@@ -55,6 +59,8 @@ fn has_begun(error: &io::Error) -> bool {
 
 impl Disk for PoisoningDisk {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        // The lock is held during the sync, so that no other sync can succeed between a failure and its
+        // record.
         let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((kind, cause)) = failed.get(dir) {
             let text = format!("an earlier sync of this directory failed ({cause}); open the store again");

@@ -5,6 +5,11 @@
 //! turns a path into an `At`, a descriptor with a path relative to it. The public [`RealDisk`] only forwards
 //! each call to a `HeldDisk` that holds nothing.
 //!
+//! A disk can hold several directories, because `hold` returns a new disk that also keeps the earlier ones. A
+//! held directory may have an `Owner`: the user and the permissions of its *marker* file. Each new file or
+//! directory below it gets those, so that a write by root does not lock the store's user out. If that fails,
+//! the disk removes the new entry again.
+//!
 //! Invariant: a path below a held directory leads into that directory, even after the directory was moved or
 //! another directory took its path. All other paths are resolved as usual.
 
@@ -114,7 +119,9 @@ struct HeldDirectory {
 struct At<'a> {
     /// A held directory, or else the working directory.
     dir: BorrowedFd<'a>,
-    /// The part of the path below the held directory, or else the whole path.
+    /// The part of the path below the held directory, which is `.` for that directory itself. Outside all
+    /// held directories it is the whole path, so a comparison with the original path tells the two cases
+    /// apart.
     path: &'a Path,
     /// The owner for a new file at this path.
     owner: Option<&'a Owner>,
@@ -310,6 +317,8 @@ impl Disk for HeldDisk {
     }
 
     fn lock_dir(&self, dir: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        // A directory cannot be opened for writing, so NFS may refuse the lock. Callers go on without this
+        // lock after `Unsupported`, so each code by which a file system refuses it becomes that kind.
         // `NOTSUP` and `OPNOTSUPP` differ on macOS.
         let unsupported = [Errno::BADF, Errno::INVAL, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS];
         let locked = self.at(dir).lock(OFlags::RDONLY, mode);

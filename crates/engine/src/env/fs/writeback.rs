@@ -8,6 +8,14 @@
 //!    in a cache of its own.
 //! 4. The helper ends when no request has come for a while.
 //!
+//! The *owner* is the code that writes the file and calls `sync`. There are two further cases:
+//!
+//! - An owner that makes short writes and syncs at least once in each step leaves little unsynced. Its steps
+//!   cause no request, so such a file gets no helper.
+//! - `begin_sync` asks the helper for a sync at once, however few bytes were written.
+//!
+//! Only Linux has a call for step 2. On other systems, the helper only syncs.
+//!
 //! Invariant: no guarantee of durability depends on this module, and it hides no error. The system reports a
 //! failed writeback only once, so a sync first waits for the helper's call and returns its error.
 
@@ -87,7 +95,8 @@ impl Writeback {
         if steps.is_empty() {
             return;
         }
-        // If the owner syncs at least once per step, and its writes are short, it needs no helper.
+        // The swap clears the flag for the next step. A write of a whole step or more needs the helper even
+        // after a sync, because that write alone leaves much unsynced.
         let was_synced = self.is_synced.swap(false, Ordering::Relaxed);
         if was_synced && is_short {
             return;
@@ -105,7 +114,8 @@ impl Writeback {
     fn send(&self, file: &Arc<fs::File>, request: Request) {
         let mut helper = self.helper.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(current) = helper.as_ref() {
-            // The send fails if the thread has ended.
+            // The send fails if the thread has ended. A request that arrives just as the thread ends is lost,
+            // which only leaves more work for the next sync.
             let is_sent = current.requests.send(request.clone()).is_ok();
             if is_sent {
                 return;
