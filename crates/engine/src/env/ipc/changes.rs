@@ -8,6 +8,9 @@
 //! 3. A task that wants to hear of a further change subscribes again.
 //!
 //! Invariant: a subscription fires once, so a busy writer pays for no notifications.
+//!
+//! A task can also be woken without a change: if the thread fails or the kernel loses events, the thread
+//! wakes all tasks. So a woken task must look for itself whether anything has changed.
 
 #[cfg(target_os = "linux")]
 pub(crate) use linux::Subscription;
@@ -116,11 +119,14 @@ mod linux {
 
     impl Subscription {
         pub(crate) fn new(dir: &SharedDirectory, task: Task) -> io::Result<Self> {
+            // This is true only in a test that runs the code of the other platforms on Linux.
             if !crate::env::ipc::directory::uses_linux() {
                 return Err(io::ErrorKind::Unsupported.into());
             }
             let notifier = Notifier::of_process()?;
             let task = Arc::new(task);
+            // The lock is held until the task is listed. Otherwise the thread could handle the only event of
+            // the new watch before it can find the task.
             let mut state = notifier.state();
             if !state.has_thread {
                 let served = Arc::clone(&notifier);
@@ -128,7 +134,8 @@ mod linux {
                 state.has_thread = true;
             }
             let events = WatchFlags::MODIFY | WatchFlags::MOVED_TO | WatchFlags::CLOSE_WRITE;
-            // Without `MASK_ADD`, the call replaces an existing watch, which misses events for a moment.
+            // If another task watches this directory already, the call returns that task's watch. Without
+            // `MASK_ADD`, the call would replace that watch, which misses events for a moment.
             let flags = events | WatchFlags::ONESHOT | WatchFlags::MASK_ADD;
             let watch = inotify::add_watch(notifier.inotify.get()?, dir.path()?, flags)?;
             state.tasks_by_watch.entry(watch).or_default().push(Arc::clone(&task));
@@ -142,6 +149,7 @@ mod linux {
             // A forked child has nothing to cancel.
             let Ok(inotify) = self.notifier.inotify.get() else { return };
             let mut state = self.notifier.state();
+            // The list is gone if the subscription has fired.
             let Some(tasks) = state.tasks_by_watch.get_mut(&self.watch) else { return };
             tasks.retain(|task| !Arc::ptr_eq(task, &self.task));
             if tasks.is_empty() {

@@ -7,6 +7,10 @@
 //!
 //! On macOS such locks conflict with the writer's `flock` on the directory. So outside Linux a file in the
 //! directory, the *carrier*, gets the locks instead.
+//!
+//! Apart from the flags, a `SharedDirectory` can take that `flock` (`try_lock`), and looks up files in the
+//! directory. `socket.rs`, `words.rs` and `changes.rs` reach the directory through it, so that they all use
+//! the directory that the store has opened, even if another directory has taken its path.
 #![expect(unsafe_code, reason = "rustix has no locks on byte ranges")]
 
 use std::io;
@@ -19,7 +23,8 @@ use rustix::io::Errno;
 
 use crate::env::{Access, Disk, Uninherited, uninterrupted};
 
-/// A descriptor of a directory, with its own flags.
+/// A descriptor of a directory, with its own flags. Several descriptors can raise the same flag, also within
+/// one process, and each lowers only its own. A descriptor never sees the flags that it has raised itself.
 #[derive(Debug)]
 pub(crate) struct SharedDirectory {
     pub(super) dir: Uninherited<OwnedFd>,
@@ -81,7 +86,7 @@ fn create_if_missing(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 
 impl SharedDirectory {
     /// Opens a second descriptor for `dir`, which `disk` [holds](Disk::hold). `carrier` names the file that
-    /// has the flags outside Linux, and a writer creates that file.
+    /// has the flags outside Linux. If that file is missing, this creates it, but only with `is_writer`.
     ///
     /// Returns `None` if the carrier is missing, or if the disk or the file system has no flags.
     pub(crate) fn open(
@@ -121,6 +126,8 @@ impl SharedDirectory {
         self.raise_all(flag..flag + 1)
     }
 
+    /// Raises a range of flags in one call. The range must not be empty, because that would raise all flags
+    /// from its start on.
     pub(crate) fn raise_all(&self, flags: Range<u64>) -> io::Result<()> {
         range_lock(self.carrier()?, libc::F_OFD_SETLK, libc::F_RDLCK, flags).map(drop)
     }
@@ -160,7 +167,8 @@ impl SharedDirectory {
         Ok(rustix::fs::flock(self.dir.get()?, FlockOperation::Unlock)?)
     }
 
-    /// The inode number of a file; `None` if it does not exist.
+    /// The inode number of the file `name` in the directory; `None` if it does not exist. Callers compare two
+    /// numbers to notice that a file was replaced.
     pub(crate) fn inode(&self, name: &str) -> io::Result<Option<u64>> {
         match rustix::fs::statat(self.dir.get()?, name, AtFlags::empty()) {
             Err(Errno::NOENT) => Ok(None),

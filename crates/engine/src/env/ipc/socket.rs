@@ -3,7 +3,12 @@
 //! commits.
 //!
 //! The socket gets the owner and the permissions of a file of the store, so that the users who may write the
-//! store may also connect. Every socket here is [`Uninherited`]: a forked child does not get it.
+//! store may also connect. The listener and all connections are [`Uninherited`]: a forked child loses them.
+//!
+//! Each socket starts in non-blocking mode, so that a connect to a process that accepts nothing fails instead
+//! of hanging. A finished connection is switched to blocking mode. The listener stays non-blocking, and waits
+//! in `poll`. `uses_linux` chooses between the calls of Linux and the portable ones, which tests also run on
+//! Linux.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -43,6 +48,9 @@ fn new_socket<T: AsRawFd + From<OwnedFd>>() -> io::Result<Uninherited<T>> {
 impl SharedDirectory {
     /// Calls `call` with the address of the socket `name`. If the path is too long for an address, the
     /// address leads through a temporary symbolic link to the directory.
+    ///
+    /// The outer error says that the address could not be made, or its link not removed. The result of `call`
+    /// is passed on inside, so a caller unwraps twice.
     fn with_address<T>(&self, name: &str, call: impl FnOnce(&SocketAddrUnix) -> T) -> io::Result<T> {
         let dir = self.path()?;
         if dir.join(name).as_os_str().len() < ADDRESS_BYTES {
@@ -67,6 +75,8 @@ impl SharedDirectory {
 
     fn try_listen(&self, name: &str, model: &str) -> io::Result<Listener> {
         let dir = self.dir.get()?;
+        // `bind` fails if the name exists. The caller holds the lock of the store, so any socket here is that
+        // of a former writer.
         match rustix::fs::unlinkat(dir, name, AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => {}
             Err(e) => return Err(e.into()),
@@ -143,7 +153,8 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Waits for a connection; `None` after [`Self::stop`].
+    /// Waits for a connection; `None` after [`Self::stop`]. An error concerns only this call, so the caller
+    /// may call again.
     pub(crate) fn accept(&self) -> io::Result<Option<Uninherited<UnixStream>>> {
         let listener = self.socket.get()?;
         let mut polled = vec![PollFd::new(listener, PollFlags::IN)];

@@ -6,7 +6,12 @@
 //!
 //! - A copy-on-write file system may need a new block for any change. A change through a map could report a
 //!   full disk only by SIGBUS.
-//! - A shared folder writes a changed page back late, perhaps over the words of the next writer.
+//! - A remote file system, such as a folder that a host shares with a container, writes a changed page back
+//!   late, perhaps over the words of the next writer.
+//!
+//! A reader has two calls. `load` reads the map. `read` does the same, except on overlayfs, where a reader's
+//! map can become *stale*: it still shows an old copy of the file. There `read` makes a system call to get
+//! the present word.
 //!
 //! Invariant: the memory is reached only through atomics, so any process may change it at any time.
 #![expect(unsafe_code, reason = "atomics in a mapped file cannot be expressed in safe Rust")]
@@ -50,7 +55,8 @@ const WORD_BYTES: usize = 8;
 struct AlignedWord([u8; WORD_BYTES]);
 
 impl SharedWords {
-    /// The length of all words together.
+    /// The length of all words together. The `index` of a word is 0 to 15, and `log/head.rs` gives the words
+    /// their meanings.
     pub(crate) const BYTES: usize = 128;
 
     /// Maps the file `name`; `None` if it is missing or too short.
@@ -133,6 +139,7 @@ impl SharedWords {
     #[cold]
     fn write(&self, index: usize, word: u64) -> io::Result<()> {
         let Mode::WriteFile(file) = &self.mode else { return Err(io::ErrorKind::PermissionDenied.into()) };
+        // An unchanged word needs no system call, and so wakes no reader either.
         if self.load(index) == word {
             return Ok(());
         }
