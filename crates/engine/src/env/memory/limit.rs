@@ -7,8 +7,16 @@
 //!   process.
 //!
 //! Linux reports these numbers in files below `/proc` and `/sys/fs/cgroup`. The functions that parse them
-//! take a function `read`, so that tests can supply the files. This module also counts the size of all open
-//! stores, and says whether huge pages are allowed.
+//! take a function `read`, so that tests can supply the files. The module answers four questions:
+//!
+//! | function | question | the answer |
+//! | --- | --- | --- |
+//! | `memory_limit` | How much may the process use? | is read once |
+//! | `all_stores_fit` | Do the open stores take at most half of that? | follows each `StoreBytes` |
+//! | `has_spare_memory` | Is an eighth of that spare now? | is read from the files each time |
+//! | `uses_huge_pages` | May the engine ask for huge pages? | is read once |
+//!
+//! If the system does not report its memory, the limit is 0.
 //!
 //! Invariant: only the speed depends on this module.
 #![expect(clippy::disallowed_methods, reason = "the system reports it in files")]
@@ -122,9 +130,11 @@ fn limit(physical_bytes: u64, read: impl Fn(&Path) -> Option<String>) -> u64 {
 /// `None` if a file or a statistic is missing.
 fn spare_bytes(physical_bytes: u64, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let meminfo = read(Path::new("/proc/meminfo"))?;
+    // `MemAvailable` counts free memory and the cache that could be evicted. The mapped cache is not spare.
     let spare_kib = field(&meminfo, "MemAvailable:")?.saturating_sub(field(&meminfo, "Mapped:")?);
     let mut spare = spare_kib << 10;
     for group in groups(&read) {
+        // A higher limit never takes effect. Version 1 reports a group without a limit as a huge number.
         if group.limit < physical_bytes {
             spare = spare.min(spare_bytes_in_group(&group, &read)?);
         }
@@ -139,6 +149,7 @@ fn spare_bytes_in_group(group: &Group, read: impl Fn(&Path) -> Option<String>) -
     let statistics = read(&group.dir.join("memory.stat"))?;
     let [active, inactive] = names.cached;
     let cached = field(&statistics, active)? + field(&statistics, inactive)?;
+    // Take all cache out of the usage, and add the mapped cache again.
     let needed = usage.saturating_sub(cached) + field(&statistics, names.mapped)?;
     Some(group.limit.saturating_sub(needed))
 }

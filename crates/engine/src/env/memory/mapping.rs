@@ -5,8 +5,21 @@
 //! it in a [`StoreMap`], which *lends bytes in place*: its slices point into the mapped file. Both have a
 //! weak form that does not keep the file mapped.
 //!
-//! The maps also pass advice to the page cache. Some of that works on *extents*, aligned parts of 2 MiB of a
-//! file, which can fill one huge page.
+//! Not every map can lend in place. A map of a store's own file can, and so can bytes on the heap. A map of
+//! any other file, or of the simulated disk, cannot. A `StoreMap` of those falls back to the copies of its
+//! `Map`, so its callers notice no difference except in speed and memory.
+//!
+//! The maps also pass advice to the page cache, which affects only the speed. Some advice works on *extents*,
+//! aligned parts of 2 MiB of a file, which can fill one huge page. The similar calls differ as follows:
+//!
+//! | call | reads from the disk | enters the pages into the page table |
+//! | --- | --- | --- |
+//! | `prefetch` | no; it only fills the processor's cache | no |
+//! | `fetch` | starts to read the given bytes | no |
+//! | `read_ahead` | starts to read ahead of a scan, if the thread needs the disk | no |
+//! | `load` | reads one extent, and waits | yes |
+//! | `map_cached` | no | one extent, if all of it is cached |
+//! | `keep_in_memory` | reads evicted extents, if memory is spare | all that are then cached |
 //!
 //! Invariant: bytes are lent in place only after two promises, each given in an unsafe block that explains
 //! why it holds. The creator of the map promises that nobody but the store changes the file
@@ -43,7 +56,7 @@ pub struct Map {
     /// The address of the bytes that can be lent in place. It repeats a part of `mapped` for speed, because
     /// reads are far more frequent than clones.
     start: NonNull<u8>,
-    /// How many bytes can be lent in place: all, or none.
+    /// How many bytes can be lent in place: the length of the map, or 0 if reads must copy.
     lent: usize,
 }
 
@@ -61,7 +74,7 @@ struct Mapped {
     /// Lets a forked child give up the map. It must be dropped before `source`, so it comes first.
     _registration: Option<ParentOnly>,
     source: Source,
-    /// The copies that readers have requested.
+    /// The copies that `Map::slice` has returned. They are freed only with the map.
     copies: Copies,
 }
 
@@ -176,7 +189,8 @@ impl Map {
     }
 
     /// A copy of the current bytes `[start, start + length)`; `None` if they are not all mapped. The copy
-    /// lives as long as the map, and equal bytes share a copy.
+    /// lives as long as the map, and equal bytes share a copy. Bytes on the heap never change, and need no
+    /// copy.
     #[cold]
     pub fn slice(&self, start: u64, length: u64) -> Option<&[u8]> {
         if start.checked_add(length)? > self.length() {
@@ -314,8 +328,8 @@ impl StoreMap {
         }
     }
 
-    /// Brings an extent, or its beginning, into the page cache and into the page table, so that reads of it
-    /// cause no page faults. Uses a huge page if possible.
+    /// Brings an extent into the page cache and into the page table, so that reads of it cause no page
+    /// faults. The last extent of a file may be short. A whole extent gets a huge page if possible.
     pub(crate) fn load(&self, extent: Range<u64>) {
         let Some(addresses) = self.addresses(extent) else { return };
         #[cfg(target_os = "linux")]
@@ -368,6 +382,8 @@ impl StoreMap {
         let end = likely_some!(start.checked_add(length));
         if end > self.map.lent as u64 {
             std::hint::cold_path();
+            // Either this map lends nothing and the call makes a copy, or the range leaves the map and the
+            // call returns `None`.
             return self.map.slice(start, length);
         }
         let start = usize::try_from(start).ok()?;
@@ -423,7 +439,7 @@ enum WeakSource {
     #[default]
     Gone,
     File(Weak<Mapped>),
-    /// A region is kept alive, so an upgrade always succeeds.
+    /// The simulated disk: a region is kept alive, so an upgrade always succeeds.
     Region(Region),
 }
 

@@ -8,7 +8,11 @@
 //! - To *load* pages is to request them and then map them.
 //! - An *extent* is an aligned part of 2 MiB of a file, the size of a huge page.
 //!
-//! Linux has all the calls. On other systems most functions do nothing.
+//! An extent can get into a huge page in two ways. `read_huge` reads it from the disk into one, and suits an
+//! extent that is hardly cached. `map_cached` with `Pages::Huge` copies an extent that is completely cached.
+//!
+//! Linux has all the calls. Most other systems can only request pages. There `load` merely requests, and
+//! `is_missing` and `map_cached` always return `false`.
 #![cfg_attr(unix, expect(unsafe_code, reason = "these are C functions; the module is the safe interface"))]
 
 use std::ops::Range;
@@ -171,7 +175,7 @@ mod linux {
         Residency { cached, total: pages.len() }
     }
 
-    /// Whether a read at this address would wait for the disk.
+    /// Whether a read at this address would wait for the disk. The test may start the read of that page.
     pub(in crate::env) fn is_missing(address: usize) -> bool {
         let start = page_start(address);
         let page = start..start + 1;
@@ -191,7 +195,11 @@ mod linux {
         advise(&extent, Advice::Map);
     }
 
-    /// Reads an extent of a shared map into a huge page, if little of it is cached. Returns whether it has tried.
+    /// Reads an extent of a shared map into a huge page, if little of it is cached. Returns `false` if it has
+    /// left the extent alone, and `true` after an attempt, which may have failed.
+    ///
+    /// The huge page is then only in the page cache. The caller must still `load` the extent, which maps it,
+    /// or reads small pages after a failure.
     pub(in crate::env) fn read_huge(extent: &Range<usize>) -> bool {
         let Residency { cached, total } = residency(extent);
         if cached > total / CACHED_FRACTION_MAX || !may_be_huge(extent) {
@@ -257,7 +265,8 @@ pub(super) fn physical_bytes() -> u64 {
     setting(libc::_SC_PHYS_PAGES).saturating_mul(setting(libc::_SC_PAGESIZE))
 }
 
-/// The blocks of 512 bytes that this thread has read from disks; outside Linux, an estimate for the whole process.
+/// A counter that grows when this thread reads from a disk, in blocks of 512 bytes. It is an estimate that
+/// may count a read twice, so callers use only its growth. Outside Linux it covers the whole process.
 #[cfg(unix)]
 pub(crate) fn blocks_read() -> u64 {
     #[cfg(target_os = "linux")]

@@ -4,20 +4,30 @@
 //! Each map has a [`Preload`]. It only decides, and its caller loads the file in *extents*, aligned parts of
 //! 2 MiB.
 //!
-//! 1. Readers count *misses*. After an open, each first read of a page counts. Later, a thread that reads
-//!    from a disk *probes* some of its reads: it asks the system whether their page is cached.
+//! 1. Readers count *misses*: reads that may have to wait for the disk.
 //! 2. Enough misses begin a *round*, which marks all extents of the file as pending.
 //! 3. The first thread that asks for a pending extent gets it from [`Preload::take`], and loads it.
 //!
-//! Only Linux can probe, so only Linux repeats a round. Three rules prevent thrashing:
+//! There are two kinds of rounds, which count their misses differently:
+//!
+//! - The *first round* warms a file after an open, at most once. `count_first_read` counts the first read of
+//!   each page as a miss, whether or not the page is cached. The caller uses it only if the store fits into
+//!   memory.
+//! - A *probed round* brings evicted pages back, and can repeat. A thread that reads from a disk calls
+//!   `count_read`, which *probes* some of the reads: it asks the system whether their page is cached. Only
+//!   Linux can probe.
+//!
+//! Three rules keep probed rounds from thrashing:
 //!
 //! - All open stores of the process together must fit into half of the memory.
 //! - An eighth of the memory must be *spare*: free, or holding cached pages that no process has mapped.
 //! - Each round doubles the misses that the next round needs, up to an eighth of the pages of the file. The
 //!   number halves after five minutes without a round.
 //!
-//! Invariant: memory pressure cannot cause endless reads. Except after an open, a round needs spare memory
-//! for each extent, and the needed misses grow until they take about as long as a round.
+//! For example, a file of 64 MiB has 32 extents. Its probed rounds need 32, 64, 128 and at most 2048 misses.
+//!
+//! Invariant: memory pressure cannot cause endless reads. A probed round needs spare memory for each extent,
+//! and the needed misses grow until they take about as long as a round.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -31,7 +41,8 @@ use crate::env::lock::OnceLock;
 
 /// A round needs one miss for each extent of the file, and at least this many.
 const MISSES_MIN: u64 = 8;
-/// The needed misses double at most this often, which makes one for every eighth page.
+/// The needed misses double at most this often. That makes 64 misses for each extent of 512 pages, or one for
+/// every eighth page.
 const DOUBLINGS_MAX: u64 = 6;
 /// The needed misses halve after this time without a round.
 const HALVING_SECONDS: u64 = 300;
@@ -58,6 +69,7 @@ fn sample_misses(address: usize) -> u64 {
         PROBE_INTERVAL.set(1);
         reads
     } else {
+        // `reads` equals the present interval, so the interval grows by one.
         PROBE_INTERVAL.set(PROBE_INTERVAL_MAX.min(reads + 1));
         0
     }
@@ -73,9 +85,10 @@ pub(crate) struct Preload {
     misses: AtomicU64,
     /// How often the needed misses have doubled, before the halvings since `round_seconds`.
     doublings: AtomicU64,
-    /// The uptime at which probed misses last began a round, or were refused one.
+    /// The uptime at which a probed round last began, or was refused.
     round_seconds: AtomicU64,
-    /// Whether each extent needs spare memory. It is false only for the round after the open.
+    /// Whether each extent needs spare memory: false for the first round, and true once a probed round has
+    /// begun.
     needs_spare_memory: AtomicBool,
     /// For each extent, whether the round has yet to load it. Unset before the first round.
     pending: OnceLock<Box<[AtomicBool]>>,
@@ -195,7 +208,9 @@ impl Preload {
         Some(start..length.min(start + EXTENT_BYTES))
     }
 
-    /// Counts a read at `address` of a file that is mapped at `file`, and takes the extent around it.
+    /// `count_read` and `take` in one call, for a caller that does not need to know when a round begins.
+    /// `file` and `address` are memory addresses, but the result is a range of offsets in the file, which the
+    /// caller must load.
     pub(crate) fn extent_to_load(&self, file: Range<usize>, address: usize) -> Option<Range<u64>> {
         if !file.contains(&address) {
             return None;

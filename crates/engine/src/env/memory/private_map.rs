@@ -7,8 +7,13 @@
 //! - In a mapping outside the heap: a part of a [`ZeroedArena`], or the anonymous memory or unnamed file in
 //!   which an array was built.
 //!
-//! Words in a file can go bad on the disk while they are in use. So such a slab also has checksums, which
-//! [`Slab::is_intact`] verifies and [`Slab::replace`] keeps up to date.
+//! Words in a file can go bad on the disk while they are in use. So a slab in a checkpoint or in an unnamed
+//! file also has checksums in memory, one for each block of words. [`Slab::is_intact`] verifies them, and
+//! [`Slab::replace`] keeps them up to date. A plain read verifies nothing.
+//!
+//! The checksums are computed at their first use, so that an open need not read the arrays. The words may be
+//! damaged by then, so that first use also checks them against an older record. A checkpoint has its own
+//! checksums (`verified_by`). An unnamed file has the sum from the time when it was written (`in_mapping`).
 //!
 //! Invariant: a slice never moves while its [`Slab`] lives. Memory outside the heap is accessed only through
 //! slabs. Two overlapping slabs either both only read, or both consist of atomics: [`Memory`] tracks what it
@@ -51,7 +56,8 @@ struct Memory {
     /// Lets a forked child give up the map. It must be dropped before `map`, so it comes first.
     _registration: Option<ParentOnly>,
     map: MmapRaw,
-    /// The byte ranges that were lent to slabs, with their kind of access. A loan is never removed.
+    /// The byte ranges that were *lent*: given to a slab as its items. Each has its kind of access. A loan is
+    /// never removed, so a range keeps its kind of access even after its slab is dropped.
     lent: Mutex<Vec<(Range<usize>, Access)>>,
     /// Decides when missing pages are read from the disk in long pieces.
     preload: Preload,
@@ -67,7 +73,7 @@ impl Memory {
 /// The permitted accesses to the words of a slab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Only reads. While such a slab exists, nobody may write.
+    /// Only plain reads. No slab of atomics may overlap these words.
     Read,
     /// Atomic loads and stores, by any number of threads.
     Atomic,
@@ -234,6 +240,7 @@ impl ZeroedArena {
         // Relaxed: the modification order of `taken` alone ensures that each byte is given away once, and no
         // data is published with it.
         let taken = self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, end_after).ok()?;
+        // `fetch_update` has returned the count from before this call.
         let offset = start_after(taken)?;
         // SAFETY: `add` requires a result in the same allocation or at its end. The end of the range was
         // checked to be inside the map, and so is its start.
@@ -264,9 +271,10 @@ struct Extras {
 enum Backing {
     /// On the heap, which gets it back when the slab is dropped.
     Heap,
-    /// In a [`PrivateMap`] of a file, or of a copy of a file.
+    /// In a [`PrivateMap`] of a checkpoint, or of a copy of one. A change never reaches the file.
     File(Arc<Memory>),
-    /// In an arena, or in a mapping of its own, which may be that of an unnamed file.
+    /// In an arena, or in a mapping of its own. Such a mapping may be that of an unnamed file, which only
+    /// `Charge::is_file` tells. A change then goes to that file, and takes no lasting memory.
     Mapping(Arc<Memory>),
 }
 
@@ -336,7 +344,9 @@ impl<T: Word> Slab<T> {
 }
 
 impl Slab<AtomicU64> {
-    /// Computes the checksums, so that the first [`Self::replace`] is quick. Returns `false` if it finds damage.
+    /// Computes the checksums, so that the first [`Self::replace`] is quick. Returns `false` if the words
+    /// were damaged when the checksums were computed. A repeated call reads nothing, and so finds no later
+    /// damage.
     #[inline]
     pub(crate) fn prepare_changes(&self) -> bool {
         self.sums().is_none_or(|sums| sums.prepare(self.length, |words| self.sum(words)).is_some())
@@ -360,7 +370,8 @@ impl Slab<AtomicU64> {
 }
 
 impl<T> Slab<T> {
-    /// The memory of the slab in bytes; 0 if it is in a file.
+    /// The memory of the slab in bytes, on the heap or in an anonymous mapping; 0 if it is in a file. The
+    /// pages that changes have copied in a private map are not counted.
     pub(crate) fn heap_bytes(&self) -> usize {
         let charge = self.extras.as_ref().and_then(|extras| extras.charge.as_ref());
         let is_file = self.is_copy_on_write() || charge.is_some_and(|charge| charge.is_file);
@@ -377,6 +388,9 @@ impl<T> Slab<T> {
 
     /// Counts a read at `address`, and loads the extent around it if the map's [`Preload`] says so.
     fn preload_around(&self, address: usize) {
+        // Extents count from the start of the map. A checkpoint is preloaded as a whole, for all its slabs. A
+        // mapping of its own is preloaded only as far as the items reach, because the rest is unused
+        // capacity.
         let (memory, length) = match &self.backing {
             Backing::Heap => return,
             Backing::File(memory) => (memory, memory.map.len()),

@@ -20,6 +20,8 @@
 //!   values. [`will_read_value`] then fetches the rest of a longer value.
 //! - [`will_read`] requests exactly the given items. [`will_read_now`] does so even without credit,
 //!   for example for the first read of a long value.
+//! - `if_reading_from_disk` requests nothing. It uses the credit only as a sign that the thread needs the
+//!   disk, and then lets its caller test the page cache for `preload.rs`.
 //!
 //! Invariant: only the speed depends on this module.
 
@@ -51,11 +53,13 @@ const GUESS_BYTES_MAX: usize = 16 << 10;
 const GUESSES_PER_VALUE: usize = 2;
 /// Guesses can be saved up to this number, because scans hint at many entries before they read the values.
 const GUESSES_MAX: usize = 256;
-/// Items at most this far apart belong to one sequence.
+/// Two successive reads belong to one sequence if they are at most this far apart.
 const GAP_BYTES: usize = 32 << 10;
-/// A sequence is requested as far ahead as it has come, within these bounds.
+/// Each request extends a sequence by the distance from its first read to its latest, but by at least 16 KiB
+/// and at most 512 KiB. So a short scan wastes little, and a long scan needs few requests.
 const AHEAD_BYTES: Range<usize> = 16 << 10..512 << 10;
-/// How many maps can be read alternately.
+/// A thread follows this many sequences at once, one in each `Stream`, because a scan can alternate between
+/// maps. Maps that share a stream interrupt each other's sequences.
 const STREAMS: usize = 32;
 
 thread_local! {
@@ -75,7 +79,7 @@ struct State {
     value_bytes: usize,
     /// How many entries may still take `value_bytes` as their guess.
     guesses: usize,
-    /// The addresses that were requested for the last single entry.
+    /// The addresses that were guessed for the last single entry. They were requested, or lie in one page.
     guessed: Range<usize>,
 }
 
@@ -89,7 +93,8 @@ impl State {
         guessed: 0..0,
     };
 
-    /// Guesses the length of the next entry.
+    /// Guesses the length of the next entry, and uses up one of `guesses`. Without any, it assumes a short
+    /// entry.
     fn guess(&mut self) -> usize {
         let Some(left) = self.guesses.checked_sub(1) else { return ITEM_BYTES };
         self.guesses = left;
@@ -135,7 +140,11 @@ impl Stream {
     const NONE: Self = Self { first: 0, last: 0, requested: 0..0 };
 
     /// Notes a read of about `item_bytes` at the address `at`. Returns the addresses to request, in the
-    /// direction of the sequence.
+    /// direction of the sequence; `None` if enough is requested already.
+    ///
+    /// For example, in a forward scan of short entries, the first read requests only its own entry, and the
+    /// second read requests the next 16 KiB. The following reads request nothing until they near the end of
+    /// those bytes.
     fn next(&mut self, at: usize, item_bytes: usize) -> Option<Range<usize>> {
         let last = std::mem::replace(&mut self.last, at);
         if at.abs_diff(last) > GAP_BYTES {
@@ -178,13 +187,15 @@ pub(super) fn entry(map: Range<usize>, offset: usize, stream: usize, if_cold: im
     });
 }
 
-/// Calls `probe` if this thread has read from a disk lately, although the open stores fit into memory.
+/// Calls `probe` if this thread has credit and the open stores fit into memory. The thread has then read
+/// pages from a disk that could all be cached, so a preload may help.
 /// `probe` must give no hint, because the state of the thread is borrowed during the call.
 #[inline]
 pub(crate) fn if_reading_from_disk(probe: impl FnOnce()) {
     hint(move |state| {
         if all_stores_fit() {
-            // A probe costs as much as a request. `apply_hint` takes the last unit.
+            // A probe costs as much as a request. `apply_hint` charges 1 for the result `None`, so this
+            // charges the rest.
             state.credit = state.credit.saturating_sub(REQUEST_COST - 1);
             probe();
         }

@@ -12,9 +12,11 @@
 //! # The files
 //!
 //! No crash leaves these files behind and no open reads them, so they need no format and no sync. Their
-//! checksums stay in memory. A map of the checkpoint cannot serve instead: it is copy-on-write, so each
-//! address that compaction updates would copy a page into memory. The first compaction after an open
-//! therefore rewrites large runs.
+//! checksums stay in memory.
+//!
+//! After an open, the arrays lie in the map of the checkpoint, which is a file too. But that map is
+//! copy-on-write, so each address that a compaction updates in it would copy a page into memory. The first
+//! compaction after an open therefore rewrites the large *runs*, the sorted arrays of the ordered index.
 //!
 //! A write through a map cannot report a full disk. So the engine reserves the blocks first, and uses no such
 //! files on copy-on-write file systems (Btrfs, ZFS, bcachefs). On those, outside Linux, and on a full disk,
@@ -24,6 +26,9 @@
 //!
 //! A file can go bad under its map. The owner of such an array calls [`Scratch::report_damage`], which passes
 //! the error to the store's [`DamageListener`]. The store then stops.
+//!
+//! An open builds its indexes before the store exists to listen. So the budget also remembers the first
+//! damage, and `attach` fails with it.
 
 use std::io;
 #[cfg(unix)]
@@ -42,7 +47,8 @@ use crate::error::{Error, ErrorKind, Result};
 const MEMORY_BYTES: u64 = 512 << 20;
 const MEMORY_FRACTION: u64 = 16;
 
-/// Places the long arrays of a store. Clones share one budget. The default has no limit and no files.
+/// Places the long arrays of a store. Clones share one budget. The default, `None`, has no budget: it counts
+/// nothing, keeps every array in memory, and must get no report of damage.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scratch(Option<Arc<Budget>>);
 
@@ -95,7 +101,8 @@ impl Scratch {
         &Self(None)
     }
 
-    /// Arrays of at least `bytes_min` bytes take `limit` bytes of memory together, and files in `dir` beyond it.
+    /// A budget in which the arrays take up to `limit` bytes of memory together, and files in `dir` beyond
+    /// that. A `limit` of `None` means the default limit. An array shorter than `bytes_min` is not counted.
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, limit: Option<u64>, bytes_min: u64) -> Self {
         Self(Some(Arc::new(Budget {
             disk,
@@ -151,8 +158,11 @@ impl Scratch {
     /// Finds the place for a new array of `bytes`. It may be one of several arrays that have `whole_bytes`
     /// together, and it goes to a file if they would not all get memory.
     ///
-    /// Returns the charge of the array, unless it is too short to count, and the map of its file, if it has
-    /// one. Without a map, the caller allocates memory.
+    /// | charge | map | the array |
+    /// | --- | --- | --- |
+    /// | `None` | `None` | is not counted, and the caller allocates memory for it |
+    /// | `Some` | `None` | is counted as memory, which the caller allocates |
+    /// | `Some` | `Some` | is counted as a file, and lives in this map |
     pub(super) fn place(&self, bytes: u64, whole_bytes: u64) -> (Option<Charge>, Option<MmapMut>) {
         let Some(budget) = self.0.as_ref().filter(|budget| bytes >= budget.bytes_min) else {
             return (None, None);
@@ -189,7 +199,8 @@ impl Scratch {
         self.0.as_ref().map_or(0, |budget| budget.file_bytes.load(Ordering::Relaxed))
     }
 
-    /// Why the arrays take more memory than the limit allows, while they do.
+    /// The last refusal of a file, while the arrays in memory exceed the limit. `None` once they are within
+    /// the limit, or if the disk merely has no unnamed files and the options set no limit.
     pub(crate) fn failure(&self) -> Option<Error> {
         let budget = self.0.as_ref()?;
         if budget.memory_bytes.load(Ordering::Relaxed) <= budget.limit() {

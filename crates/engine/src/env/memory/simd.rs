@@ -1,7 +1,8 @@
 //! Compares the upper bits of eight words at once. Lookups in the hash index spend most of their instructions
 //! here: each word is a slot, and its upper 13 bits, the *field*, are the fingerprint of a key.
 //!
-//! A field holds a variable number of hash bits, then a one (the *end bit*), then zeros. The field matches a
+//! A field holds a variable number of hash bits, then a one (the *end bit*), then zeros. The number varies
+//! because each split of a page of the index uses up one bit (`index/hash/slot.rs`). The field matches a
 //! wanted fingerprint if both agree in all bits above the end bit. With fields of six bits:
 //!
 //! ```text
@@ -16,6 +17,9 @@
 //! 2. `field ^ wanted` has a one wherever the two differ.
 //! 3. They differ nowhere above the end bit exactly if that difference is less than twice the end bit.
 //!
+//! In the example, twice the end bit is `001000`. The difference `000111` is less than that, and `001111` is
+//! not.
+//!
 //! Invariant: all implementations give the same result. The target processor determines which one is
 //! compiled.
 
@@ -23,7 +27,8 @@
 const FIELD_BITS: u32 = 13;
 
 /// Compares `wanted`, which has at most 13 bits, with the field of each word. Bits `2 * n` and `2 * n + 1` of
-/// the result are both set if word `n` matches. A field of 0 never matches.
+/// the result are both set if word `n` matches, because that is the mask that SSE2 gives. A field of 0, as in
+/// an empty slot, has no end bit and never matches.
 #[inline]
 pub(crate) fn matching_fields(words: &[u64; 8], wanted: u16) -> u16 {
     #[cfg(any(

@@ -10,6 +10,9 @@
 //! Dropping the array verifies the checksum, and damage stops the store. So a caller must drop or verify the
 //! array before it makes anything durable that it has computed from the items.
 //!
+//! An array that is to stay in an index ends in `into_words` or `into_cells`. These verify nothing. They pass
+//! the checksum on to a `Slab`, whose owner verifies it later.
+//!
 //! Invariant: the array has the pushed items, wherever they were stored meanwhile.
 
 use std::mem::take;
@@ -108,7 +111,8 @@ impl<T: Pod> SpillVec<T> {
         self.change(position..position + items.len(), |old| old.copy_from_slice(items));
     }
 
-    /// Sorts the items. The checksum misses damage that arrives meanwhile.
+    /// Sorts the items. The checksum keeps any earlier damage, but misses damage that arrives during the
+    /// sort, because it cannot tell that damage from the sort's own changes.
     pub(crate) fn sort(&mut self)
     where
         T: Ord,
@@ -136,6 +140,7 @@ impl<T: Pod> SpillVec<T> {
     #[cold]
     fn grow(&mut self, more: usize) {
         let mut longer = Self::with_capacity(2 * (self.length + more), &self.scratch);
+        // The copy always happens, except in a test that plants this bug to prove that the tests notice it.
         if !(planted(NewerBug::SpillLosesItems)
             && longer.charge.as_ref().is_some_and(|charge| charge.is_file))
         {
