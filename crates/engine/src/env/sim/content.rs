@@ -20,7 +20,8 @@ pub(super) const SECTOR: u64 = 512;
 #[derive(Clone, Debug)]
 struct Page {
     bytes: [u8; PAGE_BYTES],
-    /// Bit `n` is set if sector `n` of the page was ever written.
+    /// Bit `n` is set if sector `n` of the page was written, and not cut off since. A power cut may fill
+    /// unwritten sectors with garbage, so the bytes alone do not suffice: written zeros must stay zero.
     written: u8,
 }
 

@@ -8,8 +8,12 @@
 //! 2. Each file that still has a name gets its durable contents plus the surviving sectors and lengths.
 //! 3. Sectors of such a file that no write has reached may get garbage: the earlier contents of the disk.
 //!
-//! Invariant: everything that was synced exists unchanged. A rename survives completely or not at all.
-//! Surviving changes of names keep their order, because other orders lead to no further states.
+//! The new disk keeps the settings of the old one. It has no pending changes, faults, handles or locks, and
+//! counts its operations from 0.
+//!
+//! Invariant: everything that was synced stays, unless a surviving change overwrites or removes it. A rename
+//! survives completely or not at all. The surviving changes of names are applied in their original order, but
+//! the policy may reorder the changes of a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -73,6 +77,8 @@ pub(super) fn survive(before: &State, policy: &mut dyn CrashPolicy, seed: u64) -
             Node::Dir(dir) => {
                 let survivor = surviving_directory(dir, &paths[&id], policy);
                 for &child in survivor.durable.values() {
+                    // `survivor` has no pending changes, so its durable names are all names that have
+                    // survived.
                     // Hard links can lead to a file more than once.
                     if reached.insert(child) {
                         to_visit.push(child);
@@ -204,6 +210,7 @@ fn add_garbage(
     for sector in candidates.difference(&sectors.kept) {
         let offset = sector * sector_bytes;
         if offset < content.length() && !durable.is_written(offset, sector_bytes) {
+            // `None` means that the policy wants no more garbage in this file.
             let Some(garbage) = policy.garbage(offset) else { break };
             content.write(&garbage, offset);
         }

@@ -3,6 +3,10 @@
 //! The computation of a crash splits the unsynced changes into *parts*: the bytes of a write within one
 //! sector, a new length, or a change of a name. It asks a [`CrashPolicy`] about each part. [`ExactPolicy`]
 //! passes the question on to the test, and [`RandomPolicy`] answers from a seed.
+//!
+//! A policy can also add three kinds of damage, which only `RandomPolicy` does. The changes of a file may
+//! reach the medium in another order. A file may have grown only a part of the way. And a sector that no
+//! surviving write has reached may show *garbage*: the earlier contents of its block, instead of zeros.
 
 use std::cmp::Ordering;
 
@@ -106,7 +110,8 @@ impl<'a> RandomPolicy<'a> {
     /// pages of deleted files.
     pub(super) fn new(seed: u64, recycled: &'a [(u64, Vec<u8>)], operations: u64) -> Self {
         let mut rng = Rng::new(seed);
-        // Unsynced operations are the latest ones, so the interesting interruptions are near the end.
+        // `interrupted_operation` is drawn from this many of the last operations. The earlier operations are
+        // mostly synced, so an interruption there would nearly always lose everything that is pending.
         let latest_operations = if rng.chance(HALF) { 8 } else { 64 };
         Self {
             sector_bytes: if rng.chance(HALF) { 512 } else { 4096 },

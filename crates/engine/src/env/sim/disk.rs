@@ -6,6 +6,18 @@
 //!
 //! All data is in one `State` behind one lock. An operation takes the lock, is counted, suffers any injected
 //! fault, does its work, and is added to the trace.
+//!
+//! The controls for tests bypass the counting, the faults and the trace. Four of them end a run:
+//!
+//! | control | simulates | pending changes |
+//! | --- | --- | --- |
+//! | `crash` | a power cut, on a new disk | survive at random |
+//! | `crash_exact` | a power cut, on a new disk | survive as the test decides |
+//! | `kill` | a killed process, on a new disk | stay visible, and stay pending |
+//! | `fail_after` | the moment of the end: this disk refuses all later operations | stay as they are |
+//!
+//! So a test that wants a power cut in the middle of a call sets `fail_after`, lets the call fail, and then
+//! calls `crash`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -96,9 +108,11 @@ impl SimDisk {
         Self::with_state(survive(&self.state(), &mut policy, new_disk_seed))
     }
 
-    /// Everything that a power cut could lose now, in the order in which [`SimDisk::crash_exact`] asks.
+    /// Everything that a power cut could lose now, in the order in which [`SimDisk::crash_exact`] asks. The
+    /// list omits the parts within a file or directory that has no durable name, because they are lost with
+    /// that name.
     pub fn pending(&self, sector_bytes: u64) -> Vec<PendingPart> {
-        // A crash asks about the parts. Only the questions matter here, and the crashed disk is dropped.
+        // This crash loses every part, and its disk is dropped. Only its questions matter.
         let mut parts = Vec::new();
         self.crash_exact(sector_bytes, &mut |part| {
             parts.push(part.clone());
@@ -184,7 +198,8 @@ impl SimDisk {
         self.state().windows = windows;
     }
 
-    /// Deletes a file directly, without the trash.
+    /// Deletes a file as one operation, without the trash. Under the rules of Windows, this fails for a file
+    /// in use.
     fn delete(&self, path: &Path) -> io::Result<()> {
         self.on_path(Op::Remove, path, |state| state.remove(path, PathKind::File))
     }

@@ -6,7 +6,8 @@
 //!
 //! Invariant: `live` is `durable` plus all pending changes, plus those that a failed sync has dropped.
 //! Dropped changes exist only in `live`, and no later sync writes them, as in a kernel that marks a page as
-//! clean after a failed write.
+//! clean after a failed write. Only the length is an exception: each successful sync makes the live length
+//! durable.
 
 use crate::env::{LockMode, Region};
 
@@ -61,7 +62,7 @@ pub(super) struct FileNode {
 }
 
 impl FileNode {
-    /// A durable file.
+    /// A file whose `content` is all durable, as after a power cut. Its whole length counts as reserved.
     pub(super) fn durable(content: Content) -> Self {
         let allocated = content.length();
         Self { live: content.clone(), durable: content, allocated, ..Self::default() }
@@ -136,6 +137,7 @@ impl FileNode {
                 }
                 Change::Grow { to } if rng.chance(kept_per_mille) => self.durable.grow(to),
                 Change::SetLength { to } if rng.chance(kept_per_mille) => self.durable.set_length(to),
+                // The draw has dropped this length.
                 Change::Grow { .. } | Change::SetLength { .. } => {}
             }
         }
@@ -156,7 +158,8 @@ impl FileNode {
         Ok(region)
     }
 
-    /// Whether a map of the file is still alive. Each map holds a clone of its region.
+    /// Whether a map of the file is still alive. `maps` never forgets a region, but each living map holds a
+    /// further clone of its region, so a shared region means a living map.
     pub(super) fn is_mapped(&self) -> bool {
         self.maps.iter().any(Region::is_shared)
     }

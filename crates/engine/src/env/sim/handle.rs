@@ -155,6 +155,8 @@ impl File for SimFile {
             let missing_bytes = space_for_allocation(file, length).saturating_sub(free_bytes);
             if missing_bytes > 0 {
                 // Like ext4, takes the remaining blocks and extends the file by them before it fails.
+                // `partial_length` is the wanted length without the blocks that the disk lacks. If that end
+                // of the file has written pages, leaving it out saves less, so the second test can fail.
                 let partial_length = length.next_multiple_of(PAGE).saturating_sub(missing_bytes);
                 if space_for_allocation(file, partial_length) <= free_bytes {
                     file.allocate(operation, partial_length);
@@ -167,6 +169,7 @@ impl File for SimFile {
     }
 
     fn fill_with_zeros(&self, bytes: std::ops::Range<u64>) -> io::Result<()> {
+        // One write suffices, even if a fault cuts it short, because the zeros are optional.
         let length = usize::try_from(bytes.end - bytes.start).map_err(io::Error::other)?;
         self.write_at(&vec![0; length], bytes.start).map(drop)
     }

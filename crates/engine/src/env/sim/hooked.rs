@@ -2,7 +2,11 @@
 //!
 //! [`HookedDisk`] wraps another disk, and also wraps every file that it opens. Each method calls the hook
 //! with the kind of the operation and the path, and then passes the call on unchanged. A hook that blocks on
-//! `Op::Sync`, for example, stops a commit just before its sync.
+//! `Op::Sync`, for example, stops a commit just before its sync. For a rename, the hook gets the old path.
+//!
+//! Most optional methods of the two traits are not passed on, and keep their defaults. So a store on this
+//! disk holds no directory, and has no hard links, unnamed files or count of free bytes. It copies a private
+//! map with reads, which the hook sees as `Op::Read`.
 
 use std::ffi::OsString;
 #[cfg(unix)]

@@ -6,8 +6,9 @@
 //! in between. The methods here resolve paths and change names, with the errors of a real file system. A
 //! removed node is kept while it is open, or while a crash could bring its name back.
 //!
-//! Invariant: every operation begins with [`State::enter`], which counts it, applies its fault, and refuses
-//! it when the machine is off.
+//! Invariant: every operation of the store on the disk begins with [`State::enter`], which counts it if it
+//! mutates, applies its fault, and refuses it when the machine is off. The other methods here do none of
+//! that, so the controls for tests can use them without being counted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -34,7 +35,8 @@ pub(super) enum Node {
     Dir(DirNode),
 }
 
-/// How an operation continues after [`State::enter`].
+/// How an operation continues after [`State::enter`]. `Failed` is not an `Err` of that method, because a
+/// failed sync still has an effect. All other operations call `begin`, which turns `Failed` into an `Err`.
 pub(super) enum Entered {
     /// No fault applies.
     Whole,
@@ -230,6 +232,8 @@ impl State {
 
         let operation = self.operations;
         let dir = self.dir(parent, to)?;
+        // The change does not record the old name, because a crash may lose an earlier rename of the same
+        // node. It removes all names of the node instead, and so must list the hard links that are to stay.
         let mut other_links = Vec::new();
         for (name, &named_node) in &dir.live {
             if named_node == node && *name != old_name {
