@@ -15,7 +15,11 @@
 //!
 //! A task ends in two steps, because its work must not be dropped under the lock. First `end_run`, `stop` or
 //! `detach` returns the work, and leaves the task `Running`. The caller drops the work, and then calls
-//! `remove`.
+//! `remove`. So `Running` means that a thread has the work, either to call it or to drop it.
+//!
+//! A task ends when it is stopped, or when it would sleep although no *handle* is left. A handle is a `Task`
+//! or a waker, through which the owner wakes the task. If the work panics, the pool skips `end_run`, and
+//! drops the work and calls `remove` at once.
 //!
 //! Invariant: a task is in a run queue exactly while it is `Ready`, and has a timer exactly while it is
 //! `Delayed`.
@@ -98,7 +102,7 @@ impl Schedule {
         self.timers.first().map(|(time, _)| *time)
     }
 
-    /// The thread that runs a task.
+    /// The thread that calls or drops the work of a task; `None` if no thread does, or the task was removed.
     pub(super) fn thread_of(&self, id: TaskId) -> Option<ThreadId> {
         match self.tasks.get(&id)?.status {
             Status::Running(thread) => Some(thread),
@@ -106,7 +110,9 @@ impl Schedule {
         }
     }
 
-    /// Wakes a task. Returns its lane if the task needs a thread.
+    /// Wakes a task. Returns its lane if the task is now in the run queue, even if it was there before, so
+    /// that the caller can try again to find a worker. Returns `None` if the task was removed or is running.
+    /// A running task needs no other worker, because `end_run` puts it back into the queue.
     pub(super) fn wake(&mut self, id: TaskId) -> Option<Lane> {
         let entry = self.tasks.get_mut(&id)?;
         let lane = entry.lane;
@@ -136,8 +142,9 @@ impl Schedule {
         Some((id, self.take_work(id)?))
     }
 
-    /// Takes the work back after a call, and schedules its next run for the time `next_run`. Returns the work
-    /// instead if the task has ended.
+    /// Takes the work back after a call, and schedules its next run for the time `next_run` of the pool's
+    /// clock. Without a time, the task sleeps. A wakeup during the call overrides both. Returns the work
+    /// instead if the task has ended; the caller must then drop the work and call `remove`.
     pub(super) fn end_run(&mut self, id: TaskId, work: Work, next_run: Option<Duration>) -> Option<Work> {
         let Some(entry) = self.tasks.get_mut(&id) else { return Some(work) };
         let is_woken = std::mem::take(&mut entry.is_woken);
@@ -155,7 +162,8 @@ impl Schedule {
         None
     }
 
-    /// Prevents further runs. Returns the work, unless the task is running.
+    /// Prevents further runs. Returns the work, unless the task is running. `end_run` then returns the work
+    /// to the thread that runs it.
     pub(super) fn stop(&mut self, id: TaskId) -> Option<Work> {
         self.tasks.get_mut(&id)?.is_stopped = true;
         self.take_work(id)

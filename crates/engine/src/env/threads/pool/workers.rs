@@ -10,6 +10,13 @@
 //!    next worker. A lane calls only one worker at a time, so a burst of short tasks needs few threads.
 //! 4. When the queue is empty, the worker parks. It ends if nobody calls it within [`KEEP_ALIVE`].
 //!
+//! The *urgent* lane has no limit, because its tasks must not wait for each other. The other two lanes are
+//! *bounded*. Such a lane is *full* when it has one busy worker per processor, and at least four. Its ready
+//! tasks then wait until one of those workers has finished.
+//!
+//! Each process has its own pool. A forked child inherits the pool of its parent without the threads. The
+//! child creates a new pool, and the tasks of the inherited one do nothing there.
+//!
 //! Invariants:
 //! - A ready task has a worker on its way, unless its lane is full or the system refuses threads. The timer
 //!   thread retries after a refusal.
@@ -61,7 +68,7 @@ pub(super) struct State {
     lanes: [Workers; LANES.len()],
     /// The timer thread, while it exists.
     timer: Option<Thread>,
-    /// When the timer thread wakes by itself.
+    /// When the timer thread wakes by itself, on the pool's clock; `None` if it parks without a timeout.
     timer_deadline: Option<Duration>,
     #[cfg(test)]
     pub(super) refuses_threads: bool,
@@ -74,7 +81,7 @@ struct Workers {
     count: usize,
     /// The parked workers. A call takes the most recent one, so surplus workers stay idle and end.
     idle: Vec<Thread>,
-    /// Whether a worker was started or unparked, and has not yet checked the run queue.
+    /// Whether a worker is *on its way*: it was started or unparked, and has not yet checked the run queue.
     is_called: bool,
 }
 
@@ -147,7 +154,8 @@ impl Pool {
         self.call_worker(state, lane);
     }
 
-    /// Ends a task. If another thread has its work, waits until that thread has dropped the work.
+    /// Ends a task. If another thread has its work, waits until that thread has dropped the work. A task that
+    /// stops itself does not wait, and ends when its call returns.
     pub(super) fn stop(&self, id: TaskId) {
         let Some(mut state) = self.lock_unless_inherited() else { return };
         if let Some(work) = state.schedule.stop(id) {
@@ -197,6 +205,7 @@ impl Pool {
         busy >= *processors
     }
 
+    /// Whether a ready task waits because its lane is full.
     pub(super) fn has_backlog(&self, lane: Lane) -> bool {
         let state = self.lock();
         state.schedule.has_ready(lane) && self.is_full(&state, lane)
@@ -305,6 +314,8 @@ impl Pool {
         if let Some(ended_work) = state.schedule.end_run(id, work, next_run) {
             return self.remove(state, id, ended_work);
         }
+        // The timer thread has computed its deadline without this task's new timer, so it may have to compute
+        // it again. If a wakeup has made the task ready instead, this worker finds it in the queue.
         let timer_would_be_late = match (next_run, state.timer_deadline) {
             (Some(next_run), Some(timer_deadline)) => next_run < timer_deadline,
             (Some(_), None) => true,
@@ -326,7 +337,8 @@ impl Pool {
             let has_tasks = !state.schedule.is_empty();
             let workers = &mut state.lanes[lane as usize];
             let Some(position) = workers.idle.iter().rposition(|idle| idle.id() == this_thread.id()) else {
-                // A caller has taken this worker from the idle ones.
+                // `call_idle` has removed this worker from the list. Only that counts as a call, because a
+                // park can also end by its timeout, by the removal of the last task, or for no reason.
                 return Some(state);
             };
             // The last urgent worker has no timeout, because the system might refuse its replacement.
