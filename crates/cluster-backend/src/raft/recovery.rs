@@ -11,8 +11,11 @@
 //!    never leaves a node that leads the old cluster alone.
 //! 4. `make_sole_member` appends a membership entry that names only this node.
 //!
-//! Invariants: the recovery drops none of the node's data. The log keeps every entry, whether a majority had
-//! it or not. The term of the new entry is higher than any term that the node knows.
+//! The caller takes these steps in order, and does step 3 itself, outside this file.
+//!
+//! Invariants: the recovery drops nothing that the store has applied. A log that continues the store keeps
+//! every entry, whether a majority had it or not. A log that lacks the store's last applied entry is emptied,
+//! and starts again after that entry. The term of the new entry is higher than any term that the node knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,6 +66,8 @@ impl StoppedGroup {
     /// Checks that the log continues the store, and finds the last entry and the last membership.
     fn from_parts(log: LogStore, store: StoppedStore) -> Result<Self> {
         let StoppedStore { applied, membership, highest_id } = store;
+        // `purged` is the last index that the log has dropped from its beginning. `None` sorts below every
+        // index.
         if log.purged() > applied.map(|applied| applied.index) {
             let text = "the log of the node starts after the last entry that its store has applied: the entries \
                  between the two are lost";

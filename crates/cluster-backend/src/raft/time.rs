@@ -22,8 +22,10 @@
 //! - Wall clocks are used only if no voter knows the time from a leader, for example after a restart of all
 //!   nodes. The lowest one counts, because an entry that stays too long does less harm than one that expires
 //!   too early.
-//! - The time is never before the time of the store.
+//! - The time of the leader is never before the time of its store, which only applied entries advance.
 //! - Every wall clock counts with the clock offset of the store, which is the same on all nodes.
+//!
+//! `planted` switches on a deliberate bug in a test of the simulation. Read each call as `false`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -66,7 +68,8 @@ impl ClusterTime {
         Self { view, timeline: Mutex::default() }
     }
 
-    /// The present time on the leader, which defines it.
+    /// The present time on the leader, which defines it. Only a leader may call this, because the call sets a
+    /// reference, which this node then passes on as the time of a leader. `estimate` only reads.
     pub(super) fn lead(&self) -> u64 {
         if planted(Bug::WallClockLeads) {
             return self.read_clocks().wall_ns;
@@ -162,6 +165,10 @@ impl Timeline {
 
     /// Takes the leader's time as the new reference, but lets a delayed message turn the time back only a
     /// little.
+    ///
+    /// For example, the reference is 100 s and is one second old, so this node counts 101 s. A leader's time
+    /// of 102 s is adopted. One of 100.5 s gives 100.99 s, a hundredth of the elapsed second back. One of 80
+    /// s is adopted too, because no delay explains it.
     fn observe_leader(&mut self, leader_ns: u64, now: Reading) {
         let mut time_ns = leader_ns;
         if let Some(reference) = self.last {
