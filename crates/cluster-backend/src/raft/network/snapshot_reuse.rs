@@ -71,7 +71,11 @@ impl Source {
     }
 
     /// Whether a hard link to this source can serve as the announced file. `announced_length` is the length
-    /// in the name of that file, and `announced_bytes` is the size that the sender has listed.
+    /// in the name of that file, and `announced_bytes` is the size that the sender has listed. They are the
+    /// sender's counterparts of `length` and `file_bytes`.
+    ///
+    /// A link shares its bytes with the source, so a chunk that the transfer appends would change the source
+    /// too.
     fn can_be_linked(&self, announced_length: u64, announced_bytes: u64) -> bool {
         // The transfer appends nothing to a whole file.
         let is_whole = self.file_bytes == announced_bytes;
