@@ -12,8 +12,11 @@
 //! entry itself. It needs a permit from `DiskPermits`, which lets at most one worker wait for the disk.
 //!
 //! Invariants: jobs run one at a time, in the order in which openraft submits them. On a full disk a job
-//! waits for space, and all later ones wait behind it. After a failed job no other one runs: the node stops,
-//! and its log has the reason.
+//! waits for space, and all later ones wait behind it. After an entry has failed, the runner refuses further
+//! entries: the node stops, and its log has the reason. A failed installation leaves the old store in place,
+//! and returns its error to openraft.
+//!
+//! `planted` switches on a deliberate bug in a test of the simulation. Read each call as `false`.
 
 use std::io;
 use std::path::PathBuf;
@@ -82,11 +85,13 @@ pub(crate) struct Applier {
     jobs: mpsc::Sender<Job>,
     /// The runner, for a worker that applies an entry itself. The thread owns it.
     runner: Weak<Mutex<JobRunner>>,
+    /// `None` turns the shortcut off, so that every job goes to the thread.
     permits: Option<DiskPermits>,
     view: Arc<View>,
     snapshotter: Arc<Snapshotter>,
     /// The Raft log. To save memory, most entries arrive with a placeholder instead of their command, and the
-    /// command is loaded from this log.
+    /// command is loaded from this log. Without `with_log` this is `None`, and entries are applied as they
+    /// arrive.
     log: Option<LogStore>,
     /// Whether the store may refer to long values in that log.
     shares_values: bool,
@@ -212,6 +217,8 @@ impl RaftStateMachine<Types> for Applier {
             }
             let job_entries = self.next_job(&mut waiting).await?;
             let (done, answer) = oneshot::channel();
+            // Each earlier call has waited for its jobs, so only a job of this call can occupy the thread.
+            // The shortcut waits for its answer at once, so that no later job can overtake it.
             let is_thread_idle = pending_answers.is_empty();
             if is_thread_idle && is_lone_quick_entry_of_leader(&job_entries) {
                 self.run_or_send(Job::Apply(job_entries, done)).await?;
@@ -251,7 +258,8 @@ impl RaftStateMachine<Types> for Applier {
     }
 }
 
-/// Whether a worker may apply these entries itself. Only the entries of a leader have a responder.
+/// Whether a worker may apply these entries itself. Only the entries of a leader have a responder, and only a
+/// leader may call `run_when_idle`.
 fn is_lone_quick_entry_of_leader(entries: &[EntryResponder<Types>]) -> bool {
     matches!(entries, [(entry, Some(_))] if is_quick(entry))
 }
@@ -303,7 +311,8 @@ struct JobRunner {
     snapshotter: Arc<Snapshotter>,
     group: Arc<GroupDirectory>,
     view: Arc<View>,
-    /// Whether an entry could not be applied. The runner then refuses all further entries.
+    /// Whether an entry could not be applied. The runner then refuses all further entries. Only `switch`
+    /// clears this flag, and the failure stays published in the view even then.
     has_failed: bool,
     /// Whether the last attempt met a full disk.
     was_full: bool,
@@ -332,8 +341,8 @@ impl JobRunner {
         thread::Builder::new().name("pentad-apply".into()).spawn(run).map(|_| shared)
     }
 
-    /// Locks the worker and [performs](Worker::perform) a job. After a panic it drops every job, which stops
-    /// the node.
+    /// Locks the runner and calls `perform`. `Some` is a job to repeat, because the disk is full. After a
+    /// panic has poisoned the lock, this drops every job and returns `None`, which stops the node.
     fn perform_shared(runner: &Mutex<Self>, job: Job) -> Option<Job> {
         runner.lock().ok()?.perform(job)
     }
@@ -352,7 +361,8 @@ impl JobRunner {
     }
 
     /// Performs a job, and reports its result. If the disk is full, it returns the unfinished part of the job
-    /// instead, for another attempt.
+    /// instead, for another attempt. So `None` means that the job has ended, with success or with an error.
+    /// The three `perform_…` functions below return the same.
     fn perform(&mut self, job: Job) -> Option<Job> {
         match job {
             Job::Apply(entries, done) => self.perform_apply(entries, done),
@@ -382,6 +392,7 @@ impl JobRunner {
                 return None;
             }
         };
+        // `into_prepared` returns only a store that has passed its check, so `take` always finds one.
         let Some((machine, path)) = prepared.take() else {
             drop(files);
             report(done, Ok(()));
@@ -455,6 +466,7 @@ impl JobRunner {
         self.was_full
     }
 
+    /// Whether the disk was full, the group is not stopping, and the caller still waits for `done`.
     fn is_worth_repeating(&self, error: &io::Error, done: &Done<()>) -> bool {
         let is_disk_full = kind_of(error) == ErrorKind::DiskFull;
         is_disk_full && !self.view.is_ending() && !done.is_closed()

@@ -12,12 +12,21 @@
 //! 10. The first put records "sequence 11". The second put records nothing, because the replay can infer
 //! "sequence 12". The increment records its counter.
 //!
+//! A progress record is a system entry, a key that users cannot see. Its name has the *position* of its
+//! request, which counts only the new requests of the bundle, from 0. Every bundle reuses these names, so the
+//! record also holds the index of its Raft entry. A write that changes no key takes no sequence, but its
+//! record is written all the same.
+//!
+//! The *table of requests* keeps the results of applied requests, so that a repetition gets its first result.
+//!
 //! Invariants:
 //! - The first commit has a progress record, and so does each commit whose result says more than "applied at
 //!   the next sequence", such as a counter, a delete or a refusal. So the replay finds the results of all
 //!   kept commits, and applies the rest.
 //! - Only the closing batch changes the applied position and the table of requests. So a replay judges every
 //!   request by the same table as the first attempt.
+//!
+//! `planted` switches on a deliberate bug in a test of the simulation. Read each call as `false`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -42,6 +51,7 @@ struct NewRequest<'c> {
     /// The level of the command, which says how new a node must be to understand it.
     level: u64,
     /// The error of a write that never reaches the store.
+    /// `batch_for` sets it, and `result_of` turns it into the result.
     refusal: Option<Box<Error>>,
 }
 
@@ -92,6 +102,7 @@ impl Machine {
         if commands.is_empty() {
             closing.put_system(keys::BUNDLES, []);
         }
+        // The first commit advances the time of the store, and the later commits keep that time.
         batches[0].at(Timestamp(time_ns));
 
         self.commit_bundle(id.index, &batches, &mut new_requests, &clients, &mut results)?;
@@ -173,7 +184,9 @@ impl Machine {
                     let stored = wire::CommandResult::decode(result)?;
                     results.push(stored.result.ok_or_else(|| self.damaged_result())?);
                 }
-                // The store has a further commit without a record, so that commit was a plain put.
+                // This position has no record, but the store has a sequence that no earlier position
+                // explains. A crash keeps the commits in order, so this request has taken that sequence, as a
+                // plain put.
                 _ if last_sequence < self.store.sequence().0 => {
                     last_sequence += 1;
                     results.push(put_result(last_sequence));

@@ -11,6 +11,11 @@
 //!   the store.
 //! - A client *settles* its requests below a number by promising not to repeat them.
 //! - The *level* of a command says how new a node must be to understand it.
+//!
+//! Two unrelated things are called a *watermark*. `RETENTION_WATERMARK` is a sequence, and bounds the commits
+//! that the store keeps readable. The `WATERMARKS` are numbers of requests, one for each client. When the
+//! table of requests is full, it evicts old results, and the watermark then keeps those requests from being
+//! applied a second time.
 
 use bytes::Bytes;
 use pentad_protocol::wire::complete as wire;
@@ -32,7 +37,9 @@ pub(super) const REQUESTS: &[u8] = b"raft/requests/";
 /// The prefix for clients whose old results were evicted, followed by the client (16 bytes). The value is a
 /// [`WatermarkRecord`].
 pub(super) const WATERMARKS: &[u8] = b"raft/forgotten/";
-/// The level that the members know, as a `wire::KnownLevel`.
+/// The level that the members understand, as a `wire::KnownLevel`. The leader records it, so that a later
+/// leader knows the level of a member that is down. `USED_LEVEL` says instead what a new member must
+/// understand.
 pub(super) const KNOWN_LEVEL: &[u8] = b"raft/known-level";
 /// The prefix for the results within a *bundle*, which is a Raft entry with several writes. They let a replay
 /// continue a bundle after a crash. The prefix is followed by the position among the bundle's new requests
@@ -51,7 +58,8 @@ pub(super) const UPLOADS: &[u8] = b"raft/uploads/";
 /// The prefix for the pieces of uploads, followed by the id and the number of the piece (u64 big-endian).
 const PIECES: &[u8] = b"raft/pieces/";
 
-/// The number of system entries for offsets. Commits use them in turn.
+/// The number of system entries for *offsets*, the counts of written bytes. Commits use them in turn, so an
+/// entry also holds the sequence to which it belongs.
 const OFFSET_SLOTS: u64 = 1_024;
 
 /// The length of a client id in bytes.

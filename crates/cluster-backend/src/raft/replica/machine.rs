@@ -11,8 +11,18 @@
 //! 3. It adds the position and the result to the batch, and commits the batch.
 //! 4. It updates its copy of that state in memory.
 //!
+//! Each way to commit an entry also writes its position:
+//!
+//! | function | commits | used for |
+//! | --- | --- | --- |
+//! | `commit_system` | system entries | blank and membership entries, repetitions |
+//! | `commit_result` | those, and a result that is known already | commands that change no key |
+//! | `refuse` | an error as that result | commands that every replica refuses |
+//! | `add_bookkeeping` | nothing itself; it completes a batch | writes, whose commit decides the result |
+//!
 //! The *level* of a command says how new a node must be to understand it. The store records the highest level
-//! that was used, so that the cluster admits no node that is too old.
+//! that was used (`used_level`), so that the cluster admits no node that is too old. It also records the
+//! level that the present members understand (`known_level`), which may be higher.
 //!
 //! Invariants:
 //! - The changes of an entry and the record that it was applied are one commit. After a crash, the replay
@@ -21,6 +31,8 @@
 //! - The result of an entry and the resulting store depend only on the log up to that entry, never on a clock
 //!   or the disk. An error of the disk is therefore never a result. A full disk has written nothing, so the
 //!   same entry is applied again when there is space. Every other disk error ends the node.
+//!
+//! `planted` switches on a deliberate bug in a test of the simulation. Read each call as `false`.
 
 use std::io;
 
@@ -43,6 +55,7 @@ use crate::raft::types::{CommandResults, Entry, LogId, Membership, SnapshotMeta,
 /// The level of a `Kind::ExtendedWrite`.
 const EXTENDED_WRITE_LEVEL: u64 = 1;
 /// The level of a `Kind::MergingWrite`.
+/// Level 2 is that of bundles, whose use `has_bundles` reports separately.
 const MERGING_WRITE_LEVEL: u64 = 3;
 
 /// The state machine without its thread.
@@ -50,6 +63,7 @@ pub(super) struct Machine {
     pub(super) store: Store,
     /// The last applied entry.
     pub(super) applied: Option<LogId>,
+    /// The last applied membership.
     membership: StoredMembership,
     /// The highest id that a member ever had.
     highest_id: u64,
@@ -219,6 +233,7 @@ impl Machine {
         // Sequences begin at 1. The watermark never falls, and never passes the next commit.
         let old_watermark = self.retention_watermark.max(1);
         let next_sequence = self.store.sequence().0.saturating_add(1);
+        // For example, with watermark 5 and last commit 9, a `before` of 3 gives 5, and one of 50 gives 10.
         let new_watermark = before.clamp(old_watermark, next_sequence.max(old_watermark));
 
         let dropped = new_watermark - old_watermark;
@@ -319,6 +334,7 @@ impl Machine {
 
     /// The result that a request got when it was applied.
     fn first_result(&self, key: &RequestKey) -> io::Result<command_result::Result> {
+        // The requests of one client in a bundle share one row, which has the key of the highest number.
         let row_key = self.requests.row_of(key).unwrap_or(*key);
         let record = self.stored_record(&keys::request_entry(&row_key))?;
         let result = record.and_then(|record| decode_result(record, &row_key, key));
@@ -436,7 +452,8 @@ pub(super) struct RequestId {
     pub(super) settled_below: u64,
 }
 
-/// The id of the request of a command, if the command has one.
+/// The id of the request of a command; `None` if the command has none, so that the table does not remember
+/// it. Fails if the id of the client has the wrong length.
 pub(super) fn request_of(command: &wire::Command) -> Result<Option<RequestId>> {
     let Some(request) = &command.request else {
         return Ok(None);
@@ -465,7 +482,8 @@ pub(super) fn result_of_write(outcome: &Outcome, tail: Option<Tail>) -> command_
     command_result::Result::Write(result)
 }
 
-/// The end of the store's log, which the result of a write of level 1 or higher reports.
+/// The end of the store's log, which the result of a write of level 1 or higher reports: as the last
+/// sequence, and as an *offset*, a count of written bytes that is equal on all nodes.
 #[derive(Clone, Copy)]
 pub(super) struct Tail {
     /// The last commit of the store. It counts only if the write has made no commit of its own.

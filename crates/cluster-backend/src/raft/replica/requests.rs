@@ -14,6 +14,9 @@
 //! then 3. A repetition of request 2 is refused, a repetition of request 4 gets its first result, and request
 //! 6 is new.
 //!
+//! The watermarks have a limit too, beyond which the oldest are *dropped*. The table has then forgotten those
+//! evicted requests altogether, and may take a repetition of one for a new request.
+//!
 //! For each request, the state machine calls `lookup`. If the request is new, it calls `plan_eviction`, puts
 //! the planned changes and the new row into its commit, and calls `apply` to make the same changes in memory.
 //!
@@ -75,9 +78,12 @@ struct Client {
     /// The rows, by the number of their request.
     rows: BTreeMap<u64, Row>,
     /// For each row that several requests of a bundle share: the numbers of the lower requests, in ascending
-    /// order.
+    /// order. For example, a bundle with the requests 4, 5 and 7 gives row 7, and here `7 → [4, 5]`.
     earlier: BTreeMap<u64, Vec<u64>>,
-    /// The highest `settled_below` of the rows, including evicted ones that left a higher watermark.
+    /// The client will repeat no request below this number. It is the highest `settled_below` of the rows.
+    ///
+    /// An eviction does not lower it, although a restart would. `lookup` answers alike in both cases, because
+    /// the evicted row has left a watermark above its `settled_below`, and the watermark is checked first.
     settled_below: u64,
     watermark: Option<WatermarkRecord>,
 }
@@ -133,7 +139,8 @@ impl Requests {
         table
     }
 
-    /// Reloads the table from the store, which removes requests that were added but never written.
+    /// Reloads the table from the store, and keeps its limits. A bundle changes the table before its commit
+    /// is written, so the state machine calls this to take those changes back after a full disk.
     pub(super) fn reload(
         &mut self,
         rows: impl IntoIterator<Item = (Bytes, Bytes)>,

@@ -11,6 +11,12 @@
 //! 2. The applier takes that store (`PreparedStore::take`), and makes it the current store.
 //! 3. `SnapshotFiles::adopt` moves the received files among the node's own snapshots.
 //!
+//! | type | holds | its drop removes |
+//! | --- | --- | --- |
+//! | `SnapshotFiles` | the directory of a snapshot | that directory, if it is retired |
+//! | `PreparedStore` | an open store, restored from a snapshot | that store, unless it was taken |
+//! | `SnapshotData` | the files for openraft, and any prepared store | whatever its two parts remove |
+//!
 //! Invariants: a snapshot under its final name is complete and durable. A snapshot from another node is
 //! verified byte by byte and opened before it replaces anything.
 
@@ -131,7 +137,8 @@ impl SnapshotFiles {
         Ok(newest)
     }
 
-    /// Moves a snapshot from another node into the directory of the node's own snapshots.
+    /// Moves a snapshot from another node into the directory of the node's own snapshots. A snapshot that
+    /// lies there already is returned as it is.
     pub(super) fn adopt(group: &GroupDirectory, files: Arc<Self>) -> Result<Arc<Self>> {
         if files.dir.starts_with(group.snapshots()) {
             return Ok(files);
@@ -263,7 +270,8 @@ impl SnapshotData {
         Ok(Self { files: Arc::new(files), prepared: Some(prepared) })
     }
 
-    /// The files and the prepared store. Prepares it now if that has not happened yet.
+    /// The files and the prepared store. A received snapshot has its store from `prepare`. One of the node's
+    /// own snapshots has none, so this restores it now.
     pub(super) fn into_prepared(
         self,
         group: &Arc<GroupDirectory>,
@@ -303,7 +311,8 @@ impl PreparedStore {
         Ok(prepared)
     }
 
-    /// The state machine and the path of its store. The caller becomes responsible for the files.
+    /// The state machine and the path of its store. The caller becomes responsible for the files. The result
+    /// is always `Some`, because `make` returns only a store that has passed its check.
     pub(super) fn take(mut self) -> Option<(Machine, PathBuf)> {
         let machine = self.machine.take()?;
         self.is_taken = true;

@@ -10,9 +10,10 @@
 //!    write.
 //! 4. The commit of that write removes the pieces (`add_removal`), and compaction frees their space.
 //!
-//! So a value reaches the disk three times: in the Raft log, as pieces, and as a value. A replica that has
-//! restarted or installed a snapshot since the first piece has no draft. It writes the whole stream at the
-//! last entry, and applies nothing else meanwhile.
+//! So a value reaches the disk three times: in the Raft log, as pieces, and as a value. A draft only spreads
+//! the third write over the steps, and may be missing: after a restart or an installed snapshot since the
+//! first piece, beyond the 16 drafts, or after an error of the disk. The replica then writes the whole stream
+//! at the last entry, and applies nothing else meanwhile.
 //!
 //! A client discards a dropped upload, and renews an idle upload every minute. The leader discards an upload
 //! after five minutes without a step.
@@ -147,6 +148,7 @@ impl Uploads {
             Some(Draft::Open(writer)) => writer,
             // A draft must begin with the first piece.
             None if stage.offset == 0 && self.drafts.len() < DRAFTS_MAX => Box::new(self.store.stream()?),
+            // A finished draft cannot grow, and would lack this piece, so it stays removed.
             Some(Draft::Finished(_)) | None => return Ok(()),
         };
         append(&mut writer, piece)?;
@@ -181,7 +183,8 @@ impl Uploads {
     }
 
     /// The uploaded values of `write`: those that its conditions expect, read into memory, and those that it
-    /// puts, as streams.
+    /// puts, as streams. This finishes the drafts of the puts, and leaves the records as they are, so the
+    /// call can be repeated.
     pub(super) fn staged_values(&mut self, write: &wire::Write) -> Result<StagedValues> {
         let mut values = StagedValues::default();
         let mut expected_bytes = 0_u64;
@@ -229,7 +232,9 @@ impl Uploads {
     }
 }
 
-/// Joins the parts of a staged write outside the state machine; `None` if `store` lacks a part.
+/// Joins the parts of a staged write outside the state machine, so that the leader can check the write
+/// against the size bound before it proposes it. Where `Uploads::join_write` refuses an upload that is
+/// missing or has another length, this returns `None`, because entries are applied to `store` meanwhile.
 pub(crate) fn staged_write(store: &Store, staged: &wire::Staged) -> Result<Option<wire::Write>> {
     let read_record = || Ok::<_, Error>(store.get_system(keys::upload_entry(&staged.upload))?);
     let Some(record) = read_record()?.and_then(|value| UploadRecord::decode(&value)) else { return Ok(None) };

@@ -30,7 +30,7 @@ pub(crate) struct Progress {
     pub(crate) sequence: u64,
     /// How often a snapshot has replaced the store since the node started.
     pub(crate) installs: u64,
-    /// Whether the state machine has failed and applies no more entries.
+    /// Whether the state machine applies no more entries. A failure sets this, and so does an orderly stop.
     pub(crate) failed: bool,
     /// Whether the store is closed and its thread has ended.
     pub(crate) closed: bool,
@@ -59,7 +59,8 @@ pub(crate) struct View {
     membership: Mutex<AppliedMembers>,
     /// Bytes of the commands applied since the last snapshot.
     unsaved_bytes: AtomicU64,
-    /// Whether the group is stopping, so that nothing waits for disk space any more.
+    /// Whether the group is stopping, so that nothing waits for disk space any more. It also tells an orderly
+    /// stop from a failure, which `Progress::failed` does not.
     is_ending: AtomicBool,
 }
 
@@ -181,7 +182,7 @@ impl View {
         });
     }
 
-    /// Records that a new snapshot covers this many of the unsaved bytes.
+    /// Records that a new snapshot covers this many of the unsaved bytes. `u64::MAX` stands for all of them.
     pub(super) fn saved(&self, bytes: u64) {
         let subtract = |unsaved: u64| Some(unsaved.saturating_sub(bytes));
         // The closure never returns `None`, so this cannot fail.

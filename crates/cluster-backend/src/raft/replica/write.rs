@@ -11,10 +11,15 @@
 //!    bytes.
 //! 3. `commit_write` adds the position in the Raft log and the result of the request, and commits the batch.
 //!
-//! An error that every replica gets becomes the result of the write. Any other error fails the entry.
+//! An error that every replica gets becomes the result of the write. Any other error fails the entry. Two
+//! functions tell them apart: `namespaces::is_deterministic` for the errors of `prepare`, and
+//! `is_deterministic` in this file for the errors of the engine's commit.
 //!
-//! Invariant: the uploads and the count of bytes in memory change only after their commit, so an entry can be
-//! applied again after a full disk.
+//! The *level* of a command says how new a node must be to understand it. Level 0 is the first protocol.
+//!
+//! Invariant: the records of the uploads and the count of bytes in memory change only after their commit, so
+//! an entry can be applied again after a full disk. Before the commit, `prepare` may create namespaces and
+//! finish the streams of uploaded values, and a second attempt finds and reuses both.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -63,6 +68,8 @@ impl Machine {
         request: Option<Request>,
         write: &wire::Write,
     ) -> io::Result<command_result::Result> {
+        // A step of an upload, and the reference to a staged write, are each the only operation of their
+        // write.
         let staged = match write.kinds().next() {
             Some(operation::Kind::Stage(stage)) => {
                 return self.apply_upload_step(entry, command, request, stage);
@@ -79,12 +86,14 @@ impl Machine {
         };
         let write = joined.as_ref().unwrap_or(write);
 
+        // A client may ask for the values that its write replaces, and these must fit into the response.
         if let Some(error) = previous::refusal(&self.store, write).map_err(|error| fatal(error.into()))? {
             return self.refuse(entry, command, request, error);
         }
         if matches!(command.kind, Some(Kind::Write(_))) {
-            // Older nodes limit the keys that the ranges of such a command delete. All replicas must refuse
-            // the same writes, so this node applies that limit too.
+            // Older nodes limit the keys that the ranges of a plain `Write` delete. All replicas must refuse
+            // the same writes, so this node applies that limit too. The other kinds of writes have no such
+            // limit.
             batch.limit_ranges();
         }
         self.set_counting_rules(write, &mut batch).map_err(fatal)?;
