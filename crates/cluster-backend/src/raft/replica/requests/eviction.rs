@@ -7,12 +7,17 @@
 //! 2. If the table is still too full, its oldest rows are *evicted*. Each raises the *watermark* of its
 //!    client: the number below which no request of that client is applied any more.
 //! 3. The watermark of the new request's client is removed, if the request settles all numbers below it.
-//! 4. If there are too many watermarks, the oldest are *dropped*.
+//! 4. If there are too many watermarks, the oldest are *dropped*. Nothing protects the evicted requests of
+//!    those clients any more, so a late repetition may be applied again.
+//!
+//! For example, a table for three rows holds A1, B1 and A2 of the clients A and B, oldest first. If the new
+//! request A3 settles all below 2, then A1 leaves as settled, which makes room. If A3 settles nothing, then
+//! A1 is evicted, and the watermark of A becomes 2.
 //!
 //! The state machine then writes the plan to the store (`entries` or `add_to`), and applies it to the table.
 //!
-//! Invariant: an evicted row leaves a watermark above its number in the same commit. A settled row needs no
-//! watermark, because the new row of its client implies it.
+//! Invariant: an evicted row leaves a watermark above its number in the same commit, unless step 4 drops that
+//! watermark at once. A settled row needs no watermark, because the new row of its client implies it.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +32,8 @@ pub(in crate::raft::replica) struct Eviction {
     rows: Vec<RequestKey>,
     /// The new watermark of each client that loses a row to the limits.
     raised: BTreeMap<ClientId, WatermarkRecord>,
-    /// Clients whose watermarks are dropped because the table was full.
+    /// Clients whose watermarks are dropped because there are too many watermarks. None of them is in
+    /// `raised`.
     dropped: Vec<ClientId>,
     /// The client of the new request, if the request settles the client's watermark.
     settled: Option<ClientId>,
@@ -68,6 +74,8 @@ impl Eviction {
         let mut rows_left = table.by_index.len() - self.rows.len();
         let mut bytes_left = table.bytes - self.rows.iter().map(bytes_of).sum::<u64>();
         for (index, key) in &table.by_index {
+            // The new row counts towards the limit on rows, hence `<`. It does not count towards the limit on
+            // bytes, because the length of its result is not known here.
             if rows_left < table.limits.rows && bytes_left <= table.limits.bytes {
                 break;
             }
