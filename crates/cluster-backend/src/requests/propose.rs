@@ -7,10 +7,20 @@
 //! 3. For each entry, `append` checks that all members understand the command, and reserves disk space. It
 //!    fixes the time of the entry, proposes it, and converts the result once this node has applied the entry.
 //!
-//! The *level* of a command says how new a node must be to understand it.
+//! The *level* of a command says how new a node must be to understand it. Every write arrives here as
+//! `Kind::Write`, and enters the log as the first of these kinds that fits (`finalize_write`):
+//!
+//! | kind | for a write that |
+//! | --- | --- |
+//! | `MergingWrite` | asks to merge hashes, if all members know level 3 |
+//! | `ExtendedWrite` | has an operation or a condition of level 1 |
+//! | `LargeWrite` | may delete more keys by ranges than the replicas allow in a plain `Write` |
+//! | `Write` | is none of these |
 //!
 //! Invariant: an error before the last entry of a write has a known outcome, because only that entry changes
 //! keys.
+//!
+//! `planted` switches on a deliberate bug in a test of the simulation. Read each call as `false`.
 
 use std::time::Duration;
 
@@ -67,7 +77,8 @@ fn should_stage(group: &Group, write: &wire::Write) -> Result<bool> {
     Ok(group.space().has_plenty_for(write.encoded_len() as u64) && group.all_know(STAGING_LEVEL)?)
 }
 
-/// Appends the parts of `write`, and then the entry that commits them.
+/// Appends the parts of `write`, and then the entry that commits them. Only that last entry carries the
+/// `request` id. So a repeated write uploads its parts again under a new id, and then gets its first result.
 async fn append_staged(
     group: &Group,
     mut write: wire::Write,
@@ -88,7 +99,8 @@ async fn append_staged(
     };
 
     // A refused, repeated or cancelled write leaves its parts behind. So a task discards the upload when this
-    // call ends in any way, which drops `_while_call_runs`. If the discard fails too, the parts expire.
+    // call ends in any way, which drops `_while_call_runs`. After a success the upload is gone already, and
+    // the discard changes nothing. If the discard fails, the parts expire.
     let (mut call_end, _while_call_runs) = oneshot::channel::<()>();
     let group_for_cleanup = group.clone();
     let discard = upload_step(0, Step::Discard(wire::Nothing {}));

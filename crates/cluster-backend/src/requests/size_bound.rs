@@ -12,6 +12,12 @@
 //! An admitted write is not in the store yet. Its bytes count as *unapplied* until the caller drops the
 //! `AdmittedWrite`, so that concurrent writes cannot all use the same free space.
 //!
+//! A write has two sizes. Its *estimate* (`bytes_of`) adds up its new entries, and needs no read. Its
+//! *growth* (`growth_of`) counts each key once, and subtracts the stored entries that the write replaces or
+//! deletes. The growth needs a lookup for each key, so the leader computes it only if the estimate does not
+//! fit. A *step* is a 64th of the bound, and at most 1 MiB. It is the largest budget, and the margin of an
+//! eviction.
+//!
 //! Invariants:
 //! - No replica decides anything: it applies the write, or the ordinary deletes of an eviction.
 //! - A write evicts only if it fits beside the protected entries.
@@ -155,7 +161,9 @@ impl SizeAdmission {
         if self.fits_beside_protected(group, 0, limit) { Ok(Some(reservation)) } else { Err(refusal()) }
     }
 
-    /// Whether `bytes` and the protected entries, also the unapplied ones, are within `limit`.
+    /// Whether `bytes` and the protected entries, also the unapplied ones, are within `limit`. The limit is
+    /// either the protected share, to admit a protected write, or the whole bound, to learn whether a write
+    /// would fit after everything else was evicted.
     fn fits_beside_protected(&self, group: &Group, bytes: u64, limit: u64) -> bool {
         let added = bytes.saturating_add(self.unapplied_protected_bytes.load(Ordering::Acquire));
         added.saturating_add(group.view().store().protected_bytes()) <= limit
@@ -215,6 +223,7 @@ impl SizeAdmission {
                 group.view().store().note_size_refusal(added);
                 return Err(refusal());
             }
+            // The excess leaves out the unapplied writes, because a later eviction can remove their entries.
             let excess = (size + added).saturating_sub(bound.bytes());
             if !self.can_eviction_help(group, bound, write, excess).await? {
                 return Err(refusal());
@@ -238,7 +247,8 @@ impl SizeAdmission {
     }
 
     /// Whether evictions can make space for `write`, which takes the store `excess` bytes beyond its bound.
-    /// The protected entries and the keys with a lease have to stay.
+    /// The protected entries have to stay, and so do the keys with a *lease*, which removes its keys when it
+    /// expires. `leases_leave` says whether the other keys have at least `excess` bytes.
     async fn can_eviction_help(
         &self,
         group: &Group,

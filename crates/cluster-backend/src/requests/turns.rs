@@ -14,7 +14,9 @@
 //! since the grant. Otherwise the fence stays, and the commit fails as a conflict.
 //!
 //! Invariant: a write that relies on a lock enters the log in the term of that lock, or not at all. For any
-//! other write, a turn only delays proposals.
+//! other write, a turn only delays the proposal, or fails the write before it is proposed.
+//!
+//! `planted` switches on a deliberate bug in a test of the simulation. Read each call as `false`.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -51,6 +53,9 @@ impl Timers for NodeTimers {
 
 impl Writes {
     /// Answers a client that asks for a turn, renews one or releases one. A follower forwards the request.
+    ///
+    /// The default `TurnResponse` has no id, and grants nothing. That is no error, because a transaction
+    /// without a turn is still correct: it commits on its conditions.
     pub(crate) async fn turn(&self, request: TurnRequest, deadline: Instant) -> Result<reply::Kind> {
         let group = self.node.group()?;
         let Some(leader) = remote_leader(&group) else {
@@ -80,6 +85,7 @@ impl Writes {
         // lock.
         let barrier = |_| async {
             if !wants_lock {
+                // The turn is no lock. Its commit keeps its conditions, so it needs no barrier.
                 return Protection::default();
             }
             // The queue has forgotten a write whose caller gave up, but that write may still be in the log.
@@ -102,7 +108,8 @@ impl Writes {
             write.take_fences();
         }
         // The ticket is the write's place in the queue. If the write ends an intact lock, `enter` removes its
-        // fences and returns the term of that lock.
+        // fences and returns the term of that lock. The write keeps its place until `ticket` is dropped, at
+        // the end of this call.
         let (ticket, lock_term) = self.turns.enter(write, change.turn, || group.term());
         if let Some(lock_term) = lock_term {
             // In a later term, another leader may have written the locked keys.
@@ -137,7 +144,8 @@ fn remote_leader(group: &Group) -> Option<LeaderHint> {
     if group.is_leader() { None } else { Some(leader) }
 }
 
-/// Polls `work` only while this node is in `term`. Fails with an unknown outcome when the term changes.
+/// Polls `work` only while this node is in `term`. Fails with an unknown outcome when the term changes. The
+/// select is `biased`, so that each poll checks the term before `work` can go on.
 async fn in_term<T>(group: &Group, term: u64, work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::select! {
         biased;

@@ -13,8 +13,19 @@
 //! with an error. Such a write waits in its client, or else in the waiting room of this node, and then tries
 //! again.
 //!
+//! Exactly one party repeats a write that was turned away: the first on its way that is able to. A sender
+//! that is able to sets `waits_for_locks`.
+//!
+//! | the write waits in | if |
+//! | --- | --- |
+//! | the client | the client has set the flag |
+//! | the node that the client called (`apply_with_retries`) | the client has not set it |
+//! | the leader (`answer_as_leader`) | a follower of an older version forwards it without the flag |
+//!
 //! Invariants: only the leader proposes a write, whichever node receives it. A node repeats a write only
 //! under its request id. An error says whether the write may have been applied.
+//!
+//! `planted` switches on a deliberate bug in a test of the simulation. Read each call as `false`.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -110,7 +121,7 @@ impl Writes {
     /// time.
     async fn apply_with_retries(&self, mut change: Box<Change>, deadline: Instant) -> Result<reply::Kind> {
         let group = self.node.group()?;
-        // The cluster remembers the result of this request while the guard lives.
+        // The cluster remembers the result of this request while the guard `open_request` lives.
         let open_request = change.request.is_none().then(|| self.request_ids.begin());
         if let Some(open_request) = &open_request {
             change.request = Some(open_request.id.clone());
@@ -215,8 +226,8 @@ pub(crate) struct Change {
     pub(crate) request: Option<wire::RequestId>,
     /// The id of the turn that the write ends, if its transaction has one.
     pub(crate) turn: Option<u64>,
-    /// Whether the sender has time to repeat a write that a turn holds back for too long. If not, the write
-    /// goes ahead of that turn.
+    /// Whether the sender has time to repeat a write that a turn holds back for too long. If so, the write
+    /// fails as overloaded. If not, the write goes ahead of that turn, unless the turn is exclusive.
     pub(crate) can_wait: bool,
     /// Whether the sender itself repeats a write that an exclusive transaction has turned away.
     pub(crate) waits_for_locks: bool,
