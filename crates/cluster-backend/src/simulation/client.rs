@@ -77,6 +77,7 @@ impl Client {
         let id = wire::RequestId {
             client: self.id.clone(),
             number: self.last_number,
+            // This client never repeats an earlier write, so the cluster may forget those results.
             settled_below: self.last_number,
         };
         // Only a write with a request id is safe to repeat.
@@ -86,6 +87,9 @@ impl Client {
             write,
             request,
             turn,
+            // These two flags say what the node does with a write that a turn holds back: whether the write
+            // fails instead of overtaking the turn, and whether the node leaves the wait for an exclusive
+            // turn to the client. The client varies them to reach all those paths.
             can_wait: chance(300),
             waits_for_locks: self.last_number.is_multiple_of(2),
         });
@@ -100,6 +104,7 @@ impl Client {
                 continue;
             }
             let reply = ask(&process, call.clone()).await;
+            // The client discards one reply in ten, as if the network had lost it, to provoke repetitions.
             let is_reply_lost = reply.is_some() && chance(100);
             if is_reply_lost {
                 outcome = Outcome::Unknown;

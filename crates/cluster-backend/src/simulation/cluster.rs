@@ -8,6 +8,9 @@
 //! 2. The supervisor checks the node every 100 ms, and fails the run if the node misbehaves.
 //! 3. When a fault has ended the process, the supervisor starts a new one on what is left of the disk.
 //!
+//! All random draws come from the seed. `below(n)` is a number below `n`, and `chance` counts in thousandths.
+//! `pass` waits in simulated time, and `here()` is the process of the running task.
+//!
 //! Invariant: a node fails only after an injected error of its disk, and then starts again.
 
 use std::cell::{Cell, RefCell};
@@ -180,6 +183,8 @@ impl Cluster {
             }
         }
         spawn_in(&process, async move {
+            // The start hands the node over as soon as it serves. The supervisor judges a failed start later,
+            // through `start_error`.
             let publish_node = |node| drop(here().node.replace(Some(node)));
             let started = builder.start_simulated(&address_of(machine), publish_node).await;
             here().start_error.replace(started.err());

@@ -10,8 +10,9 @@
 //! The executor also owns the random generator of the run (`below`, `chance`, `pick`) and its report
 //! (`count`, `fail`).
 //!
-//! Invariants: the seed picks the next task among the ready ones. The order of wakeups has no influence,
-//! because Tokio's channels wake in a random order. No task runs or is dropped while `EXECUTOR` is borrowed.
+//! Invariants: the seed alone picks the next task among the ready ones. Tokio's channels wake their waiters
+//! in an order that the seed does not control, so the order of wakeups must have no influence. No task runs
+//! or is dropped while `EXECUTOR` is borrowed, because a task and its destructors call into the executor.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -56,7 +57,8 @@ pub(super) struct Finding {
 pub(super) struct Report {
     /// The first failed check; `None` if the run has passed.
     pub(super) finding: Option<Finding>,
-    /// A hash of every poll with its time, every message, and every operation of a disk.
+    /// A hash of every poll with its time, every message, and every operation of a disk. Two runs of one seed
+    /// must have the same fingerprint, which shows that the simulation is deterministic.
     pub(super) fingerprint: u64,
     /// How often each kind of event happened.
     pub(super) counts: BTreeMap<&'static str, u64>,

@@ -4,6 +4,10 @@
 //! a victim and a duration, injects the fault, waits, and takes a temporary fault back. A supervisor restarts
 //! the nodes that a fault has ended. Scripts cut links directly, with `cut` and `cut_only`.
 //!
+//! Overlapping faults do not add up: the first fault that ends takes back a setting or a cut link that both
+//! share. The victim is a *process*, one life of a node. So a restart ends a pause and a slow or hung disk
+//! early, while the faults of links and clocks stay with the machine.
+//!
 //! All random draws come from the seed. `below(n)` is a number below `n`, and `chance` counts in thousandths.
 //! `pass` waits in simulated time.
 
@@ -149,6 +153,8 @@ impl Fault {
             Self::Pause | Self::Suspension if victim.paused_until_ns.get() > time_ns() => {}
             Self::Pause | Self::Suspension => {
                 victim.paused_until_ns.set(time_ns() + duration_ns);
+                // The clock of the timers loses the whole duration now. No task of the victim runs before the
+                // pause ends, so none sees that clock go back.
                 if self == Self::Suspension {
                     victim.clock.suspended_ns.update(|before| before + duration_ns);
                 }

@@ -4,7 +4,8 @@
 //! In a real node the Raft log and the store have threads of their own, so each can lag behind the other. The
 //! simulation has one thread, and its disk answers at once. So the node calls `delay_writes` before each
 //! write of the log, and `store_latency` before each job of the store. Faults and scripts set the fields of
-//! `Storage`, and those two functions delay the work accordingly.
+//! `Storage`, and those two functions delay the work accordingly. A restart keeps the files, and gets a new
+//! `Storage` with these fields at their defaults.
 
 use std::cell::Cell;
 use std::io;
@@ -114,8 +115,9 @@ impl Storage {
         self.off_at.get().is_some_and(|at| self.disk.operations() >= at)
     }
 
-    /// Whether the waiting writes of `log` must wait longer. Before them, the log ended at
-    /// `last_index_before`.
+    /// Whether the waiting writes of `log` must wait longer. A full disk makes them wait too, instead of
+    /// failing them. Before these writes, the log ended at `last_index_before`, so a lower end means that
+    /// they truncate the log.
     fn blocks_writes(&self, log: &RecordLog, last_index_before: Option<u64>) -> bool {
         let is_full = self.free_bytes.get() == 0;
         if is_full || self.is_log_stalled.get() {
