@@ -5,7 +5,8 @@
 //! two registers. It records each operation with the times of its call and its return. At the end, `check`
 //! searches for an order of those operations that explains all answers.
 //!
-//! `chance` counts in thousandths.
+//! The writes take random forms, such as uploads and entries under a hash, so that the faults meet those
+//! paths too. The history records only the effect on the register. `chance` counts in thousandths.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -105,6 +106,7 @@ async fn change(client: &mut Client, key: Bytes, expected: Option<Value>) -> Opt
     // No two calls begin at the same time, so the time is a unique value.
     let invoked_ns = time_ns();
     let new = time_ns();
+    // This comes before the choice of the action, so a delete may leave an unused upload behind.
     let puts = random_put(client, key.clone(), encode(new)).await?;
 
     // A staged write takes no further condition, so it cannot be a swap.
@@ -115,6 +117,7 @@ async fn change(client: &mut Client, key: Bytes, expected: Option<Value>) -> Opt
         (Action::Delete, client.write(Vec::new(), random_delete(key)).await)
     } else {
         let outcome = client.write(vec![swap_condition(key, expected)], puts).await;
+        // `None` says that the client does not know whether the swap has happened.
         let swapped = (outcome != Outcome::Unknown).then_some(outcome == Outcome::Applied);
         (Action::Swap { expected, new, swapped }, outcome)
     };
@@ -164,7 +167,8 @@ async fn random_put(client: &mut Client, key: Bytes, value: Bytes) -> Option<Vec
         let staged = client.upload(parts, Step::Part).await?;
         vec![Kind::StagedWrite(staged).into()]
     } else if chance(100) {
-        // Put the value under the key and under the hash.
+        // Put the value under the key and under the hash. `Tail` changes nothing, and only asks for the end
+        // of the log in the result.
         vec![put(key, value, None), hashed, Kind::Tail(wire::Nothing {}).into()]
     } else {
         vec![put(key, value, None)]
