@@ -13,6 +13,12 @@
 //! example, the store has `a`, `c` and `e`, and the transaction deletes `a` and `c`. The first range skips
 //! both rows, and leaves one gap that reaches up to `e`.
 //!
+//! The gaps exist twice. The range skips rows by its own copy, `OwnWrites::gaps`, which gets no later
+//! deletes. It writes joined gaps into the set in the `Overlay`, from which later ranges take their copies.
+//!
+//! A range can also *restart*: it begins again within a part of its span, with the same writes. `read.span`
+//! stays the whole span, and the two ends then start from the cuts of `restart_span`.
+//!
 //! Invariants: a range shows the writes that preceded it, and no later ones. A pending poll loses no row.
 
 use std::fmt;
@@ -102,7 +108,8 @@ struct Cursor<R> {
     gap: Option<Span>,
     /// The number of rows in `gap` that this end has skipped.
     skipped: usize,
-    /// The span from the first to the last gap that this end has crossed since its last live row.
+    /// The span from the first to the last gap that this end has crossed since its last *live* row, a stored
+    /// row that is in no gap. `join_gaps` records it as one gap.
     crossed: Option<Span>,
     /// Whether this end has met a live or unreadable row, or the end of the source. Until then, it has seen
     /// only deleted rows since the start of the range.
@@ -227,7 +234,8 @@ impl<S: Source> OwnWrites<S> {
             return Poll::Ready(stored.take().map(Ok));
         };
 
-        // The put replaces a stored row of its key, and the other end must not return the put again.
+        // The put replaces a stored row of its key, and the other end must not return the put again. If the
+        // other end held this put, it was the last unread one, so that end needs no next put.
         stored.take_if(|row| *S::key(row) == key);
         far.put.take_if(|put| put.key == key);
         end.pass(&mut self.unread_puts, Cut::around(key.clone()));
@@ -269,8 +277,9 @@ impl<S: Source> OwnWrites<S> {
             put.map(|(key, value)| Put { key: key.clone(), value: value.clone() });
     }
 
-    /// Moves one end to its next stored row that is in no gap, and leaves that row in the cursor. `span` is
-    /// the whole span of the range.
+    /// Moves one end to its next stored row that is in no gap, and leaves that row in the cursor. The cursor
+    /// stays empty if the source is exhausted, and a row that waits there already stays. `span` is the whole
+    /// span of the range.
     fn poll_stored(
         &mut self,
         source: &mut S,
@@ -328,6 +337,8 @@ impl<R> Cursor<R> {
     /// Moves to the stored row `key`. If that row is in a gap, counts it as skipped, and returns the gap and
     /// the number of its skipped rows. Returns `None` for a live row.
     fn skip_if_in_gap(&mut self, key: &Bytes, gaps: &Spans, end: End) -> Option<(&Span, usize)> {
+        // The exit is the cut at which this end leaves the gap: the upper cut for the front, and the lower
+        // cut for the back. Without a gap ahead, every further row is live.
         let gap_exit = end.opposite().cut(self.gap.as_ref()?);
         if end.meets_first(gap_exit, key) {
             // The row lies beyond the present gap, so look up the next gap from the row on.

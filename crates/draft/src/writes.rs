@@ -11,6 +11,10 @@
 //! The delete of a range has no entry. It cancels the earlier entries in its *span*, its interval of keys,
 //! and is kept in a set of spans.
 //!
+//! So an entry is *cancelled* in two ways. An entry that a repeated key replaces leaves the list of entries
+//! during the hashing. An entry that a deleted range cancels keeps its position until a compaction, so that
+//! the other positions stay valid, and only leaves the indexes.
+//!
 //! Invariants: the hashed entries that are not cancelled have distinct keys, in the order of their first
 //! writes. The sorted entries are the first hashed ones. The commit applies the deleted ranges before the
 //! log.
@@ -114,7 +118,8 @@ pub struct CountChange {
     pub replaced_keys: Vec<Bytes>,
 }
 
-/// The buffered writes of a transaction in one namespace.
+/// The buffered writes of a transaction in one namespace. `V` is a value that the log holds outside its
+/// buffer, and `E` is the expiry of a put. The reads take `&mut self`, because they let the indexes catch up.
 #[derive(Debug)]
 pub struct Writes<V, E> {
     log: Log<V, E>,
@@ -128,6 +133,8 @@ pub struct Writes<V, E> {
     sorted: Option<Box<SortedIndex>>,
     /// Made by the first count.
     counted: Option<Box<CountedKeys>>,
+    /// The ranges that the commit deletes. The gaps of the overlay also have the deletes of single keys, and
+    /// serve only the reads of ranges.
     deleted_ranges: Spans,
     /// The bytes of the values of all entries that are not cancelled.
     value_bytes: usize,
@@ -166,7 +173,8 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         self.unhashed_bytes += ENTRY_BYTES + key.len() + value_bytes;
         self.log.push(key, write, self.memory.advise);
         if self.unhashed_bytes > self.memory.unhashed_bytes_max {
-            // The call drops the replaced writes.
+            // The call drops the replaced writes. While the keys ascend there are none, and it returns at
+            // once.
             self.last_writes();
         }
     }
@@ -178,7 +186,7 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         }
 
         // Take the puts and the new deadlines in the span out of the sorted index. Deletes of single keys may
-        // stay.
+        // stay, because they do nothing after the delete of the range.
         let SortedIndex { overlay, renewed, .. } = self.sort_new_entries();
         let bounds = Cut::bounds(span.clone());
         let mut cancelled_keys =
@@ -202,7 +210,8 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         }
     }
 
-    /// The last write of `key`. A key in a deleted range without a later write counts as deleted.
+    /// The last write of `key`. A key in a deleted range without a later write counts as deleted. Unlike
+    /// `read`, this also returns a write that only sets a deadline.
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Option<Write<'_, V, E>> {
         if self.is_empty() {
@@ -306,7 +315,8 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
 
     /// Hashes the new entries. A repeated key takes the position of its first write.
     ///
-    /// For example, the log `a=1, b=2, a=3` becomes `a=3, b=2`.
+    /// For example, the log `a=1, b=2, a=3` becomes `a=3, b=2`. During the loop the entries have three parts:
+    /// the hashed ones below `hashed_entries`, then the replaced ones, and from `at` on those still to hash.
     fn hash_new_entries(&mut self) {
         self.index.reserve(self.log.entries.len() - self.hashed_entries);
         for at in self.hashed_entries..self.log.entries.len() {
@@ -315,7 +325,8 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
             if let Some(first) = earlier {
                 self.replace_entry(first, at);
             } else {
-                // The entry of a new key moves up to the hashed entries, past any cancelled ones.
+                // The key is new, and the table has noted it at `hashed_entries`. So its entry moves there,
+                // past any replaced ones.
                 self.log.entries.swap(self.hashed_entries, at);
                 self.hashed_entries += 1;
             }
