@@ -5,7 +5,9 @@
 //! 3. It passes that request to the gRPC services of this connection.
 //! 4. It converts the response to JSON: one object, or one line for each message of a stream.
 //!
-//! The conversions use the descriptors of the protocol, so no message type needs code of its own.
+//! The conversions use the descriptors of the protocol, so no message type needs code of its own. There are
+//! two exceptions. An alarm gets its name by hand. And the rows of a *long range*, which are too many to hold
+//! in memory, come beside the gRPC message, so `long_range` streams them into the JSON object.
 //!
 //! Invariant: the gateway has no access to keys of its own, so every check of the services applies.
 
@@ -141,7 +143,7 @@ async fn to_grpc(
     let messages = json_request::messages(method, &text).map_err(Status::invalid_argument)?;
     let mut grpc_body = Vec::new();
     for message in &messages {
-        // Each message is complete, so no later bytes belong to it.
+        // The 0 is the number of further bytes that the length prefix announces. Each message is complete.
         grpc_body.extend(grpc::framed(&message.encode_to_vec(), 0));
     }
 
@@ -176,7 +178,8 @@ async fn receive(session: &Session, token: Option<&HeaderValue>, body: Incoming)
     let mut text = Vec::new();
     while let Some(piece) = pieces.try_next().await.map_err(unreadable)? {
         let length = text.len() + piece.len();
-        // The budget tracks whether the server or the client holds the request up. Here it is the server.
+        // The budget tracks whether the server or the client holds the request up. It is the server while
+        // this loop checks the token and waits for memory, and the client while it waits for a piece.
         memory.set_awaits_client(false);
         let becomes_long = text.len() <= UNCHECKED_BYTES_MAX && length > UNCHECKED_BYTES_MAX;
         if becomes_long {
@@ -238,6 +241,7 @@ fn long_range(other_fields: &Value, range: &LongRange) -> Response<Body> {
         for row in part? {
             texts.push(to_json.convert(&row.encode_to_vec()[..])?.to_string());
         }
+        // No part is empty, so a comma always stands between two rows.
         let separator = if index == 0 { r#"{"kvs":["# } else { "," };
         Ok(format!("{separator}{}", texts.join(",")))
     });
