@@ -13,6 +13,11 @@
 //! The commit *depends* on a key if a change of that key by another client makes the commit a conflict. A
 //! read through the `Transaction` creates such a dependency, and a read from its view does not.
 //!
+//! `perform` also starts a new attempt if the answer must wait for memory, if the commit has changed nothing,
+//! or if an old member of the cluster refuses conditions on ranges. In the last case the commit depends only
+//! on the rows that a comparison has found. A key that is added to a compared range is then no conflict,
+//! which is the one exception to the first invariant.
+//!
 //! Invariants: the commit depends on the keys and ranges of the comparisons, and on the keys whose value or
 //! lease a put keeps. It does not depend on rows that the answer only reports. If other commits came between
 //! the view and the commit, the reported rows are read again from the revision just before the commit. The
@@ -91,6 +96,8 @@ pub(crate) async fn perform(
         for key in &branches.kept_keys {
             transaction.info(key).await.map_err(errors::of)?;
         }
+        // This adds the records that tie each key to its lease, and the condition that the lease still
+        // exists.
         leases::attach(caller, &*view, &mut branches.batch, &branches.leased).await?;
         let next_attempt = match transaction.commit_with(branches.batch).await {
             // The commit changed nothing, because other commits had deleted its rows first. The answer would
@@ -98,6 +105,7 @@ pub(crate) async fn perform(
             Ok(Outcome { sequence: None, .. }) => begin().await,
             Ok(Outcome { sequence: Some(sequence), deleted, .. }) => {
                 let has_commits_between = sequence > view.sequence() + 1;
+                // The commits in between may have changed reported rows without causing a conflict.
                 if branches.has_reports && has_commits_between {
                     response = answer_as_of(&**keyspace, request, &path, sequence - 1)
                         .await
@@ -129,8 +137,9 @@ pub(crate) async fn perform(
     }
 }
 
-/// Whether the request is one put whose write depends on nothing in the store. Its view may be stale, so it
-/// needs no read index.
+/// Whether the request is one put whose write depends on nothing in the store. Its view may be stale, which
+/// saves the round trip of a linearizable read. If the put asks for the previous row and the view was stale,
+/// `perform` reads that row again after the commit.
 fn is_blind_put(request: &TxnRequest) -> bool {
     let [RequestOp { request: Some(Op::RequestPut(put)) }] = &request.success[..] else { return false };
     let keeps_value_or_lease = put.ignore_value || put.ignore_lease;
@@ -343,6 +352,9 @@ impl<'a> Branches<'a> {
     }
 
     /// The row that `put` replaces. `None` if the key is absent, or if nothing needs the row.
+    ///
+    /// A put needs the old row to report it (`prev_kv`), to keep its value or lease, or to give later
+    /// operations the version and the create revision of the new row. Only the first case counts as a report.
     async fn row_before(&mut self, put: &PutRequest) -> Result<Option<KeyValue>, Status> {
         if put.prev_kv {
             let scan = Scan::new(KeyRange::only(put.key.clone()));
