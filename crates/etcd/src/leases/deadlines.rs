@@ -12,6 +12,11 @@
 //! 3. `remaining` answers a query, and renews the lease if the query asks for that.
 //! 4. `expire` starts a task for each lease that is due. The task deletes the lease and its keys.
 //!
+//! A lease in `leases` is either *waiting*, and then in `by_deadline`, or *expiring*, and then in `expiring`.
+//! A *leftover* is a lease whose record is gone while keys may still be attached to it. For example, version
+//! 0.1.0 of Pentad gives each record a deadline in the store, so the record can expire before its keys. The
+//! lessor expires a leftover to delete those keys, but tells clients that the lease does not exist.
+//!
 //! Invariant: no lease expires before its time to live has passed since its last acknowledged renewal.
 //! - A node becomes the lessor by a commit, and then gives every lease its whole time to live.
 //! - It acknowledges a renewal only after a linearizable read has shown that it is still the lessor.
@@ -46,7 +51,7 @@ const EXPIRIES_MAX: usize = 256;
 struct Lease {
     time_to_live: Duration,
     deadline: Instant,
-    /// The version of the lease's record; `None` if the record is gone and only attached keys may be left.
+    /// The version of the lease's record; `None` for a leftover.
     sequence: Option<u64>,
 }
 
@@ -168,14 +173,14 @@ impl Deadlines {
         .await
     }
 
-    /// Reads the records of these leases. Each lease that exists gets its whole time to live, and each lease
-    /// whose record is gone is forgotten.
+    /// Reads the records of these leases. Each lease that has a record gets its whole time to live. Any other
+    /// lease is forgotten, unless it is a leftover. This commits if a record has a deadline to clear.
     async fn load(&mut self, view: &dyn View, ids: Vec<i64>) -> Result<()> {
         let mut clear_deadlines = Batch::new();
         for id in ids {
             let Some((value, info)) = view.entry(Lookup::Key(&lease_key(id))).await? else {
-                // A lease that never had a record here must stay, because its keys still await their
-                // deletion.
+                // A known lease without a record was revoked. A leftover has no record either, but must stay,
+                // because its keys still await their deletion.
                 if self.leases.get(&id).is_some_and(|lease| lease.sequence.is_some()) {
                     self.set(id, None);
                 }
@@ -196,7 +201,7 @@ impl Deadlines {
         Ok(())
     }
 
-    /// Makes a lease without a record due at once, so that its expiry deletes its keys.
+    /// Adds the lease `id` as a leftover that is due at once. A lease that is in `leases` stays as it is.
     fn expire_if_unknown(&mut self, id: i64) {
         if !self.leases.contains_key(&id) {
             let due_now = Lease { time_to_live: Duration::ZERO, deadline: Instant::now(), sequence: None };
@@ -238,14 +243,15 @@ impl Deadlines {
         }
     }
 
-    /// The remaining seconds of a lease, after a renewal if `renews`. Returns 0 if its expiry has begun, and
-    /// `None` if there is no such lease.
+    /// The remaining seconds of a lease, rounded down, after a renewal if `renews`. Returns 0, and renews
+    /// nothing, if its expiry has begun. Returns `None` for a leftover, and if there is no such lease.
     pub(super) fn remaining(&mut self, id: i64, renews: bool) -> Option<u64> {
         let mut lease = *self.leases.get(&id).filter(|lease| lease.sequence.is_some())?;
         let now = Instant::now();
         if self.expiring.contains(&(id, lease.sequence)) {
             return Some(0);
         }
+        // A passed deadline does not prevent a renewal. Only the beginning of the expiry does.
         if renews {
             lease.deadline = now + lease.time_to_live;
             self.set(id, Some(lease));

@@ -4,10 +4,20 @@
 //! the deadlines, in its memory. So a grant, a revocation and a listing work on the records, while a renewal
 //! and a query for the time to live also `ask` the lessor.
 //!
-//! Each call begins in the same way. `admit` checks the client's token, and returns the prefix of the keys
-//! that the token covers. A call about an existing lease then looks that lease up with `find_lease`.
+//! Each call begins in the same way:
 //!
-//! Invariant: a token finds a lease only if it covers all keys of the token that granted the lease.
+//! 1. `Session::caller`, or `Session::admit` for a stream, authenticates the client by its token.
+//! 2. The free function `admit` checks the rate and the rights of that token. It returns the client's
+//!    *prefix*, with which all keys that the token covers begin. A stream repeats this step for each chunk of
+//!    renewals.
+//! 3. A call about an existing lease looks that lease up with `find_lease`.
+//!
+//! The calls then use the store without token checks (`member.keys` and `member.trusted`). The KV service
+//! calls `attach` to tie the keys of its puts to their leases.
+//!
+//! Invariant: a token finds a lease only if it covers all keys of the token that granted the lease. The
+//! record keeps the granting prefix for this. For example, a token for `app/` finds a lease that a token for
+//! `app/a/` has granted, but not the other way round.
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -66,6 +76,9 @@ async fn find_lease(leases: Option<&dyn View>, prefix: &[u8], id: i64) -> Result
 }
 
 /// The keys with this prefix that still have the lease `id`.
+///
+/// Each put with the lease has left a *listing*, a record that names the lease and the key. A later write of
+/// the key without this lease leaves the listing in place, but `is_current` is then false.
 async fn attached_keys(leases: &dyn View, id: i64, prefix: &[u8]) -> Result<Vec<Bytes>, Status> {
     let listings = KeyRange::prefix(records::listing_key(id, b""));
     let bytes_max = usize::MAX;
