@@ -7,8 +7,13 @@
 //! 2. The id of a watch that may have new events. The watcher's waker, its `Readiness`, queues that id.
 //! 3. A timer, to check that the client's token is still valid and that the node is still a member.
 //!
+//! A watch can end in three ways while the stream goes on. `refuse` rejects a create request, `cancel`
+//! follows the client's wish, and `fail` ends a confirmed watch after an error. An `Err` from any method of
+//! `Watches` is different: it ends the whole stream.
+//!
 //! Invariant: the answer to a progress request has the node's current revision. It follows all events up to
-//! that revision, and precedes all later ones.
+//! that revision, and precedes all later ones. The request gets no answer if the stream has no watch, or has
+//! one that starts at a future revision.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -247,7 +252,8 @@ impl Watches {
         }
     }
 
-    /// Sends the events of a watch up to `last_revision`.
+    /// Sends the events of a watch up to `last_revision`. If the watch cannot go on, this cancels it with
+    /// `fail`, and the result is normally still `Ok`.
     async fn report(&mut self, id: i64, last_revision: i64) -> Result<(), Status> {
         while let Some(watcher) = self.watchers.get_mut(&id) {
             let may_fragment = watcher.request.fragment;

@@ -6,8 +6,12 @@
 //!
 //! 1. The task calls `Watcher::next` until it returns `None`. Each call returns the events of one revision.
 //! 2. An idle watcher leaves its `Readiness` with the log as the waker.
-//! 3. When the log has more, the `Readiness` sends the id of the watch to the task, which goes back to step
-//!    1.
+//! 3. When the log has more, the `Readiness` sends the id of the watch to the task, and step 1 follows again.
+//!
+//! Each call of `next` has a limit, `last_revision`, which is a revision that the node has applied. A watcher
+//! that has not read that far is *behind*, and the call waits for it. Only a watcher that has reached the
+//! limit can be idle. The call passes through three layers: `poll_log` polls the store's watch with the right
+//! waker, `read` opens that watch again after a harmless end, and `next` filters and converts the events.
 //!
 //! etcd numbers commits by *revisions*, and the store numbers them by *sequences*. `Revisions` converts
 //! between the two. In this file, `Event` is etcd's event, and `keyspace::Event` is the store's.
@@ -135,10 +139,12 @@ impl Watcher {
 
     /// Polls the log for its next event. This waits only while the log has not reached `last_revision`.
     ///
-    /// The result `Pending` means that the watch is idle, and that the log will wake the `Readiness`.
+    /// The future's output is itself a `Poll`. `Pending` means that the watch is idle, and that the log will
+    /// wake the `Readiness`. `Ready(None)` means that the log has ended.
     async fn poll_log(&mut self, last_revision: i64) -> Poll<Option<keyspace::Result<keyspace::Event>>> {
         let idle_waker = Arc::clone(&self.readiness).into();
         let last_sequence = self.revisions.sequence(last_revision);
+        // `resume_at` is the first commit that the log has not reported yet.
         let is_behind = |log: &dyn Watch| log.resume_at() <= last_sequence;
         poll_fn(|context| {
             // While the log catches up, it must wake this task.
@@ -250,6 +256,7 @@ async fn view_before(
     match view_at(keys, current_view, revision - 1).await {
         Ok(view) => Ok(Some(view)),
         Err(status) if errors::is_compacted(&status) => {
+            // This view only tests that `revision` itself is not compacted.
             drop(view_at(keys, current_view, revision).await?);
             Ok(None)
         }
@@ -279,6 +286,9 @@ async fn row_of_put(
 
 /// Opens a watch of the store at the commit with the sequence `from`. If that commit is pruned but precedes
 /// the start revision of `watch`, this moves on towards that start.
+///
+/// For example, a watch starts at the future commit 100, and its log has failed before commit 20, which is
+/// pruned now. If the newest commit is 50, the log opens at 51. The watch needs none of the skipped commits.
 async fn open_log(
     caller: &Guest,
     range: &KeyRange,
