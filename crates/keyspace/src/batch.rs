@@ -4,6 +4,10 @@
 //! `Keyspace::commit`, and the backend evaluates the steps. This file only describes them. It first declares
 //! the parts of a step, then `Batch`, and last `Outcome`.
 //!
+//! The fields of `Batch` after `steps` are options for the whole commit, which a caller sets directly.
+//! `ensure` and `with_previous` set an option too, so one `ensure` makes every failed condition of the batch
+//! an error.
+//!
 //! A *sequence* is the number of a commit. Most entries have a key. An entry can also be stored under the
 //! 64-bit hash of a key alone, without the key, because the trait `AsyncDataStoreWriter` offers that.
 
@@ -255,7 +259,7 @@ impl Batch {
         self.buffer.split().freeze()
     }
 
-    /// Adds a condition or an operation.
+    /// Adds a step as it is, without copying its keys or values.
     pub fn push(&mut self, step: Step) -> &mut Self {
         self.steps.push(step);
         self

@@ -36,7 +36,9 @@ pub struct Effect<'a> {
     /// The bytes that the call carries for this effect: the value of a put or of a condition. Empty if there
     /// is no value, or if the value comes from elsewhere, as in a rename or an upload.
     pub value: &'a [u8],
-    /// Whether the effect may store a value. A delete, a new deadline and the claim of a turn do not.
+    /// Whether the effect may store a value. A server uses this to limit what a restricted token puts into
+    /// the internal namespaces. A delete, a new deadline and the claim of a turn store nothing. But a draft
+    /// lists only the spans of its writes, so all writes of a draft count as storing.
     pub stores: bool,
 }
 
@@ -92,11 +94,14 @@ pub trait Effects {
     /// Passes each effect of the call to `visitor`.
     fn visit(&self, visitor: Visitor<'_>);
 
-    /// Turns each write of a [key and its hash](Target::KeyAndHash) into a write of the key alone.
+    /// Changes the call itself: each write of a [key and its hash](Target::KeyAndHash) becomes a write of the
+    /// key alone. A server does this for a token that is limited to a prefix, because such a token reaches no
+    /// entry without a key.
     fn narrow_to_keys(&mut self) {}
 }
 
-/// The keys that a call may change.
+/// The keys that a call may change. If the call commits parts that were sent earlier, their keys are not
+/// listed, and the result is the set `KeySet::unknown`.
 pub fn written_keys(call: &dyn Effects) -> KeySet {
     let mut keys = KeySet::default();
     call.visit(&mut |effect| {
@@ -290,7 +295,8 @@ impl Drafts<'_> {
                 visitor(Effect { stores: effect.is_write(), ..effect });
             }
         }
-        // The further steps follow the drafts, so they begin in the namespace of the last draft.
+        // `self.steps` has further steps, such as the puts into the catalog of tables. They follow the
+        // drafts, so they begin in the namespace of the last draft.
         visit_steps(names.last().unwrap_or(&""), &self.steps, visitor);
     }
 }

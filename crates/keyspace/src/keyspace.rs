@@ -8,6 +8,15 @@
 //! A *sequence* is the number of a commit. The *batch log* is the recent part of the log, whose commits can
 //! be read by sequence. A commit is *retained* while the batch log has it.
 //!
+//! The trait has five methods that commit. A backend must implement only `commit`; the others default to it:
+//!
+//! | method | difference from `commit` |
+//! | --- | --- |
+//! | `commit_blocking` | It blocks the calling thread. |
+//! | `commit_borrowed` | The keys and values are still the caller's slices, which can save a copy. |
+//! | `commit_borrowed_blocking` | It has both of these differences. |
+//! | `commit_extended` | It takes further steps, which a backend may refuse if it does not know them. |
+//!
 //! Each backend (a directory, the network client and a bucket) implements the trait in its module `keyspace`.
 //! A node gets its keyspace from `guest/` of the server. Some callers do not go through the trait:
 //!
@@ -302,9 +311,12 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// claimed keys then wait for its commit, at most for the length of the claim. If the transaction loses
     /// its turn, it may conflict and run once more, but it stays correct.
     ///
-    /// The returned flag says whether the turn is a *lock*. A commit under a lock may have a
-    /// [fence](pentad_turns::FENCE): one condition that holds while the lock is intact, in place of its
-    /// conditions on keys that may expire.
+    /// `None` means that the backend grants no turn this time, and an optimistic transaction then runs
+    /// without one.
+    ///
+    /// The returned flag says whether the turn is a *lock*. No turn keeps a key from expiring, so a condition
+    /// on an expiring key could fail in every attempt. Under a lock, the commit may replace such conditions
+    /// by a [fence](pentad_turns::FENCE): one condition that holds while the lock is intact.
     async fn claim(&self, _claim: &Claim) -> Result<Option<(Turn, bool)>> {
         Err(Error::new(ErrorKind::Unsupported, format!("{} takes no claims", self.place())))
     }
@@ -355,7 +367,8 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// sequence.
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>>;
 
-    /// The namespace `name`, if a read with this consistency finds it.
+    /// Like [`Keyspace::namespace`] without `create`, but the caller chooses how recent the answer must be.
+    /// The default ignores the consistency.
     async fn find_namespace(
         &self,
         name: &str,
@@ -394,6 +407,8 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         if let Some(hold) = hold {
             files.hold_log(&hold.backup, hold.copied_segment);
         }
+        // The *incarnation* is the id of the history of a store. It survives a restart, and changes with a
+        // restore.
         let owner = files.incarnation().to_vec().into();
         Ok(crate::files::LentFiles { files: files.lend_backup()?, owner, former_owners: Vec::new() })
     }

@@ -10,11 +10,26 @@
 //!    keys wait for it.
 //!
 //! The transaction has one *part* for each namespace that it uses. A part has the view of its namespace, and
-//! a *draft*: the buffered writes and the list of reads. An *exclusive* transaction locks whole namespaces
-//! before it takes its view.
+//! a *draft*: the buffered writes and the list of reads.
 //!
-//! Most reads begin with `begin_call`, which fails if the transaction has ended or has lost its lock. They
-//! pass their result through `checked`, which remembers an error for the commit.
+//! An *exclusive* transaction locks whole namespaces before it takes its view. It keeps the lock through a
+//! *lease*, which each call renews, so it loses the lock if it stays idle for too long.
+//!
+//! Most reads begin with `begin_call`, which fails if the transaction has ended or has lost its lock. The
+//! guard `_call` makes an exclusive transaction count as active while the read runs. Reads pass their result
+//! through `checked`, which remembers an error for the commit.
+//!
+//! A view is *direct* if its store is in this process and validates reads itself, so a get only notes its
+//! key. For any other view, a get also keeps the key's metadata in the part's `infos`, from which the commit
+//! builds a condition. The reads differ in what the commit depends on:
+//!
+//! | read | the commit depends on |
+//! | --- | --- |
+//! | `get`, `get_many`, `info`, `expiry`, `prefetch_info` | each key that the view has answered |
+//! | `rows`, `scan` | the whole range; after `with_partial_ranges` or if exclusive, the part that was read |
+//! | `count` | the whole range |
+//! | `first`, `pop`, and their forms for a prefix | the range up to the returned row |
+//! | `peek`, `peek_scan`, reads from `view()` | nothing |
 //!
 //! Invariants: a committed transaction has the same effect as if it had run alone at the moment of its
 //! commit. After a failed read, or a commit that failed or was dropped, no commit succeeds.
@@ -69,8 +84,9 @@ pub struct Transaction {
     parts: Vec<Part>,
     /// The index of the part to which calls apply.
     selected: usize,
-    /// Keys that the commit writes but the parts do not list: those of further steps, and those of writes
-    /// that a commit has taken out of the drafts. The turn of the next attempt covers them too.
+    /// Keys that the commit writes but the parts do not list: those of the batch that was passed to
+    /// `commit_with`, and those of writes that a commit has taken out of the drafts. The turn of the next
+    /// attempt covers them too.
     targets: KeySet,
     /// The error of the first failed read. Each `Rows` of the transaction shares this cell.
     failure: Arc<OnceLock<Error>>,
@@ -82,6 +98,7 @@ pub struct Transaction {
     retries: Retries,
     /// The lease by which an exclusive transaction keeps its lock. Set until the commit.
     holder: Option<Holder>,
+    /// The turn of this attempt, until its commit begins. The first attempt has one only if it is exclusive.
     turn: Option<GrantedTurn>,
     /// Whether `set_expiry` has buffered a *renewal*, a write that changes only the deadline of a key.
     has_renewals: bool,
@@ -93,6 +110,7 @@ pub struct Transaction {
 
 #[derive(Debug)]
 enum Stage {
+    /// Reads, writes and a commit are allowed. A successful commit returns to this stage, on the same view.
     Running,
     /// A commit has begun. A later call finds this stage only if the future of the commit was dropped.
     Committing,
