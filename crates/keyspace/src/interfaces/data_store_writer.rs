@@ -9,8 +9,11 @@
 //! Throughout the file, `attempted` is the beginning of an error message, such as "cannot write a batch to
 //! STORE". It is formatted only if an error occurs.
 //!
-//! Invariant: each write is one commit. A stream is invisible until that commit, and a stream that fails or
-//! is dropped leaves nothing behind.
+//! A write takes one of two ways. `commit_writes` lends the caller's slices to the keyspace, which decides
+//! whether to copy them. `commit_batch` builds an owned `Batch`, which a rename and a stream need.
+//!
+//! Invariant: each write is one commit, except that `transfer` commits its copy and its delete separately. A
+//! stream is invisible until its commit, and a stream that fails or is dropped leaves nothing behind.
 
 use std::fmt::{self, Display};
 use std::io::{self, ErrorKind, Read};
@@ -86,7 +89,7 @@ impl Interfaces {
         Ok(outcome.tail)
     }
 
-    /// Commits `writes`, and returns the end of the log after them.
+    /// Commits `writes`, which borrow the caller's memory, and returns the end of the log after them.
     async fn commit_writes(&self, attempted: impl Display, writes: Writes<'_>) -> io::Result<u64> {
         let batch = BorrowedBatch { tail: true, merges_hashes: true, ..BorrowedBatch::new(writes) };
         let outcome = self.0.commit_borrowed(batch).await.map_err(|error| error.context(attempted))?;
