@@ -12,11 +12,18 @@
 //!
 //! An attempt may have a *turn*, which makes other writes to its keys wait. If the turn is a *lock*, the
 //! batch may have a *fence*: one condition that holds while the lock is intact. A fence replaces conditions
-//! that an expiry could fail. An *exclusive* transaction has locked whole namespaces, and sends a fence in
-//! place of its conditions.
+//! that an expiry could fail. An *exclusive* transaction has locked whole namespaces. Its claim, the request
+//! for that lock, is *honoured* if the store has confirmed that it keeps the lock while the transaction is
+//! active. The batch then has a fence in place of the conditions on all reads.
 //!
 //! A *renewal* changes only the deadline of a key, and has no effect once the key has expired. So a commit
 //! under a lock puts the renewed value again. A value of over 1 MiB keeps a condition instead.
+//!
+//! Two kinds of steps can follow the transaction's own. *Further steps* come from the caller of
+//! `commit_with`. *Steps for the catalog* come from `pentad-any`, and record the types of tables. Another
+//! transaction may record a table first, which is a conflict although no read is stale. So `resume` allows a
+//! second commit without running the transaction again, if the first commit has left the writes in the
+//! drafts.
 //!
 //! Invariant: the turn leaves the transaction when its commit begins, so a dropped commit ends the turn.
 
@@ -51,7 +58,12 @@ impl Transaction {
     }
 
     /// Like [`Transaction::commit`], with the steps of `more` after the transaction's own. If one of their
-    /// conditions does not hold, that is a conflict too.
+    /// conditions does not hold, that is a conflict too. If neither the transaction nor `more` has an
+    /// operation, no condition is evaluated.
+    ///
+    /// The options of `more` apply to the whole commit, except its durability and its turn. So after
+    /// [`Batch::ensure`], every failed condition is [`ErrorKind::ConditionFailed`] instead of a conflict,
+    /// also a condition on a read of the transaction.
     ///
     /// # Errors
     ///
@@ -224,7 +236,8 @@ impl Transaction {
     /// if the commit needs a batch.
     fn take_drafts(&mut self, turn: Option<&GrantedTurn>) -> Option<(&dyn DirectKeyspace, Drafts<'_>)> {
         let keyspace = self.keyspace.direct()?;
-        // A claim is honoured if the store keeps the lock for as long as the transaction is active.
+        // Here `is_exclusive` needs an honoured claim. Any other exclusive transaction counts as a plain lock
+        // below, and so needs a batch.
         let is_exclusive = turn.is_some() && self.exclusive_claim().is_some_and(Claim::is_honoured);
         let needs_batch = if is_exclusive {
             // Only a batch can renew a key that has expired, by putting its value again.

@@ -11,7 +11,14 @@
 //! | a write | the same operation |
 //!
 //! An expiry fails such a condition, and no lock can stop the time. So if the transaction has a *lock* on a
-//! key that may expire, the batch has a *fence* instead: a condition that holds while the lock is intact.
+//! key that may expire, the batch has a *fence* instead: a condition that holds while the lock is intact. The
+//! kind of lock decides how many conditions remain:
+//!
+//! - Without a lock, every read has its condition.
+//! - Under a plain lock, fences replace the conditions on the locked keys and ranges that have a deadline.
+//! - An *exclusive* lock covers the whole namespace. It is *honoured* if the store has confirmed that it
+//!   keeps the lock while the transaction is active, and one fence then replaces the conditions on all reads.
+//!   Otherwise it is treated like a plain lock.
 //!
 //! A *renewal* is a write that changes only the deadline of a key. It has no effect on a key that has
 //! expired, so a fence is not enough for it. The commit turns the renewal into a put of the old value, or
@@ -45,14 +52,15 @@ pub(super) type Draft = pentad_draft::Draft<Content, Expiry, StoredRows>;
 pub(super) struct Part {
     pub(super) name: String,
     pub(super) view: Arc<dyn View>,
-    /// The draft has a mutex, because a read indexes the newest writes, and some reads have only a shared
-    /// reference.
+    /// The draft has a mutex, because even a read changes it: the read notes its key, and indexes the newest
+    /// writes. Some reads have only a shared reference.
     draft: Mutex<Draft>,
     /// The metadata that the view has returned for each key; `None` for an absent key. A condition on such a
     /// key needs no further read.
     infos: Mutex<HashMap<Bytes, Option<Info>>>,
-    /// The stored rows of the last range that was dropped. The next range may continue them, and so save a
-    /// new scan.
+    /// The *stored rows* of a range are its scan of the view, before the merge with the draft's writes. This
+    /// keeps those of the last range that was dropped. The next range may continue them, and so save a new
+    /// scan.
     spare_rows: OnceLock<Arc<SpareRows>>,
     /// Whether the draft may have an upload.
     pub(super) has_streams: bool,
@@ -91,7 +99,7 @@ impl Part {
         self.draft.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks the draft.
+    /// Takes the mutex of the draft. This has nothing to do with the transaction's lock on keys.
     pub(super) fn lock(&self) -> MutexGuard<'_, Draft> {
         self.draft.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -142,6 +150,8 @@ impl Part {
     /// transaction has deleted or overwritten.
     pub(super) async fn count(&self, range: KeyRange) -> Result<u64> {
         let change = self.lock().count(&Cut::span(&range));
+        // For example, the view has `a`, `b` and `c`. The transaction deletes `a`, and puts `b` and `d`. The
+        // count is 2 puts + 3 stored rows - 2 replaced rows (`a` and `b`) = 3.
         let mut count = change.puts + self.view.count(range).await?;
         for span in change.deleted_ranges {
             count -= self.view.count(KeyRange::of(span)).await?;
@@ -207,13 +217,13 @@ impl Part {
     /// Adds the conditions and then the writes to `batch`. `lock` has the keys that the transaction has
     /// locked, if any.
     pub(super) async fn add_steps(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<()> {
-        // An exclusive transaction has locked the whole namespace.
+        // An exclusive lock covers every renewed key, whether the transaction has read it or not.
         if lock.is_some_and(Claim::is_exclusive) {
             self.replace_renewals().await?;
         }
         if lock.is_some_and(Claim::is_honoured) {
-            // The store keeps this lock while the transaction is active, so one fence replaces the conditions
-            // on all reads.
+            // The lock is exclusive and honoured, so one fence replaces the conditions on all reads. A fence
+            // never holds for any key, so the key `lock` is only a placeholder.
             batch.push(fence(Bytes::from_static(b"lock")));
             // These renewals could not become puts, so their keys must still exist at the commit.
             for key in self.renewed_keys() {
