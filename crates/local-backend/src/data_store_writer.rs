@@ -7,8 +7,11 @@
 //! This interface can address an entry by its key or by the hash of its key. So its batches *merge hashes*: a
 //! key and its hash name one entry.
 //!
-//! Invariant: each call is one batch, and the call is refused before the batch is made if one of its values
-//! is empty.
+//! `pentad-keyspace` implements the same trait for any keyspace. This file calls the engine directly, which
+//! saves allocating a future, and leaves only `transfer` and the general case of `copy` to that crate.
+//!
+//! Invariant: each call is one batch, except that `transfer` commits its copy and its delete separately. A
+//! write is refused before its batch is made if one of the caller's payloads is empty.
 
 mod streams;
 
@@ -86,6 +89,8 @@ impl LocalBackend {
 impl AsyncDataStoreWriter for LocalBackend {
     type DataStoreType = Self;
 
+    // In both stream methods, `drain` blocks the caller until it has copied the reader into the store. The
+    // future then finishes that value and commits it. An error of `drain` comes out of the future.
     fn write_stream<'life0, 'life1, 'life2, 'async_trait, R>(
         &'life0 self,
         key: &'life1 [u8],

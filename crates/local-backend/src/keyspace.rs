@@ -133,8 +133,9 @@ impl Directory {
         )
     }
 
-    /// A snapshot of the commit `sequence`. Fails if this namespace was dropped and its successor can be read
-    /// at that commit, because the name then means the successor.
+    /// A snapshot of the commit `sequence`. Unlike a read of the current state, this does not refuse every
+    /// handle whose namespace was dropped, because the old commit may still have that namespace. It refuses
+    /// the handle if the successor can be read at that commit, because the name then means the successor.
     fn snapshot_at(&self, sequence: Sequence) -> Result<Snapshot> {
         let belongs_to_successor = self.successor()?.is_some_and(|successor| successor.at(sequence).is_ok());
         if belongs_to_successor {
@@ -167,8 +168,9 @@ impl Keyspace for Directory {
         if let At::Commit(sequence) = at
             && self.store.needs_replay(Sequence(sequence))
         {
-            // A replay of the log blocks, so another thread does it. The engine caches the replayed state,
-            // and `snapshot_at` below finds it there.
+            // The engine can rebuild the state of an old commit by a *replay*, which reads the log again.
+            // That blocks, so another thread does it. The engine caches the replayed state, and `snapshot_at`
+            // below finds it there. `own_keyspace` is the engine's name for the main keyspace.
             let store = self.store.own_keyspace();
             let replay = on_thread("pentad-replay", move |_| store.at(Sequence(sequence)))?;
             replay.await?.map_err(keyspace_error)?;
@@ -232,6 +234,8 @@ impl Keyspace for Directory {
     }
 
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+        // The flag in the result says whether the turn is a lock. A directory grants the kind that was
+        // claimed.
         let turn = self.store.turn(claim).await.map_err(keyspace_error)?;
         Ok(turn.map(|(id, guard)| (Turn { id, guard }, claim.is_lock())))
     }
