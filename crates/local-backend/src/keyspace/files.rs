@@ -5,6 +5,10 @@
 //! figures that a server exports. `lend_backup` starts a thread that keeps the files of a backup while the
 //! server sends them.
 //!
+//! The trait documents each method. Two of the engine's terms recur here. The *incarnation* is the id of a
+//! store's history, which survives a restart and changes with a restore. `own_keyspace` is the main keyspace,
+//! even if this `Directory` is a namespace.
+//!
 //! Invariant: the name of a metric never changes its meaning, because dashboards and alerts depend on it.
 
 use std::fmt::Display;
