@@ -7,8 +7,12 @@
 //! 2. The read takes a [`View`] of the main keyspace, which is the store at one moment.
 //! 3. The view *enters* the namespace of this `Bucket`. That fails if the namespace was dropped.
 //!
-//! Writes go to the store, and fail unless this program is its one writer. A bucket keeps no older states. It
-//! only keeps its recent commits, in the *batch log*.
+//! A program opens the store as its one *writer*, or as a *reader* that follows the writer. To catch up, a
+//! reader fetches the new commits. The writer only waits for its running write, which readers may see
+//! already. Writes fail unless this program is the writer. A bucket keeps no older states. It only keeps its
+//! recent commits, in the *batch log*.
+//!
+//! `View` is the store's own type here. `BucketView` wraps it to implement the trait `View` of all backends.
 //!
 //! Invariant: every future and stream that reaches SlateDB or Tokio is polled through [`Store::around`],
 //! which enters the store's own runtime. So callers need no runtime.
@@ -99,7 +103,8 @@ impl Bucket {
         Ok(view)
     }
 
-    /// A view of this keyspace that serves only `lookups`.
+    /// A view of this keyspace that has the requested consistency only for `lookups`. It may be stale for
+    /// other entries, so the caller must read nothing else from it.
     async fn view_for(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<BucketView> {
         let main_view = self.main_view_for(Some(lookups), consistency).await?;
         Ok(BucketView { view: self.enter(main_view).await?, store: self.store.clone() })

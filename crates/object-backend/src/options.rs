@@ -1,8 +1,12 @@
 //! `ObjectOptions`: the builder with which a program configures and opens a store on object storage.
 //!
 //! The setters come first, and then the ways to open a store: as its only writer, as a reader that follows
-//! the writer, or as a snapshot of one commit. The *batch log* is the record of the latest commits, which
-//! watches read.
+//! the writer, or as a snapshot of one commit. The last method opens an *archive*, which is no store, but a
+//! set of files that holds backups.
+//!
+//! The *batch log* is the record of the latest commits, which watches read. The store keeps its data in
+//! *tables*, the immutable sorted objects of SlateDB. A compaction *replaces* tables by new ones, and the old
+//! ones stay for a while, because readers may still use them.
 //!
 //! Invariant: every option has a working default, and no secret is printed.
 
