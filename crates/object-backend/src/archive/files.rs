@@ -10,6 +10,12 @@
 //! A *continuous* archive serves a backup that appends a little at a time. It merges short chunks, and caches
 //! the recent chunks. `Objects` sends all requests to the object store.
 //!
+//! Objects can go missing or change. A *check* lists the objects to find such *lost* chunks. A file with a
+//! known loss seems to end before its first lost chunk: `length` is shorter, and a read of that chunk returns
+//! no bytes instead of an error. A reader that needs the whole file must call `check_whole`.
+//!
+//! A file can have several names, like a file with hard links. Only a file with a name is published.
+//!
 //! Invariants: other programs see no change before `publish`. An open file holds two chunks in memory at
 //! most, and a continuous archive has a bounded cache.
 
@@ -45,7 +51,7 @@ struct State {
     objects: Objects,
     /// The files as this program sees them, including the changes that are not published yet.
     index: Index,
-    /// The recent chunks. Only a continuous archive has this cache.
+    /// The recent chunks. This field is also the mode: the archive is continuous exactly if it has a cache.
     cache: Option<ChunkCache>,
 }
 
@@ -230,9 +236,8 @@ impl Archive {
 
 /// The calls with which backups survive lost objects and failed uploads.
 ///
-/// A *check* lists the objects to find *lost* chunks, whose objects are missing or have changed. After a
-/// check, a file seems to end before its first lost chunk, so that its writer copies the rest again. The
-/// index still names all chunks, because an operator may bring the lost chunk back.
+/// After a check, a file seems to end before its first lost chunk, so that its writer copies the rest again.
+/// The index still names all chunks, because an operator may bring the lost chunk back.
 ///
 /// *Leftovers* are chunks that a failed attempt has uploaded but not published. The next attempt reuses a
 /// leftover if it needs a chunk with the same bytes.
@@ -317,7 +322,7 @@ impl ArchiveFile {
         state.index.files[self.number].iter().try_for_each(|chunk| state.objects.refuse_lost(chunk))
     }
 
-    /// The offset of the first chunk that is known to be lost.
+    /// The offset in this file of the first chunk that is known to be lost; `None` if no loss is known.
     pub(crate) fn first_loss(&self) -> Option<u64> {
         let state = self.archive.state();
         let chunks = &state.index.files[self.number];

@@ -13,6 +13,18 @@
 //! same generation. The hash also lets a *check* notice a chunk that has changed. A chunk that is missing or
 //! has changed is *lost*.
 //!
+//! The first check switches modes. Before it, a failed read is only an error, and no read compares hashes.
+//! After it, a read also records the loss. The writer may have built on that chunk, so a loss that a read has
+//! found blocks publishing until the next check has reported it.
+//!
+//! A conditional put alone does not prove a win, because a cleanup deletes old indexes and so frees their
+//! names. `publish` confirms the win by a listing. `publish_unlisted` is cheaper, and confirms it by finding
+//! the previous index still in place.
+//!
+//! In an encrypted archive, one *data key* encrypts all objects, and a *key object* beside them holds that
+//! key. The location encrypts and decrypts, so this file sees plain bytes and lengths. But the key object can
+//! be lost or replaced, so this file checks it before it creates an index.
+//!
 //! Invariant: the winner removes only unused chunks up to its own generation, and never those of a writer
 //! that can still win.
 
@@ -244,6 +256,8 @@ impl Objects {
         let mut new_losses = Vec::from_iter(self.losses.get_or_insert_default().unchecked.clone());
         for chunk in index.chunks() {
             let was_lost = self.is_lost(chunk);
+            // A chunk needs a read if the listing contradicts what is known about it, or shows it
+            // overwritten.
             let is_in_doubt = if listing.has(chunk) {
                 // An operator may have brought a lost chunk back.
                 was_lost || listing.is_overwritten(chunk)
@@ -429,7 +443,8 @@ impl Objects {
         self.delete(paths.chain([self.index_path(generation)]))
     }
 
-    /// Stores `index` as the next generation, unless another writer has created that generation.
+    /// Stores `index` as the next generation, unless another writer has created that generation. The caller
+    /// must still confirm the win, and then call `advance_to`.
     fn create_index(&self, index: &Index) -> Result<CreatedIndex> {
         // The writer may have built on a chunk that has since turned out to be lost.
         if let Some(loss) = self.losses.as_ref().and_then(|losses| losses.unchecked.clone()) {
