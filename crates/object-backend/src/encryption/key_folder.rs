@@ -12,6 +12,18 @@
 //! Key objects can be lost, or be copied in from another place. In such doubt, the code reads *samples*, the
 //! beginnings of a few other objects, and tests which data key opens them.
 //!
+//! The code applies four tests, each of which needs different knowledge:
+//!
+//! | test | needs | shows |
+//! | --- | --- | --- |
+//! | `is_intact` | nothing | The checksum of the key object is right. |
+//! | `unwrap_with` | the user's key | That key decrypts the key object, which gives the data key. |
+//! | `holds` | a data key | The key object was made for that data key, whichever user's key wraps it. |
+//! | `opens_any` | a data key | That key decrypts a sample, so it belongs to this location. |
+//!
+//! `check` rests on `holds`, and `check_fits` rests on `opens_any`. `unlock`, `mend` and `put_back` return a
+//! warning as an `Error` inside `Ok`: the call has succeeded, but the user should hear of the loss.
+//!
 //! Invariants: the newest intact key object is the valid one. The first key object is created only in an
 //! empty location, and before any other object. An old key object is deleted only after its successor was
 //! read back. So a crash leaves a key that works.
@@ -152,8 +164,8 @@ struct KeyListing {
 /// An object that is not a key object.
 struct Sample {
     meta: ObjectMeta,
-    /// The stored bytes of its first segment. Empty if the object is empty, or has vanished since the
-    /// listing.
+    /// The stored bytes of its first *segment*, the first 4 KiB, which can be decrypted alone. Empty if the
+    /// object is empty, or has vanished since the listing.
     first_segment: Vec<u8>,
 }
 
@@ -244,8 +256,9 @@ impl KeyFolder {
 
     /// Draws a data key, and stores it in the first key object.
     async fn create(&self) -> Result<()> {
-        // If the user's key no longer opens a key object that it remembers, the user has replaced that key.
-        // The user will destroy it, and would not know that this location needs it.
+        // If the user's key no longer opens a key object that it remembers, of any location, the user has
+        // replaced that key. The user will destroy the old key, and would not know that this new location
+        // needs it.
         let is_key_replaced =
             self.key.opened().values().any(|remembered| remembered.object.unwrap_with(&self.key).is_none());
         if is_key_replaced {
@@ -387,7 +400,8 @@ impl KeyFolder {
         Ok(KeyObject { number, bytes })
     }
 
-    /// Stores a key object. The caller must read it back, because another program may have been first.
+    /// Stores a key object. The result is also `Ok` if another program has created an object with this number
+    /// first, so the caller must read it back.
     async fn put(&self, object: &KeyObject, mode: PutMode) -> Result<()> {
         let path = path_of(&self.stored, object.number);
         match self.stored.objects.put_opts(&path, object.bytes.clone().into(), mode.into()).await {

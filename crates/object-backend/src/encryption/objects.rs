@@ -11,9 +11,13 @@
 //!    cipher comes from a cache, or the header costs a second request.
 //! 3. It decrypts the segments, and trims the result to the plain range.
 //!
-//! Invariants: nothing is read or written before [`EncryptedObjects::unlock`]. A new writer of a store stops
-//! the previous writer with an empty object, so even a request for the length of an empty object
-//! authenticates it.
+//! For example, the first segment holds 4,040 plain bytes, and each later one 4,080. The plain range
+//! `5000..9000` thus lies in the segments 1 and 2, which are the stored range `4096..12288`. They decrypt to
+//! the plain range `4040..12200`, and step 3 drops the first 960 bytes and the last 3,200.
+//!
+//! Invariants: nothing is encrypted or decrypted before [`EncryptedObjects::unlock`]. A request for the
+//! length of an object reports 0 only after it has authenticated the object. The reason is that an empty
+//! object has a meaning: a new writer of a store stops the previous writer with one.
 
 use std::fmt;
 use std::num::NonZeroUsize;
@@ -135,6 +139,7 @@ impl EncryptedObjects {
         self.state().data_key.clone().ok_or_else(locked)
     }
 
+    /// A new encryptor for the object at `path`. The result is bound to that name.
     fn sealer(&self, path: &Path) -> Result<Sealer> {
         let name = self.keys.stored.name_of(path);
         self.data_key().and_then(|key| Sealer::new(key.for_objects(), &name)).map_err(permanent)
@@ -160,7 +165,8 @@ impl EncryptedObjects {
     }
 
     /// Gets and decrypts the segments that `options` ask for. Without a `cached` cipher, it also gets the
-    /// header. Returns `None` if the object fails its authentication.
+    /// header. Returns `None` if the object fails its authentication. That is no error yet, because the cause
+    /// may be a stale cached cipher, and the caller can then try again without it.
     async fn read(
         &self,
         path: &Path,
