@@ -12,6 +12,9 @@
 //! rename. A conditional put uses a hard link, which fails if the name is taken. Without hard links, it
 //! checks the name and renames under a file lock.
 //!
+//! Multipart uploads and copies go straight to `LocalFileSystem`, so the last two additions do not apply to
+//! them.
+//!
 //! Invariant: an object appears whole and durable, or not at all.
 
 use std::fs::{self, File, TryLockError};
@@ -41,7 +44,8 @@ const LOCK: &str = "lock#0";
 const LOCK_PAUSE: Duration = Duration::from_millis(5);
 /// With these pauses, a put waits about ten seconds for the lock.
 const LOCK_ATTEMPTS_MAX: u32 = 2_000;
-/// The most attempts of a put. An attempt fails if the cleanup of another program removes its temporary file.
+/// The most attempts of a put. An attempt fails if another program calls `remove_temporary_files` meanwhile,
+/// which cannot tell the file of a running put from that of a killed program.
 const PUT_ATTEMPTS_MAX: u32 = 5;
 
 #[derive(Clone, Debug)]
