@@ -10,6 +10,17 @@
 //! Tables never change and have unique names. So a backup links the tables that the previous backup has too,
 //! and copies only the other objects.
 //!
+//! `take` works in four steps:
+//!
+//! 1. `survey` opens the store as a reader, and names the objects of its last durable commit.
+//! 2. `add_objects` links or copies each of them.
+//! 3. `finish` writes the record, and verifies the files as a store.
+//! 4. `finish` publishes the archive.
+//!
+//! The writer does not know of the backup, and may delete a named object before step 2 reaches it. A linked
+//! table may also turn out to be damaged. After either failure, `take` starts once more, and copies
+//! everything.
+//!
 //! Invariants: a backup only reads the store, and is verified before it is published. A restore writes the
 //! marker, the object that makes a location a store, only after it has verified the copy.
 
@@ -67,9 +78,9 @@ pub struct Backup {
     pub objects: u64,
     /// The length of its objects.
     pub bytes: u64,
-    /// The number of objects that no earlier backup had.
+    /// The number of objects that this backup has copied, instead of linking them from the previous backup.
     pub copied: u64,
-    /// The length of the objects that no earlier backup had.
+    /// The length of the copied objects.
     pub copied_bytes: u64,
     /// The CRC-32 of the manifest. SlateDB checks all other objects itself.
     manifest_checksum: u32,
@@ -177,6 +188,7 @@ impl Backups {
         match self.try_take(&from, CommonTables::Share) {
             // The writer may have deleted objects during the first attempt, or a shared table is damaged.
             Err(error) if error.kind() == ErrorKind::Damaged => {
+                // The archive would reuse the uploads of earlier, killed runs, which may be damaged too.
                 self.archive.forget_leftovers();
                 self.try_take(&from, CommonTables::CopyAgain)
             }
@@ -489,9 +501,10 @@ async fn delete_checkpoints(maintenance: &Maintenance, context: &str) -> Result<
 }
 
 /// Finds the objects that make up the last durable commit of the store at `from`. Returns their paths, and a
-/// [`Backup`] that has only the counters of that commit.
+/// [`Backup`] in which only `sequence`, `oldest` and `format` are set.
 ///
-/// The manifest and the write-ahead log come first, because the writer deletes them sooner than the tables.
+/// The caller copies the objects in this order. The manifest and the write-ahead log come first, because the
+/// writer deletes them sooner than the tables.
 async fn survey(from: &Location) -> Result<(Vec<Path>, Backup)> {
     let format = marker::read(from).await?;
     let replica = Opener::fixed(from).open().await?;
