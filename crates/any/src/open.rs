@@ -1,12 +1,16 @@
 //! Opens a store by its address, and holds the options for each backend.
 //!
-//! An address names a *place*: a directory, a cluster or a bucket. Every open of an address takes these
-//! steps:
+//! An address names a *place*: a directory, a cluster or a bucket. `Options::open` and
+//! `AsyncStore::open_with` take these steps:
 //!
-//! 1. It waits for any cancelled asynchronous open of the same address, which may still have the store.
-//! 2. `Options::open_address` refuses the options that the place cannot honour, and warns of those it
-//!    ignores.
-//! 3. It opens the backend of the place, and wraps its keyspace in an `AsyncStore`.
+//! 1. The open waits for any cancelled asynchronous open of the same address, which may still have the store.
+//! 2. `Options::open_now` resolves the address, and derives the `OpenMode` from `read_only`.
+//! 3. `Options::open_address` refuses the options that the place cannot honour, and warns of those it
+//!    ignores. It then opens the backend of the place, and wraps its keyspace in an `AsyncStore`.
+//!
+//! The command and Python enter at step 3, with a mode of their own. A store in memory has no address, and
+//! takes none of these steps. `Store` is the blocking form of `AsyncStore`, and `Database` adds the five
+//! traits.
 //!
 //! `Options` has common settings, such as `compression`, and the complete options of each backend. A common
 //! setting that is `None` leaves the backend's option as it is.
@@ -103,6 +107,7 @@ impl Store {
         }
         let backend = options.directory_options().open_in_memory();
         let keyspace = backend.map_err(pentad_local_backend::keyspace_error)?.keyspace();
+        // No other handle can commit, so the drop of the last handle may end the watches.
         let is_only_writer = true;
         Ok(AsyncStore::opened(keyspace, is_only_writer).to_blocking())
     }
@@ -373,7 +378,8 @@ impl Options {
         self.directory.clone().map_engine(|engine| self.apply_to_engine(engine))
     }
 
-    /// The engine's settings for the calls that back up, read backups or restore them.
+    /// The engine's settings for the calls that back up, read backups or restore them. Of the common
+    /// settings, only `lock_timeout` applies to these calls.
     #[cfg(feature = "directory")]
     pub(crate) fn backup_engine_options(&self) -> pentad_engine::Options {
         let options = self.directory.engine_options().clone();
@@ -445,6 +451,9 @@ impl Options {
     }
 
     /// Opens the backend for `address`. The command and the package for Python call this directly.
+    ///
+    /// For a directory and a bucket, `mode` decides whether the store is writable, and `read_only` does not.
+    /// A cluster ignores `mode`, and follows `read_only`.
     #[doc(hidden)]
     #[cfg_attr(
         not(any(feature = "directory", feature = "object")),
@@ -479,6 +488,7 @@ impl Options {
                 let is_read_only = self.is_read_only;
                 let keyspace = if is_read_only { client.read_only_keyspace() } else { client.keyspace() };
                 let mut store = AsyncStore::new(keyspace);
+                // The origin keeps the client for backups and for `as_client`.
                 store.origin = crate::backup::Origin::Cluster { client: client.into(), is_read_only };
                 Ok(store)
             }
@@ -501,7 +511,7 @@ impl Options {
     }
 }
 
-/// The purpose for which a directory or a bucket is opened. In a cluster the token decides.
+/// The purpose for which a directory or a bucket is opened. In a cluster, the token and `read_only` decide.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -7,9 +7,10 @@
 //! 2. After a conflict, the core waits for a *turn*: for a limited time, other writes to the keys of the lost
 //!    run wait for this transaction. The next run then begins on a new snapshot.
 //!
-//! Before the core commits, this file does two things. It waits if the caller holds the lock of another
-//! transaction (`holders`), and it checks the key types of the typed tables that were written. `exclusive`
-//! begins transactions under a lock, and `reader` reads through a shared reference.
+//! An *exclusive* transaction (`begin_write`, in `exclusive`) locks namespaces instead, and runs once.
+//! `reader` reads through a shared reference. Before the core commits, `commit_run` and its blocking twin
+//! `commit_blocking` wait if the caller holds the lock of another transaction (`holders`), and check the key
+//! types of the typed tables that were written.
 
 mod exclusive;
 mod holders;
@@ -152,6 +153,7 @@ impl AsyncStore {
         let watchdog = &Arc::<Watchdog>::default();
         let further_runs = Box::pin(async move {
             loop {
+                // This waits for the turn, and ends the loop with `Conflict` after a hundred runs.
                 transaction.core = transaction.core.again_under(Some(watchdog)).await?;
                 if let Some(result) = transaction.run_and_commit(run.clone()).await? {
                     return Ok(result);
@@ -261,6 +263,7 @@ impl Store {
         mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
         let mut transaction = self.begin_on(self.current_view()?);
+        // As in `begin_first_run`, the commit depends only on the part of each range that was read.
         transaction.inner.core.depend_on_rows_read();
         loop {
             // Within `holding`, plain writes of `run` to the store do not wait for this run's own turn.
@@ -269,6 +272,7 @@ impl Store {
             if is_committed(transaction.commit_blocking())? {
                 return Ok(result);
             }
+            // `again` waits for the turn. It also ends this loop, with `Conflict` after a hundred runs.
             transaction.inner.core = wait(transaction.inner.core.again())?;
         }
     }
@@ -376,7 +380,8 @@ impl AsyncTransaction {
     }
 
     /// If the caller holds the lock of another transaction, waits for the locks on the written namespaces, so
-    /// that the commit cannot deadlock. `blocks_thread` says whether the caller is blocking code.
+    /// that the commit cannot deadlock. An exclusive transaction skips this, because it has its own lock.
+    /// `blocks_thread` says whether the caller is blocking code.
     async fn wait_for_own_lock(&self, blocks_thread: bool) -> Result<()> {
         if self.holding.is_some() {
             return Ok(());
