@@ -8,6 +8,13 @@
 //! 2. The thread (`run`) runs a round after each pause, and at once when the handle requests a flush.
 //! 3. A stop or a drop of the handle runs a last round, and ends the thread.
 //!
+//! The thread gives `start` one *verdict*. `Rounds` sends a success from within the first round, as soon as
+//! the target has accepted the store, so that the start does not wait for the copy. If that round ends
+//! earlier, `run` sends the verdict.
+//!
+//! A drop of the handle also *cancels* the backup after its last round or its time limit. A running round
+//! then stops early, and later rounds succeed without copying.
+//!
 //! Invariant: only a refusal of the first round fails the start. No later failure ends the thread.
 
 use std::ffi::OsStr;
@@ -76,6 +83,9 @@ impl Store {
 
 impl BackupSubject {
     /// See [`Store::backup_continuously`].
+    ///
+    /// The subject selects the source. A keyspace is a directory or a node in this process, and a cluster is
+    /// reached through its client.
     pub fn follow(self, to: &OsStr, options: &BackupOptions) -> Result<ContinuousBackup> {
         let source: Box<dyn Source> = match self {
             Self::Keyspace(keyspace) => Box::new(EmbeddedSource::open(keyspace, to.as_ref(), hold_for(to))?),
@@ -96,6 +106,7 @@ impl BackupSubject {
 
 /// The *hold* for a backup to `to`: a named request that the store keep the log that is not copied yet. The
 /// name is a hash of `to`, so it is the same after a restart of the backup, and hides the URL from a node.
+/// `copied_segment` is 0 because nothing is copied yet; the source advances it after each durable round.
 fn hold_for(to: &OsStr) -> LogHold {
     LogHold { backup: format!("{:016x}", key_hash(to.as_encoded_bytes())), copied_segment: 0 }
 }
@@ -272,6 +283,7 @@ impl Drop for ContinuousBackup {
 /// The thread of a backup: runs a round after each pause and for each request. Returns the refusal of the
 /// first round, or the result of the last round.
 fn run(mut rounds: Rounds, requests: &Receiver<Request>) -> Result<()> {
+    // The pause is the timeout of the wait for a request. It begins at zero, so the first round runs at once.
     let mut pause = Duration::ZERO;
     loop {
         let request = requests.recv_timeout(pause);
@@ -301,7 +313,8 @@ fn run(mut rounds: Rounds, requests: &Receiver<Request>) -> Result<()> {
     }
 }
 
-/// Whether a later round may succeed with the same settings.
+/// Whether a later round may succeed with the same settings. Any other error is a refusal. Damage and a full
+/// target count as transient, because the failed round may have marked the bad files or freed space.
 fn is_transient(error: &Error) -> bool {
     match error.kind() {
         ErrorKind::Unavailable | ErrorKind::Locked | ErrorKind::DiskFull | ErrorKind::Damaged => true,

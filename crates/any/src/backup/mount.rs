@@ -10,9 +10,12 @@
 //!
 //! # Lost chunks and failed attempts
 //!
+//! An *attempt* is one try at a backup or at a round of a continuous backup. It begins from the last
+//! published index: `reload` drops the unpublished changes of a failed attempt.
+//!
 //! In an archive, a file seems to end before its first lost chunk, so the engine copies the file again. A
-//! reload lists the bucket, and finds the chunks that are missing or were written after their index. The
-//! scrub, which rereads the backups, compares their hashes.
+//! reload also lists the bucket, and finds the chunks that are missing or were written after their index. The
+//! scrub, which rereads the backups, compares the hashes of the chunks.
 //!
 //! A failed attempt publishes nothing, unless the engine has changed its *markers*, the files that keep the
 //! next attempt from building on a bad file. The next attempt computes the same names for the same chunks,
@@ -21,6 +24,15 @@
 //!
 //! Invariant: the changes of the engine become durable together, in [`Target::publish`]. That call also
 //! detects a second writer. So locks and syncs of directories are no-ops here.
+//!
+//! # The four ways to publish
+//!
+//! | method | use |
+//! | --- | --- |
+//! | `publish` | The general case. It also lists the bucket, to notice lost chunks. |
+//! | `publish_round` | After a round of a continuous backup. It omits that listing. |
+//! | `publish_removal` | After nothing but removals. It also works on a full disk. |
+//! | `publish_markers` | After damage was found. It calls `publish`, but only if the markers have changed. |
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -71,7 +83,9 @@ impl ArchiveTarget {
             _ => classify(error),
         })?;
         match purpose {
+            // The archive then merges the short chunks of many small rounds.
             Purpose::Continuous => archive.make_continuous(),
+            // Reads then return zeros for the damaged parts of encrypted chunks.
             Purpose::Salvage => archive.salvage(),
             Purpose::Existing | Purpose::Single => {}
         }
@@ -117,6 +131,7 @@ impl Target for ArchiveTarget {
     }
 
     fn reload(&mut self) -> Result<Vec<String>> {
+        // The test weighs the uploads of the attempt that has just ended, so it comes before the reload.
         self.has_stale_leftovers |= self.archive.are_leftovers_piling_up();
         let losses = self.archive.reload().map_err(classify)?;
         self.published_markers = marker_names(&self.archive);
@@ -213,7 +228,8 @@ fn kind_in_message(message: &str) -> Option<keyspace::ErrorKind> {
 /// slashes. So creating, removing or syncing a directory below `root` does nothing.
 #[derive(Clone, Debug)]
 struct Mount {
-    /// The directory of the archive, or the URL of its bucket, read as a relative path.
+    /// The absolute directory of the archive, or the URL of its bucket. As a path, a URL is relative, which
+    /// is how `sync_dir` recognizes it.
     root: PathBuf,
     archive: Archive,
     /// The disk for all other paths.

@@ -11,7 +11,15 @@
 //!
 //! A backup begins with a full copy, its *base*. When the backup has grown too old or too large, the rounds
 //! also copy the base of its successor. In a bucket, a change is durable only when the target has *published*
-//! it. A node whose backup is the task of another node is on *standby*, and copies nothing.
+//! it. When the engine finds a damaged file in the target, it writes a *marker*, which makes a later round
+//! copy that file again.
+//!
+//! Only one node of a cluster runs the backup: the node for which `options.is_active` returns true. The
+//! others are on *standby*: their rounds copy nothing and succeed. A cancelled backup behaves in the same
+//! way.
+//!
+//! The call that has started the backup waits during the first round. `accept_start` or `refuse_start` ends
+//! that wait, whichever comes first.
 //!
 //! Invariants: a state is reported only after it is durable in the target. After any failure or finding of
 //! damage, the next round copies even an unchanged store, and the engine then replaces the files that the
@@ -76,7 +84,8 @@ pub(super) struct Rounds {
     start_reply: Option<SyncSender<Result<()>>>,
     /// `None` until the target has been opened.
     target: Option<Box<dyn Target>>,
-    /// Whether the target may have unpublished changes, or those of another writer.
+    /// Whether the target may have unpublished changes, or those of another writer. Only `round` clears the
+    /// flag, after it has reloaded the target and prepared it for writes.
     needs_reload: bool,
     /// The last durable round; `None` if the target may no longer have it. Without it, the next round copies
     /// even an unchanged store.
@@ -89,6 +98,7 @@ pub(super) struct Rounds {
     is_on_standby: bool,
     last_cleanup: Option<Instant>,
     rounds_since_cleanup: u32,
+    /// When the last *due* check ran. The extra check of a flush does not move this time.
     last_check: Instant,
     /// The position of the slow reread of all backups.
     scrub: BackupScrub,
@@ -228,7 +238,8 @@ impl Rounds {
         target::open(&self.to, &self.options.target_options(), Purpose::Continuous)
     }
 
-    /// The round of a node on standby: forgets the target, and reports no lag.
+    /// The round of a node on standby: forgets the target, and reports no lag. Another node writes the target
+    /// meanwhile, so nothing that this node knows of it stays valid.
     fn stand_by(&mut self) -> Result<()> {
         self.target = None;
         self.last_backup = None;
@@ -295,7 +306,8 @@ impl Rounds {
 
     /// Notes the time of a due check, and returns the number of bytes that this check rereads. That number is
     /// proportional to the time since the last check, so that a pass over all backups takes at most
-    /// [`REREAD_PERIOD`].
+    /// [`REREAD_PERIOD`]. For example, five minutes are 1/2016 of a week, so a check of 100 GiB rereads 51
+    /// MiB, rounded up to 56 MiB. The result is 0 while a finished pass waits for its day to end.
     fn plan_reread(&mut self) -> u64 {
         let previous_check = std::mem::replace(&mut self.last_check, Instant::now());
         let waited = previous_check.elapsed();
@@ -312,7 +324,8 @@ impl Rounds {
     }
 
     /// Checks that the target still has the last round, and reads the next `reread_bytes` of the backups
-    /// again.
+    /// again. A lost round or a damaged file is not itself an error. It clears `self.saved`, so that the copy
+    /// in the same round repairs the target.
     fn check(&mut self, target: &mut dyn Target, saved: SavedRound, reread_bytes: u64) -> Result<()> {
         let backups = match target.backups() {
             // All backups are gone, so the copy that follows begins a new backup.
@@ -341,11 +354,20 @@ impl Rounds {
         self.reload(target)
     }
 
-    /// Copies the new log, and returns whether the target has changed.
+    /// Borrows the files of the source, and takes one of three paths. Returns whether it has written to the
+    /// target.
+    ///
+    /// | the store, compared with `self.saved` | action | result |
+    /// | --- | --- | --- |
+    /// | unchanged, and no confirmation is due | only resets the lag | false |
+    /// | unchanged, and a confirmation is due | advances the time of the backup | true |
+    /// | changed, or `saved` is `None`, or a base is unfinished | transfers and publishes the files | true |
     fn copy(&mut self, target: &mut dyn Target, kind: RoundKind) -> Result<bool> {
         let begun = Instant::now();
         let shared = Arc::clone(&self.shared);
         let options = self.options.clone();
+        // This observer ignores the byte counts. It only stops the work after a cancellation or a change to
+        // standby.
         let mut progress = |_, _| {
             if should_run(&shared, &options) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
@@ -422,6 +444,7 @@ impl Rounds {
     /// continue.
     fn report_copied(&self, report: &engine::BackupReport, begun: Instant, interrupted: Option<BackupInfo>) {
         let backup = BackupInfo::of_engine(report.backup);
+        // The event carries the lag from before this round, so read it before the update resets it.
         let lag = self.shared.status().lag;
         self.shared.update(|progress| {
             progress.complete_at = begun;

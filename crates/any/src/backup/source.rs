@@ -7,8 +7,11 @@
 //! 2. `Sender::send` copies the parts of these files that the *target*, the place of the backups, lacks.
 //! 3. Once the round is durable, `Source::release_before` lets the store compact the copied log.
 //!
-//! `PathSource` reads a directory that any process may write. `EmbeddedSource` is for a store in this
-//! process. `cluster.rs` has the source behind a server.
+//! | source | store | compaction during a loan |
+//! | --- | --- | --- |
+//! | `PathSource` | a directory that any process may write | goes on; a *pin* keeps each lent file |
+//! | `EmbeddedSource` | a store or a node in this process | as `PathSource` if it can use one; else waits |
+//! | `ClusterSource`, in `cluster.rs` | a store behind a server | waits |
 //!
 //! Invariant: the source is asked to keep its log from the last durable round on. That request is a *hold*.
 
@@ -177,6 +180,7 @@ impl PathSource {
 
 impl Source for PathSource {
     fn lend(&mut self, _: &dyn Target, _: Observer<'_>) -> Result<Loan> {
+        // The old `directory` is dropped only after the open has succeeded, so the hold has no gap.
         if self.has_failed {
             *self = Self::open(&self.path, &self.to, &self.options)?;
         }
@@ -226,6 +230,7 @@ impl EmbeddedSource {
     /// Borrows the files at the path of the store. `None` if that fails, or if they are not those of the open
     /// store.
     fn lend_by_path(&mut self, target: &dyn Target, progress: Observer<'_>) -> Option<Loan> {
+        // Read the sequence before the loan. The loan of the same store then has at least that commit.
         let own_incarnation = self.keyspace.files().map(|files| files.incarnation());
         let own_sequence =
             crate::store::directory(&*self.keyspace).map(|directory| directory.store().sequence());
@@ -254,6 +259,7 @@ impl Source for EmbeddedSource {
     }
 
     fn release_before(&mut self, saved: BackupPosition) -> Result<()> {
+        // The keyspace learns of the new position only with its next loan, which carries the hold.
         self.hold.copied_segment = saved.segment;
         match &mut self.by_path {
             Some(source) => source.release_before(saved),
