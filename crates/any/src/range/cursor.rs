@@ -5,6 +5,15 @@
 //! with the keys that lie ahead. For example, a cursor over `a..z` has read `a` and `c` from the front.
 //! `prev` then restarts the source with `a..c`, and reads from the back.
 //!
+//! | source | how the cursor gets a row |
+//! | --- | --- |
+//! | `Engine`, the range of a directory | The engine lends the row in place, and never waits. |
+//! | `View`, the scans of any place | The cursor fetches an owned row, and keeps it in `row`. |
+//! | `Transaction`, with its own writes | As for `View`. |
+//!
+//! An asynchronous range of a store begins without a view. Its first fetch takes the view, and turns the
+//! source into `Engine` or `View`.
+//!
 //! Each move takes three steps:
 //!
 //! 1. `prepare_direction` restarts the source if that is needed.
@@ -12,6 +21,9 @@
 //! 3. `lend` returns the stored row, or moves the engine's source and returns its row in place.
 //!
 //! Positions use two types. A `Cut` is a point between keys, and a `Span` is the range between two cuts.
+//! While the cursor runs in one direction, only the source knows its position. The `Anchor` gets that
+//! position at a seek, a turn or an error. `is_back` always means towards the lesser keys, so in a reversed
+//! range `next` reads from the back.
 //!
 //! Invariant: `None` means that the range has no further row in that direction. An error never ends a cursor.
 
@@ -265,6 +277,9 @@ impl Anchor {
 
     /// The keys of the range that a move can reach: those before the position with `is_back`, and otherwise
     /// those after it. Without a position, these are all keys of the range.
+    ///
+    /// The span of a row contains its key, so both directions skip that row. The empty span of a seek skips
+    /// none.
     fn keys_ahead(&self, is_back: bool) -> KeyRange {
         let Span { start, end } = &self.whole;
         let (start, end) = match &self.position {
@@ -303,7 +318,8 @@ impl Cursor {
         self.0.seek(key);
     }
 
-    /// The blocking form of `AsyncCursor::advance`. For the engine's source, it needs no future.
+    /// The blocking form of `AsyncCursor::advance`. For the engine's source, it needs no future. The source
+    /// of a blocking range is never reversed, so `next` always reads from the front.
     #[inline(always)]
     fn advance(&mut self, is_back: bool) -> Result<Option<(&[u8], &[u8])>> {
         self.0.prepare_direction(is_back);
