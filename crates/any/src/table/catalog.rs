@@ -12,7 +12,10 @@
 //! is valid while the catalog still has the *generation*, a version number, at which the copy was made.
 //!
 //! The drop of a namespace deletes its records, and other handles do not see that. So the first put after
-//! each open of a namespace reads its record again.
+//! each open of a namespace reads its record again (`forget_puts`).
+//!
+//! An answer serves an access only if all of these hold: it has the same key type, it has not expired, its
+//! range of commits includes the caller's view, and for a put it `covers_puts`.
 //!
 //! Invariants: a record is written in the commit of a row, so it needs no commit of its own. A record
 //! restricts the key type only while its table has rows, so a delete of rows need not update it. A refusal is
@@ -203,6 +206,15 @@ enum Verdict {
 
 /// Reads the record of a table, and decides on `access`. It awaits `old_key`, the key of a stored row, only
 /// if the record alone does not decide.
+///
+/// | record | stored row | a read | a put |
+/// | --- | --- | --- | --- |
+/// | none | none, or one that fits the type | cached briefly | records its type |
+/// | none | one that does not fit | cached briefly | cached briefly, records nothing |
+/// | the same type | any | cached | cached |
+/// | another type | none | passes once | replaces the record |
+/// | another type that agrees | some | cached | cached |
+/// | another type that does not agree | some | refused | refused |
 async fn judge(
     access: Access<'_>,
     view: &dyn View,
@@ -243,7 +255,8 @@ async fn judge(
 }
 
 impl Catalog {
-    /// Whether a recent check covers `access` in a view of the commit `sequence`.
+    /// Whether a recent check covers `access` in a view of the commit `sequence`. `u64::MAX` stands for the
+    /// present, which only an answer without an end covers. False is no refusal: the caller must run `check`.
     #[inline]
     pub(super) fn has_accepted(&self, access: Access<'_>, sequence: u64) -> bool {
         let generation = self.generation.load(SeqCst);
@@ -331,7 +344,8 @@ impl Catalog {
         }
     }
 
-    /// Adds `new` to the shared map. If its view `is_current`, the answer is extended to all later commits.
+    /// Adds `new` to the shared map. If its view `is_current`, the answer is extended to all later commits,
+    /// unless this handle has changed a record after that view.
     fn remember(&self, access: Access<'_>, mut new: Answer, is_current: bool) {
         let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
         // Read `changed_at` under the lock. A concurrent `forget` has then either raised it already, or will

@@ -15,7 +15,18 @@
 //! 4. If a *rival*, another commit, has written such a record first, `NewRecords::yield_to_others` leaves
 //!    that record out, and the commit is repeated. If the rival's type does not agree, the commit fails.
 //!
-//! Two key types *agree* if each can read the keys of the other.
+//! The paths differ in step 3, because step 4 needs a commit that can be repeated:
+//!
+//! | commit | conditions on the records |
+//! | --- | --- |
+//! | a batch, or an ordinary transaction | yes |
+//! | a batch with a request id | no, because a repeat would get the first answer again |
+//! | a large transaction | no, because it keeps no copy of its writes; it looks for rivals beforehand |
+//! | an exclusive transaction | no, because its lock keeps rivals away |
+//!
+//! Two key types *agree* if each can read the keys of the other. A record restricts the type only while its
+//! table has rows. So a check looks for one stored row, and a *migration*, which replaces all rows of a table
+//! in one commit, may change the type.
 //!
 //! Invariant: after a recent check, a call reads nothing of the catalog.
 
@@ -145,6 +156,9 @@ fn writes_to_same_table<'w>(
 ///
 /// The answer is no if the commit uses only this key type for the table, and deletes with it. A delete with a
 /// wrong type must not pass just because it hits all rows.
+///
+/// For example, take a table with `u32` keys. A commit that deletes all rows as `u32` and puts rows as `u64`
+/// may replace them. A commit that only deletes as `u64` may not.
 fn may_replace(writes: &BTreeSet<TableWrite>, write: &TableWrite) -> bool {
     let uses_another_type = writes_to_same_table(writes, write).any(|other| other.table != write.table);
     if uses_another_type {
@@ -291,6 +305,8 @@ impl AsyncStore {
 impl AsyncSnapshot {
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
         let check = ReadCheck::if_needed(&self.shared, &self.namespace, table, self.sequence())?;
+        // A snapshot of an older commit may show an outdated record, so its answer must not serve the
+        // present.
         let check = ReadCheck { is_current: !self.is_past, ..check };
         Some(check.run(Arc::clone(&self.view), None).boxed())
     }
@@ -326,12 +342,15 @@ impl AsyncTransaction {
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
         let namespace = self.core.namespace();
         let check = ReadCheck::if_needed(&self.shared, namespace, table, self.sequence())?;
+        // The shared cache has no answer. The transaction's own set `readable` is the second cache.
         let qualified = (namespace.to_owned(), table.clone());
         let readable = Arc::clone(self.tables.readable.get_or_init(Arc::default));
         if readable.lock().unwrap_or_else(PoisonError::into_inner).contains(&qualified) {
             return None;
         }
         let view = Arc::clone(self.core.view());
+        // Rows that the transaction has deleted or overwritten must not count, so that a migration can read
+        // its new rows. A peek adds nothing to the reads on which the commit depends.
         let unchanged_rows = if self.core.has_writes() {
             // This scan asks for no values, so a row has a value only if the transaction has put it.
             let rows = self.core.peek_scan(keys_of(table));

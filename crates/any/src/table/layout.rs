@@ -13,6 +13,12 @@
 //! `TableKey` encodes the keys. A caller passes a key as `K::Given`, which may borrow, and gets it back as
 //! the owned `K::Read`. The table's definition encodes the values. It also takes the stored key, to name the
 //! row in its errors. Gets and puts encode into *spare* buffers of their thread, which saves allocations.
+//!
+//! The key trait has a head of its own, which is unrelated: `K::Head` is the argument of a search by
+//! `prefix`.
+//!
+//! The name of a method tells its direction. `key`, `transient_key`, `row` and `with_row` encode, and the
+//! methods that begin with `read_` decode. `key` allocates, while the other three use spare buffers.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
@@ -89,7 +95,7 @@ fn keep_spare(spare: &'static LocalKey<Cell<Vec<u8>>>, buffer: Vec<u8>) {
     }
 }
 
-/// The table `name`, with keys of any type.
+/// The table `name`, with keys of any type: its type is `UNKNOWN`, which passes every check.
 pub(super) fn table_named(name: &str) -> Result<TableId> {
     if name.is_empty() || name.contains('\0') {
         let text = format!("the name of a table must not be empty or have a NUL, but it is {name:?}");
@@ -109,6 +115,7 @@ impl<K, V> Layout<K, V> {
     pub(super) fn within<A: TableKey, Rest>(self, first: &A::Given<'_>) -> Layout<Rest, V> {
         let Self { table, mut head, values } = self;
         A::write(first, INNER_PART, &mut head);
+        // `values` learns the type of the whole key, which it needs to show a stored key in an error.
         Layout { values: values.with_keys().within(table.key_type), table, head }
     }
 
@@ -168,6 +175,7 @@ impl<K: TableKey, V> Layout<K, V> {
 
     /// The table and the key type that the commit checks for a delete of `bounds`. A delete of all rows does
     /// not depend on the key type, so it gets `UNKNOWN`, which passes every check.
+    /// With a head, the delete covers only the rows under that encoded head, so the type matters.
     pub(super) fn deleting<B>(&self, bounds: &impl RangeBounds<B>) -> TableId {
         let is_unbounded =
             matches!((bounds.start_bound(), bounds.end_bound()), (Bound::Unbounded, Bound::Unbounded));

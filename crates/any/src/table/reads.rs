@@ -8,6 +8,11 @@
 //!    recent check has passed, and `passed` awaits it. A range runs its check before its first row.
 //! 3. It reads bytes through the place, and decodes them.
 //!
+//! Only the asynchronous handles have `check_read`. A blocking handle or table reaches its asynchronous form
+//! through `inner()`. `with_blocking!` takes an `impl` of asynchronous methods, and also generates their
+//! blocking forms for the type in `#[blocking(..)]`. Its argument `dropped` goes into the documentation, as
+//! the effect of dropping a future.
+//!
 //! The file has the stream and the iterator of a range first. The macro `reads!` then implements the calls
 //! that all handles share. The calls that only transactions have come last.
 
@@ -168,7 +173,7 @@ macro_rules! reads {
                     self.place.contains_key(key).await
                 }
 
-                /// The number of rows with keys in `bounds`. `count(..)` counts the table. The call passes
+                /// The number of rows with keys in `bounds`. `count(..)` counts the table. The call visits
                 /// each of these keys, but reads no value.
                 pub async fn count<'k>(&$($mut)? self, bounds: impl RangeBounds<K::Given<'k>>) -> Result<u64> {
                     let range = self.layout.range(&bounds);
@@ -323,6 +328,7 @@ with_blocking!(
     impl<K: TableKey, V: TableValue> Table<&mut AsyncTransaction, K, V> {
         /// The first row. The commit depends only on the keys up to that row.
         pub async fn first(&mut self) -> Result<Option<(K::Read, V)>> {
+            // `read` gives the same table on the transaction's reader, whose `first` and `last` are above.
             self.read().first().await
         }
 
