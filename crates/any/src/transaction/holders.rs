@@ -12,7 +12,11 @@
 //! 3. It fails with `Locked` once all these locks have been idle for `IDLE_TIME_MAX`.
 //!
 //! The write cannot fail at once, because the last user of a transaction need not be its holder. A pool runs
-//! other work on the same thread, and a task may join several futures.
+//! other work on the same thread, and a task may join several futures. A lock is *idle* while nobody calls
+//! its transaction.
+//!
+//! A successful wait grants no lock. It only shows that the write cannot be waiting for its own caller. The
+//! write then waits in the store like any other.
 //!
 //! Invariant: the write has not entered a queue yet, so its failure has a known outcome.
 
@@ -116,7 +120,9 @@ impl Holders {
     /// If the caller holds a lock, waits for the locks on `namespaces`. That includes the locks of others,
     /// because their holders may in turn be waiting for the caller's lock.
     ///
-    /// `blocks_thread` says that the caller is blocking code, which stops all tasks of its thread.
+    /// `blocks_thread` says that the caller is blocking code, which stops all tasks of its thread. The locks
+    /// of those tasks then count as its own too. `namespaces` lists the namespaces that the caller wants to
+    /// write; it is a closure because most calls return before they need the list.
     #[inline]
     pub async fn wait_for_own(
         self: &Arc<Self>,
