@@ -7,10 +7,14 @@
 //! 3. `Arguments::check_encryption_key` refuses a key that the verb would not use.
 //!
 //! The doc comments on clap's types and fields are the text of `--help`. The long texts are constants in the
-//! child modules, which also have the arguments of the larger verbs.
+//! child modules, which also have the arguments of the larger verbs, and further methods of `Arguments` (in
+//! `parse` and `encryption`) and of `Global` (`cluster` has those for endpoints).
 //!
 //! Verbs read keys only through [`Global::bytes`], so `\xNN` means the same in every key. They read values
 //! only through [`Global::value`], which usually keeps them as they were typed.
+//!
+//! A verb that works in any place asks `Global::address` for its store. A verb that needs the files asks
+//! `Global::store`, which accepts only a directory. A `pentad://` URL in `--store` also fills `endpoints`.
 
 mod alignment;
 mod backup;
@@ -454,7 +458,8 @@ impl Global {
         Ok(if let Address::Bucket(url) = self.address()? { Some(url) } else { None })
     }
 
-    /// The options of the engine, for opening a directory.
+    /// The options of the engine, for opening a directory. `join_shared` opens the store as shared if its
+    /// last writer has done so. The command can then write beside the programs that share the store.
     pub(crate) fn options(&self) -> Options {
         let mut options = Options::new()
             .join_shared(true)

@@ -11,6 +11,9 @@
 //!
 //! The loader has no timer: it checks these limits whenever an entry is added.
 //!
+//! `finish` commits and syncs the rest. It then compresses the entries of a new directory, and warns if a
+//! store with a size bound has evicted entries during the load.
+//!
 //! Invariants: an entry counts as imported, and is acknowledged, only after a sync that covers its commit. If
 //! a commit fails with an unknown outcome, its entries are reported as uncertain, never as missing. Entries
 //! are committed in the order in which they were added, so the imported entries are always a prefix of the
@@ -147,7 +150,8 @@ impl<'a> Loader<'a> {
         self.last_sync = Instant::now();
     }
 
-    /// Directs the following entries to a namespace, which is created if it is missing.
+    /// Directs the following entries to a namespace, which is created if it is missing. `None` returns to the
+    /// keyspace of `into`. A batch has only one namespace here, so a change commits the open batch.
     pub(crate) fn enter(&mut self, namespace: Option<String>) -> Result<()> {
         if namespace != self.namespace {
             self.commit()?;
@@ -207,6 +211,8 @@ impl<'a> Loader<'a> {
 
     /// Commits the open batch, and then `batch`. The caller fills `batch` with entries that it has added
     /// before, so that they become the newest in the store. They do not count again.
+    ///
+    /// `copy` needs this for keys that share a hash, because a read by hash returns the newest of them.
     pub(crate) fn rewrite(&mut self, batch: Batch) -> Result<()> {
         self.commit()?;
         let outcome = self.into.commit_blocking(batch)?;
@@ -237,8 +243,8 @@ impl<'a> Loader<'a> {
         self.batch_last_position = Some(position);
         put(&mut self.batch, value);
 
-        // An uploaded value fills a batch by itself, so it is committed at once. That is necessary, because a
-        // cluster lets an uncommitted upload expire.
+        // `stage` uploads only values above 8 MiB. Such a value exceeds `BATCH_BYTES`, so it is committed at
+        // once. That is necessary, because a cluster lets an uncommitted upload expire.
         let is_full = self.batch_entries >= self.rows_per_batch || self.batch_bytes >= self.bytes_per_batch;
         if is_full || self.has_sync_interval_passed() {
             self.commit()?;
@@ -301,6 +307,7 @@ impl<'a> Loader<'a> {
         if !self.into.was_new {
             return Ok(());
         }
+        // Only a directory has a `store`, and `last` is `None` if nothing was loaded.
         let (Some(store), Some(last)) = (&self.into.store, self.durable.last) else { return Ok(()) };
         let progress = Progress::new("compressing", Some(0));
         let compressed = store.compress_load(Sequence(last), &mut |done| {

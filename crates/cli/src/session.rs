@@ -8,6 +8,10 @@
 //! 3. runs the work, and
 //! 4. closes the store.
 //!
+//! `read` is for a verb with `--at`, `--damaged` or `--consistency`, and derives the access from them. `open`
+//! takes the access as it is. `files` accepts only a directory, and gives the work the engine's `Store`
+//! instead of a `Place`.
+//!
 //! Invariant: a store that was opened is closed, and an error from closing is never lost. It fails an
 //! otherwise successful verb on a directory, and is a warning in every other case. Reading verbs open the
 //! store read-only and create nothing.
@@ -62,7 +66,7 @@ pub(crate) struct Session<'a> {
     pub(crate) security: Security,
     /// The file with the encryption key, for a bucket.
     pub(crate) key_file: Option<&'a KeyFile>,
-    /// The state that the view of the place shows.
+    /// The state that the view of the place shows: the present at some consistency, or the commit of `--at`.
     pub(crate) at: At,
 }
 
@@ -160,7 +164,8 @@ impl<'a> Session<'a> {
         }
         // The place is a cluster or a bucket.
         let result = self.run_in_place(&opened, access, work);
-        // The verb has waited for its commits. A failure here would make a script repeat them.
+        // The verb has waited for its commits, so a failed close loses none. It is only a warning, because an
+        // exit code for failure would make a script repeat them.
         if let Err(error) = opened.keyspace().close() {
             warn(&format!("the store did not close cleanly, but it keeps all acknowledged commits: {error}"));
         }
@@ -193,6 +198,7 @@ impl<'a> Session<'a> {
 
     fn open_store(&self, access: Access) -> Result<AsyncStore> {
         let mode = match access {
+            // With `ReadOnce`, a bucket stays at its last durable commit, and is not written.
             Access::Read | Access::History => OpenMode::ReadOnce,
             Access::Damaged => OpenMode::Damaged,
             Access::Write | Access::Create => OpenMode::Write,
