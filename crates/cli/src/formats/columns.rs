@@ -14,8 +14,13 @@
 //! A *data frame* is a table of pandas or R. Its first column is an index without a name, as in the header
 //! `,city,size`. `dialect.text` is set unless the user has given `--exact`, and allows such guesses.
 //!
-//! Invariant: the user or a header with `key` and `value` decides. Any other choice among more than two
-//! columns gets a note, and so does every column that is left out.
+//! The first row is a header if `--header` says so. Without `--header` and `--no-header`, it is a header if
+//! it has the names `key` and `value`, if it is that of a data frame, or if the user's choice needs names:
+//! `--row-as-json`, or a `--key` or `--value` that is not the number of a column.
+//!
+//! A *note* is a remark that the import prints for the user. Invariant: a choice among more than two columns
+//! gets a note, unless the user or a header with `key` and `value` has made it. Every column that is left out
+//! gets a note too.
 
 use std::collections::HashSet;
 
@@ -115,7 +120,8 @@ impl Layout {
         let width = table_width(first_row, has_header, choice, &selection);
         names.resize(width, String::new());
 
-        // Spaces in a header of two columns count only if the names or the user have selected the columns.
+        // A header is spaced if every name but the first begins with a space. With two columns, that is a
+        // single space, so it counts only if the names or the user have selected the columns.
         let may_be_spaced = named_columns.is_some() || choice.is_made() || width > 2;
         let has_spaced_header =
             has_header && first_row.iter().skip(1).all(|name| name.bytes.starts_with(b" "));
@@ -148,7 +154,8 @@ impl Layout {
         list_columns(unused.map(|column| label(column, self.name(column))))
     }
 
-    /// A note on a selection that the user may have meant differently.
+    /// A note on a selection that the user may have meant differently. The first of three doubts wins: the
+    /// names suggest swapped columns, a chosen number is also a name, or the columns were guessed.
     pub(crate) fn note(&self, choice: &Choice) -> Option<String> {
         let describe = |column| format!("column {}", label(column, self.name(column)));
         let value_text = self.value.map_or("the whole row".to_owned(), describe);
@@ -213,6 +220,9 @@ fn columns_called_key_and_value(
 }
 
 /// The number of columns of the table. It always includes the selected columns.
+///
+/// Without a header and a choice, the width is two, however wide the first row is. The reader then refuses a
+/// row with a third field, and does not drop that field silently.
 fn table_width(first_row: &[Field<'_>], has_header: bool, choice: &Choice, selection: &Selection) -> usize {
     let selected_width = selection.key.max(selection.value.unwrap_or(0)) + 1;
     if has_header {

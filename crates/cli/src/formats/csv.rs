@@ -12,6 +12,14 @@
 //! `dialect.text` is set unless the user has given `--exact`. It means that people or spreadsheets wrote the
 //! input, so fields must be UTF-8, and empty rows and columns are ignored.
 //!
+//! In text, the user's `choice` of columns decides who handles blank fields. With a choice,
+//! `is_outside_table` drops empty rows, and a blank key is refused. Without a choice, `Table` sees every row,
+//! so that it can also refuse a table below a *title*: a row without a value, followed by an empty row.
+//!
+//! In tsv, quotes may enclose fields or be text. A reader tests only one guess, its `Quoting`, and fails on
+//! the first record that contradicts it. If a dry run fails, the importer tries the next guess with a new
+//! reader.
+//!
 //! A quoted field can contain line breaks, so a row is identified by the line on which it begins. The writer
 //! refuses bytes that are not UTF-8, which hardly any other program could read, unless `--escaped` converts
 //! them to text.
@@ -80,7 +88,8 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Reads tsv as a table of any width. Only text without escapes can have quotes around its fields.
+    /// Reads tsv as a table of any width. Only text without escapes can have quotes around its fields. With
+    /// `--exact` or `--escaped`, quotes are always ordinary bytes, so there is no guess to test.
     pub(crate) fn of_tabs(input: R, dialect: Dialect, choice: Choice) -> Self {
         let reader = Self::new(input, Dialect { separator: b'\t', ..dialect }, choice);
         let quoting = (dialect.text && !dialect.escaped).then_some(dialect.quoting);
@@ -167,6 +176,7 @@ impl<R: BufRead> Reader<R> {
         if self.layout.is_none() {
             self.set_layout().map_err(malformed)?;
         }
+        // The layout is always set here. It has `names` exactly if the first row is a header.
         let Some(layout) = &self.layout else { return Ok(None) };
         let is_header = self.rows_read == 1 && layout.names.is_some();
         if is_header {
@@ -203,6 +213,8 @@ impl<R: BufRead> Reader<R> {
         // Text may have blank fields after the last column of the table.
         let extra_column =
             (layout.width..width).find(|&index| !self.dialect.text || !self.records.field(index).is_blank());
+        // A row may be narrower than the table. Without a choice it needs two fields, and a selected column
+        // beyond them reads as blank. With a choice it must reach the chosen columns.
         let width_min = if !self.choice.is_made() {
             HEADER.len()
         } else if let Some(value_column) = layout.value {

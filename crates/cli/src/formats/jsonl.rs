@@ -16,6 +16,14 @@
 //! Field names may have any letter case. The reader refuses other fields, because their contents would be
 //! lost, unless the user chose the fields with `--key`, `--value` or `--row-as-json`. If a field occurs
 //! twice, the last one counts, with a note.
+//!
+//! Such a *choice* changes the meaning of the other fields:
+//!
+//! | field | without a choice | `--key` or `--value` | `--row-as-json` |
+//! | --- | --- | --- | --- |
+//! | `namespace` | names the namespace | left out, with a note | part of the value |
+//! | `expires_ns` | the deadline | the deadline | the deadline, and part of the value |
+//! | any other | refused | left out, with a note | part of the value |
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, BufRead, Write};
@@ -46,7 +54,8 @@ const NAMESPACE_BYTES_MAX: usize = 255;
 pub(crate) struct Reader<R> {
     objects: Objects<R>,
     builder: RowBuilder,
-    /// The last object that was read as a data frame.
+    /// The last object that was read as a data frame. It stays after its last row, so that `notes` can
+    /// mention it.
     frame: Option<Frame>,
 }
 
@@ -112,6 +121,8 @@ impl<R: BufRead> ReadRows for Reader<R> {
             if commas(text) > expected_commas {
                 self.builder.repeated_field_line.get_or_insert(line);
             }
+            // A row of a frame is never expanded again. A new frame and a bare namespace yield no entry, so
+            // the loop goes on.
             if frame_row.is_none() && is_frame(&members) {
                 self.frame = Some(Frame { line, remaining_rows: rows_of_frame(&members)?.into_iter() });
             } else if let Some(row) = self.builder.row(members, text, line).map_err(malformed)? {

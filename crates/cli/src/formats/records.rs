@@ -8,6 +8,9 @@
 //! around the quotes are dropped, and two quotes within quotes stand for one. A quote in the middle of an
 //! unquoted field, as in `5" pipe`, is text. Blank lines are skipped.
 //!
+//! For tsv, `without_quoting` makes all quotes text, so that a record is always one line. A line ends with
+//! `\n`, `\r\n` or `\r`. With `keeps_returns`, only `\n` ends it.
+//!
 //! Invariant: a quote at the start of a field must close at the end of that field. Otherwise the record is
 //! refused with the line of that quote, because everything up to the next quote would become one value.
 
@@ -81,6 +84,7 @@ enum State {
     /// In quotes that opened on `quote_line`.
     Quoted { quote_line: u64 },
     /// After a quote inside quotes: either the end of the field, or the first half of an escaped quote.
+    /// Spaces do not leave this state, so a quote after them also counts as the second half.
     Closing { quote_line: u64 },
 }
 
@@ -137,7 +141,9 @@ impl<R: BufRead> Records<R> {
             if chunk.is_empty() {
                 return parser.end_of_input(state);
             }
-            // With this room, a lack of memory refuses the row here, and does not abort the process later.
+            // Each byte of the chunk adds at most one byte of text or one field, and the pending spaces may
+            // join the text. With this room, a lack of memory refuses the row here, and does not abort the
+            // process later.
             let spaces = state.pending_spaces();
             reserve(&mut parser.bytes, spaces + chunk.len(), parser.record_line)?;
             reserve(&mut parser.fields, chunk.len(), parser.record_line)?;
@@ -220,6 +226,7 @@ impl Parser {
                         self.close_field(*state);
                         return Ok(Some(index + 1));
                     }
+                    // Skip the blank line: the record begins on the next one.
                     self.record_line = self.current_line;
                     State::NEW_FIELD
                 }

@@ -5,6 +5,12 @@
 //! options of a format. The end of this file has the tools that the readers share: a reader of lines, the
 //! limits on memory, and the parts of error messages.
 //!
+//! | limit | applies to |
+//! | --- | --- |
+//! | `ROW_VALUE_BYTES_MAX` | a decoded value; messages name this limit |
+//! | `row_bytes_max` | the fields of a record of csv, after its quotes are removed |
+//! | `ROW_BYTES_MAX` | the raw text of a row, in which escapes may have made the value six times as long |
+//!
 //! Invariant: a reader returns rows in the order of the input, with the line on which each begins. A writer
 //! either writes an entry so that its reader restores the same bytes, or refuses it. This holds for a reader
 //! that takes bytes unchanged ([`Dialect::text`] is off); a reader of text is more tolerant.
@@ -164,7 +170,7 @@ pub(crate) struct Dialect {
     pub(crate) escaped: bool,
     /// Whether csv has a header. `None`: a reader accepts one if it finds one, and a writer writes one.
     pub(crate) header: Option<bool>,
-    /// Whether `lines` accepts any key and drops it.
+    /// Whether an export to `lines`, which writes only values, accepts any key and drops it.
     pub(crate) drop_keys: bool,
     /// The separator of csv fields.
     pub(crate) separator: u8,
@@ -177,7 +183,8 @@ pub(crate) struct Dialect {
     /// `Some` with `--formulas-as-text`. An export then puts an apostrophe before each cell that a
     /// spreadsheet would run as a formula, and a reader removes the apostrophe.
     pub(crate) marked_formulas: Option<Formulas>,
-    /// The JSON text is one object, whose members are the entries.
+    /// The JSON text is one object, whose members are the entries, as in `{"tea": 3}`. The import sets this
+    /// after a look at the start of the input.
     pub(crate) members: bool,
     /// Whether a reader accepts rows that name a namespace.
     pub(crate) namespaces: bool,
@@ -310,7 +317,7 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// How many lines lost a carriage return, for [`ReadRows::left_out`].
+    /// Says how many lines lost a carriage return, for [`ReadRows::left_out`]; `None` if no line did.
     pub(crate) fn left_out(&self) -> Option<String> {
         let lines = counted(self.trimmed_lines, "line", "lines");
         (self.trimmed_lines > 0).then(|| format!("the carriage return at the end of {lines}"))
