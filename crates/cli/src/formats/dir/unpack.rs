@@ -8,7 +8,11 @@
 //!    *partial file*, and renames that file.
 //!
 //! A file system may ignore letter case, so that two keys lead to the same file. The second pass notices that
-//! by comparing the key with the *spelling*, the name that the file really has.
+//! by comparing the key with the *spelling*, the name that the file really has. For example, the key `readme`
+//! finds the file of the key `README`, and the export stops.
+//!
+//! A file holds only a value under a key. So the export loses deadlines, and skips *unnamed* entries, which
+//! were stored under a hash without their key. `Unpacked` counts both for the report.
 //!
 //! Invariants: every key is checked before the first file is written. No link in the target is followed, and
 //! nothing is written into the store. A file gets its name when it is complete, so an interrupted export
@@ -106,6 +110,7 @@ pub(crate) fn unpack(place: &Place, target: &Path, policy: Policy, progress: &Pr
                 progress.add(written.bytes);
             }
             Err(failure) => {
+                // `Ok` means that the entry is damaged and was skipped. Any other failure ends the export.
                 let skipped = unpacked.leave_out(failure, policy, progress);
                 skipped.map_err(|failure| with_export_state(failure, unpacked.entries, key_count, target))?;
             }
@@ -179,7 +184,8 @@ fn check_keys(place: &Place, target: &Path, store: Option<&Path>) -> Result<u64>
                 continue;
             }
             if store_in_target.is_some() {
-                // Another spelling may lead into the store too.
+                // The test above compares bytes. Another spelling or a link may lead into the store too, so
+                // ask the file system. A directory that does not exist yet gives `None`, and passes.
                 let real_directory = fs::canonicalize(target.join(path_of(directory))).ok();
                 if real_directory.as_deref() == store {
                     return Err(refuse_key(&key, "would be written into the store itself"));
@@ -331,7 +337,8 @@ fn make_directory(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Whether the name of an existing file differs from that in `path`. It may then belong to another key.
+/// Whether the name of an existing file differs from that in `path`. It may then belong to another key. A
+/// link gives false, because `real_path` would follow it and return the name of its destination.
 fn has_other_spelling(path: &Path) -> Result<bool> {
     Ok(!path.is_symlink() && real_path(path)?.file_name() != path.file_name())
 }
