@@ -17,6 +17,13 @@
 //!    after a torn write are arbitrary. If the search fails too, the walk reports the bytes up to the next
 //!    end from step 1 as damaged or unrecognized.
 //!
+//! The file does not record its version. So the check and the search try each alignment, and the checksum
+//! tells the right one.
+//!
+//! For example, a write is torn at offset 100, and a later entry fills 100 to 200 and links to 100. Step 1
+//! notes 200 and 100, and then reads arbitrary bytes as a link. The intact entries before the tear are not on
+//! that chain, so only the search finds them.
+//!
 //! Invariant: an entry counts as valid only if it begins where the previous region ends, links to that
 //! offset, and passes its checksum.
 
@@ -39,7 +46,8 @@ const CHECKSUM_OFFSET: usize = 16;
 /// The payload alignments of all versions, the current one first.
 const ALIGNMENTS: [u64; 3] = [64, 16, 1];
 /// The budget for unsuccessful searches, in multiples of the file length. Within the budget, a search runs to
-/// the end of the file. After that, it stops at the next end that the links name.
+/// the end of the file. After that, it stops at the next end that the links name. Without a budget, a file
+/// with many damaged entries would take quadratic time.
 const SEARCHES_MAX: u64 = 4;
 
 /// A contiguous range of the file.
@@ -229,6 +237,9 @@ impl<'f> Chain<'f> {
         let mut block_offset = payload_start;
         while block_offset + ENTRY_BYTES_MIN as u64 <= search_end {
             let block = at_most(self.window.at(block_offset, ENTRY_BYTES_MIN)?, search_end - block_offset);
+            // Try each position in the block as the start of the trailer. Position 0 is skipped: in the first
+            // block it would leave no payload, and in a later block it was the last position of the block
+            // before.
             let last_trailer_start = block.len() - TRAILER;
             let mut hashed = 0;
             for trailer_start in 1..=last_trailer_start {
