@@ -5,6 +5,9 @@
 //!
 //! The protocol sends an absent text as the empty string. `non_empty` turns it into `None`, and so into
 //! `null` in JSON.
+//!
+//! The numbers `last_log`, `committed`, `applied`, `matched`, `snapshot` and `purged` are indexes in the Raft
+//! log. Only `sequence` counts the commits of the store.
 
 use std::fmt::Write as _;
 
@@ -50,7 +53,7 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// How often the node caught up through a snapshot instead of the log.
+/// Says how often the node has caught up through a snapshot instead of the log.
 fn snapshots_from_others(count: u64) -> String {
     format!("{} from other nodes since the start", counted(count, "snapshot", "snapshots"))
 }
