@@ -146,7 +146,8 @@ impl ErrorKind {
         }
     }
 
-    /// The inverse of `to_wire`.
+    /// The inverse of `to_wire`. `Failure::kind` reads an unknown kind from a newer version as `Unspecified`,
+    /// so such a kind appears as `Refused` too.
     fn from_wire(kind: FailureKind) -> Self {
         match kind {
             FailureKind::InvalidInput => Self::InvalidInput,
