@@ -8,8 +8,13 @@
 //! 2. A node that lists the members asks each of them for its status, and merges the reports with
 //!    `combine_health`.
 //!
-//! A *problem* is a phrase that follows the name of the member in a message, such as "lags 12 s behind". It
-//! is empty for a healthy member.
+//! A report judges a member in two independent ways:
+//!
+//! - The *problem* is a phrase that follows the name of the member in a message, such as "lags 12 s behind".
+//!   It is empty for a healthy member. That *lag* is the age of the oldest committed entry that the member
+//!   has not applied.
+//! - A member is *behind* if no commit can count on it. Here only its log matters, because a commit needs no
+//!   member to apply the entry. So a member with a slow store can lag without being behind.
 
 use std::time::Duration;
 
@@ -105,6 +110,7 @@ fn describes_stall(problem: &str) -> bool {
 }
 
 /// Whether a member lacks committed entries and does not get them soon, so that no commit can count on it.
+/// `silent_max` is how long the member may lack an entry; three seconds by default.
 pub(crate) fn is_behind(state: &State, member: &MemberState, silent_max: Duration) -> bool {
     let replication = &member.replication;
     let lacks_committed_entries = member.matched < state.committed;

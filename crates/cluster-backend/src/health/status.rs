@@ -76,6 +76,7 @@ impl Health {
             snapshots_installed: group.view().progress().installs,
             puts_refused: self.refuses_puts(&group, &state).unwrap_or_default(),
             disk_free_bytes: Some(group.space().free_bytes()),
+            // This is the random id of the engine's store, and not the incarnation in the node's identity.
             replica: store.incarnation().to_vec().into(),
             differing: self.differences.nodes(),
             health: self.member_health(&state),
@@ -166,7 +167,9 @@ fn voting_status_of(member: &MemberState) -> wire::MemberStatus {
     }
 }
 
-/// The replicas that differ, by node id, each with the place of the difference.
+/// The replicas that differ, by node id, each with the place of the difference. Only a leader compares
+/// replicas, in `maintenance/replica_check.rs`. Nothing removes an entry, so it stays until this node
+/// restarts.
 #[derive(Debug, Default)]
 pub(crate) struct Differences(Mutex<BTreeMap<u32, String>>);
 

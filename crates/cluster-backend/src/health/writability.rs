@@ -3,7 +3,8 @@
 //! The leader judges itself, and puts the results into its status:
 //!
 //! - `why_no_commits` says why it commits nothing at all.
-//! - `refuses_puts` also covers causes such as a full disk, under which deletes go on.
+//! - `refuses_puts` also covers the other causes: a full disk or a full store, under which deletes go on, and
+//!   a certificate that clients refuse.
 //!
 //! Any node can then judge the cluster. `check_commits` asks only the leader, for `/readyz`. `writability_of`
 //! uses the status of all members, and also warns if few voters are left.
@@ -92,7 +93,9 @@ fn silent_majority(state: &State, silent_max: Duration) -> Option<String> {
     Some(format!("the leader has not heard from a majority of the voters for {} s", confirmed_ago.as_secs()))
 }
 
-/// Describes a leader that a majority answers, and that still commits nothing; `None` if it commits.
+/// Describes a leader that a majority answers, and that still commits nothing; `None` if it commits. These
+/// are the second and the third case of the header. The type `Stall` is narrower: it means that the log or
+/// the store of one node hangs.
 pub(crate) fn stall(state: &State, silent_max: Duration) -> Option<String> {
     if planted(Bug::AnswersCountAsCommits) {
         return None;
@@ -142,6 +145,8 @@ pub(crate) fn writability_of(state: &State, answers: &[Option<wire::StatusRespon
     let mut causes: Vec<String> =
         describe_silent(&silent_voters).into_iter().chain(problems.iter().cloned()).collect();
 
+    // Of the three reasons below, the first that applies is reported. Too few answers come first, because
+    // they also explain a missing leader.
     let not_writable = |why_not: String| wire::Writability { why_not, ..Default::default() };
     if answering < needed {
         return not_writable(format!(
