@@ -11,8 +11,8 @@
 //! | that length | the Protobuf message `StoredIdentity` |
 //! | 4 | the CRC-32 of the message, big-endian |
 //!
-//! Invariants: the file is replaced as a whole, and durable before anything depends on it. A stored id never
-//! changes.
+//! Invariants: the file is replaced as a whole, and durable before anything depends on it. Once an id is set,
+//! it never changes, with one exception: the recovery from a lost majority draws a new cluster id.
 
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -30,7 +30,8 @@ use crate::{peers, random};
 
 const MAGIC: &[u8] = b"pentad node 1\n";
 
-/// The progress of a node into a cluster.
+/// The progress of a node into a cluster. A node goes from `Waiting` through `Founding` or `Joined` to
+/// `Member`. A recovery, in `node/survivor.rs`, passes through `Recovering` and ends in `Member`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// The node belongs to no cluster and may join one.
@@ -81,7 +82,9 @@ pub(crate) struct Identity {
     /// 16 random bytes, drawn when the directory was created. They distinguish this node from another with
     /// the same id or address.
     pub(crate) store_id: Bytes,
-    /// 16 more random bytes. A copy of the directory that becomes a node of its own gets new ones.
+    /// 16 more random bytes, drawn together with `store_id`. Other nodes accept this node as a member only if
+    /// both values match the membership. A copy of the directory has the same two values, so only its address
+    /// gives it away. The incarnation of the engine's `Store` is another, unrelated id.
     pub(crate) incarnation: Bytes,
     /// The address for other nodes; empty for a node that is embedded only.
     pub(crate) address: String,
