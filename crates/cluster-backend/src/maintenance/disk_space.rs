@@ -2,14 +2,15 @@
 //! reserves some blocks for the next start.
 //!
 //! A node keeps a reserve of free space. Its disk is *scarce* below twice the reserve, and *low* below the
-//! reserve, where puts are refused. The *ballast* is a file that holds blocks for the next start. Every 100
-//! ms the task does this:
+//! reserve. On a low disk, a put waits for this task to free space. If the task has tried in vain, it calls
+//! `set_reclaiming(false)`: the disk is then *full*, and puts are refused at once. The *ballast* is a file
+//! that holds blocks for the next start. Every 100 ms the task does this:
 //!
 //! 1. It measures the free space. On the leader, it also checks whether a majority of the voters has space.
 //! 2. If the disk is scarce, it tries to free space, at most every two seconds.
 //! 3. It reports to the operator when the disk becomes low, and when it recovers.
 //! 4. It lets the ballast grow with the node.
-//! 5. If this node leads and its disk stays low, it hands the leadership to a voter with space.
+//! 5. If this node leads and its disk is full, it hands the leadership to a voter with space.
 //!
 //! Three things can be freed:
 //!
@@ -107,7 +108,11 @@ fn is_due(last: Option<Instant>, every: Duration) -> bool {
 }
 
 /// The last entry that the node may purge to free space; `None` without a snapshot. Entries that a responsive
-/// member lacks stay, within the usual limits of the log.
+/// member lacks stay, within the usual limits of the log. A follower sees no member as responsive, so it
+/// purges all that its snapshot covers.
+///
+/// For example, the snapshot ends at entry 50,000, and the log usually keeps 10,000 covered entries. If the
+/// slowest member is at 45,000, the result is 45,000. If it is at 30,000, the result is 40,000.
 fn last_purgeable(group: &Group, state: &State, silent_max: Duration) -> Option<u64> {
     let snapshot = state.snapshot?;
     let responsive = state.members.iter().filter(|member| member.is_responsive(silent_max));
@@ -191,7 +196,7 @@ impl SpaceManager {
         // first commit for watches, because compaction could then free nothing.
         let can_compact = stats.oldest_batch != Some(Sequence(1));
         // `held_bytes` are replaced entries that stay readable. Open views need `snapshot_bytes` of them in
-        // any case.
+        // any case. That field means the read snapshots of the engine, and not the snapshot of Raft.
         let history_takes_space = stats.held_bytes > stats.snapshot_bytes;
         if group.space().is_low() && can_compact && history_takes_space {
             store.forget_history();

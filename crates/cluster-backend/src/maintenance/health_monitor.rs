@@ -8,8 +8,12 @@
 //! 3. compares the observation with the previous one, and sends each difference as an event to the log and to
 //!    the status page.
 //!
-//! Invariant: each event is reported when it begins and when it ends, not while it lasts. Only the leader
-//! reports members that do not respond, because no other node hears from all of them.
+//! Each check also does two jobs for the Raft group, which has no timer for them: it samples the log, from
+//! which the lag of the members is measured, and it reviews the members that catch up from a snapshot.
+//!
+//! Invariant: a condition is reported when it begins, and not while it lasts. Most conditions are reported
+//! again when they end; a refused snapshot and a disk that fills up are not. Only the leader reports members
+//! that do not respond, because no other node hears from all of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,7 +68,8 @@ struct Observation {
 struct MemberObservation {
     address: String,
     is_voter: bool,
-    /// Whether the member answers the leader; `None` if this node does not know.
+    /// Whether the member answers the leader. `None` if this node does not know: it does not lead, or it has
+    /// not asked the member for long enough yet.
     answers: Option<bool>,
     /// How often the member has lost log entries that it had acknowledged.
     log_losses: u64,
@@ -111,7 +116,7 @@ pub(crate) async fn run(health: Arc<Health>) {
         if state.stopped.is_some() || health.node.host.is_closing() {
             continue;
         }
-        // The group relies on this loop to measure the lag of its members, and to follow their catch-ups.
+        // Without these two calls, every lag would stay zero, and no catch-up would ever count as ended.
         group.sample_lag(&state);
         group.review_catch_ups(&state);
 
@@ -154,7 +159,8 @@ impl Monitor {
         }
     }
 
-    /// Observes each member. `led_for` is the time for which this node, `me`, has been the leader.
+    /// Observes each member. `led_for` is the time for which this node, `me`, has been the leader; `None` if
+    /// it does not lead.
     fn observe_members(
         &mut self,
         state: &State,
@@ -385,6 +391,8 @@ fn report_members(before: &Observation, now: &Observation, is_first_check: bool,
         if !is_me && now.leader != Some(now.me) {
             continue;
         }
+        // The baseline is the observation to compare with. Without an earlier one, a healthy member stands
+        // in, so that every present problem is reported as new.
         let mut healthy = MemberObservation::default();
         let baseline = if is_me || before.leader == now.leader {
             previous.unwrap_or(&healthy)

@@ -10,8 +10,8 @@
 //!
 //! Invariants: nothing waits for the comparison, and it reads only a few MiB at a time. A difference is
 //! reported only after three comparisons of a part in a row have found one, each at the newest commit of its
-//! time. The report names the replicas that differ from the majority, or all replicas if there is no
-//! majority.
+//! time. The report names the replicas that differ from the majority of those that have answered, or all of
+//! those if they have no majority. Nothing is repaired: the operator has to replace the node.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -211,7 +211,8 @@ impl Health {
         let store = group.view().store();
         let (digest, _) = blocking(move || {
             let wire::DigestRequest { sequence, namespace, start, end, .. } = request;
-            // Without `end` the part extends to the last key.
+            // The leader has chosen the end of the part, so no limit of bytes applies here. Without `end` the
+            // part extends to the last key.
             digest_part(&store, sequence, &namespace, &start, end.as_ref(), usize::MAX)
         })
         .await?;
