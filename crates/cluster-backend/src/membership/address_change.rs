@@ -11,6 +11,9 @@
 //!
 //! Steps 1 to 3 need no leader. So members that have all moved can find each other, and then elect one.
 //!
+//! In `Group::addresses`, `note(id, old, new)` records a move. `now(id, address)` follows the recorded moves
+//! from `address`, and returns `address` itself if there are none.
+//!
 //! Invariants: the member keeps its id, its store and its votes. While a node responds at the old address as
 //! this member, the node at the new address is a copy, and is refused.
 
@@ -103,7 +106,8 @@ impl Membership {
     }
 
     /// Greets the nodes at `addresses` at the same time. If one of them is a member, records the address at
-    /// which it has answered. Returns the addresses that responded.
+    /// which it has answered. Unlike `check_claims`, this method does not ask whether that member also still
+    /// answers at its old address. Returns the addresses that responded.
     async fn greet_all(
         &self,
         group: &Group,

@@ -1,5 +1,11 @@
-//! Membership changes on the leader: admit a node that asks to join, add a waiting node, promote a learner,
-//! remove a member. `forward.rs` brings these requests to the leader.
+//! Membership changes on the leader. `forward.rs` brings these requests to the leader.
+//!
+//! | method | who asks | change |
+//! | --- | --- | --- |
+//! | `admit_node` | the new node | It becomes a learner, and finds its id in the answer. |
+//! | `add` | an operator | A waiting node becomes a learner, and gets its id in an invitation. |
+//! | `promote` | an operator | A learner, which only receives the log, becomes a voter. |
+//! | `remove` | an operator | A learner or a voter leaves the cluster. |
 //!
 //! Every change takes the same steps:
 //!
@@ -11,7 +17,7 @@
 //!    Older versions take two steps, and the next leader completes a change that one of them left half done.
 //!
 //! In this file, `me` is this node, and a member *responds* if the leader has heard from it within
-//! `silent_max`.
+//! `silent_max`, three seconds by default.
 //!
 //! Invariants:
 //! - An id is never reused, not even after its member was removed.
@@ -131,7 +137,8 @@ impl Membership {
         Ok(wire::JoinResponse { cluster_id, node_id: id })
     }
 
-    /// Adds `node` as a learner, unless it is a member already. Returns its id in both cases.
+    /// Adds `node` as a learner, unless it is a member already. Returns its id in both cases, so a request
+    /// whose answer or invitation was lost can be repeated.
     async fn ensure_member(
         &self,
         group: &Group,

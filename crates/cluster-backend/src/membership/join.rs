@@ -11,7 +11,12 @@
 //! | A founder or a leader invites it. | `enter` | `Joined`, `Member` |
 //!
 //! A `Joined` node has its ids. The maintenance loop makes it a `Member` when its log shows it among the
-//! members. Nodes learn each other's identity from a *greeting*, a call that needs no cluster.
+//! members. A `Founding` node has a list of `founders` only if it founds the cluster with others. If no
+//! cluster admits a node in `join`, and all its seeds are waiting too, the first voter among them calls
+//! `bootstrap`.
+//!
+//! Nodes learn each other's identity from a *greeting*, a call that needs no cluster. `greet` names the
+//! sender, and `greeting_of` does not.
 //!
 //! Invariants:
 //! - The identity names the cluster before the log has any entry of that cluster.
@@ -96,8 +101,8 @@ impl Membership {
 
     /// Stores the stage `Member`. From then on the node refuses to start without its Raft log.
     pub(crate) async fn become_member(&self) -> Result<()> {
-        // So the log must be durable first. A founder may not have synced its first entry yet. A node that
-        // has joined has synced the vote for its leader by now.
+        // The log must be durable before that stage is stored. A founder may not have synced its first entry
+        // yet. A node that has joined has synced the vote for its leader by now.
         if self.node.me.now().stage == Stage::Founding {
             self.node.start_group().await?.sync_first_entry().await?;
         }
@@ -153,8 +158,10 @@ impl Membership {
         Ok(())
     }
 
-    /// Founds a cluster of the nodes at `founders`, none of which belonged to a cluster a moment ago. Fails
-    /// if a member of an existing cluster has sent a message to the address of this node.
+    /// Founds a cluster of the nodes at `founders`, none of which belonged to a cluster a moment ago. An
+    /// error ends the attempt to join for good, unlike `Postponed`. That happens if a founder refuses after
+    /// the list is stored, or if this node is *claimed*: a member of an existing cluster has sent a message
+    /// to its address.
     async fn found_with(self: &Arc<Self>, founders: &[String]) -> Result<FoundingOutcome> {
         self.check_not_claimed()?;
         match self.bootstrap(founders).await {

@@ -8,12 +8,14 @@
 //!   are empty too, the first voter in the list founds the cluster. It does so together with the other
 //!   voters, so every acknowledged write is on a majority of them.
 //! - A node that has a cluster calls `check_seeds` at its start, to find out whether its list leads to
-//!   another cluster.
+//!   another cluster. If no seed answers for any cluster, the node starts. While it is a founder that no node
+//!   has ever joined, it keeps asking, and ends itself if it finds another cluster.
 //!
 //! Invariants:
 //! - The founder needs an answer from every address, saying that the node there is empty and has the same
 //!   list. Silence proves nothing.
-//! - A member does not start if its list reaches another cluster, and no other node of its own cluster.
+//! - A member does not start if its list reaches another cluster, unless the list also reaches another node
+//!   of its own cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
