@@ -3,6 +3,15 @@
 //! `Node::builder` creates the builder, and each method here sets one option. Options of the server in front
 //! of the node are passed on to its `ServerBuilder`. `NodeBuilder::start`, in `start.rs`, reads the fields
 //! and starts the node.
+//!
+//! A node with a new directory gets into a cluster by the first row that applies:
+//!
+//! | option | the node |
+//! | --- | --- |
+//! | `join` | asks those addresses for membership, or founds a cluster with them if all are empty |
+//! | `wait` | waits for an invitation or a bootstrap |
+//! | `new_cluster` | founds a cluster alone, at once |
+//! | none of these | founds a cluster alone, after it has listened for a cluster that knows its address |
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -69,7 +78,7 @@ pub struct NodeBuilder {
     pub(super) timing: Timing,
     /// When the node takes snapshots, and how much of the Raft log it keeps.
     pub(super) limits: Limits,
-    // The next six fields are options of the store. `None` leaves the default.
+    // The next six fields are options of the store. `None` or `false` leaves the default.
     pub(super) retention: Option<Retention>,
     pub(super) compression: Option<Compression>,
     pub(super) index_memory_bytes: Option<u64>,

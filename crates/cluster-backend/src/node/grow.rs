@@ -1,7 +1,11 @@
 //! `Node::grow`: turns a closed store into the first node of a new cluster, in the same directory.
 //!
-//! A store and a node each have an *identity* file, which makes the directory a store or a node. The *marker*
-//! is the empty file `growing`. Each of these steps is durable before the next one begins:
+//! A store and a node each have an *identity* file, which makes the directory a store or a node. The constant
+//! `IDENTITY` names that of the node, and `ClosedStore::IDENTITY` that of the store. The *marker* is the
+//! empty file `growing`.
+//!
+//! First, `make_replica` prepares the store in place, which leaves it a valid store. Then follow these steps,
+//! each of which is durable before the next one begins:
 //!
 //! 1. Create the marker.
 //! 2. Build the node beside the files of the store. Its store, in a subdirectory, consists of hard links to
@@ -60,7 +64,7 @@ impl Node {
     }
 }
 
-/// Does the work of `Node::grow`, on any disk.
+/// Does the work of `Node::grow`, on any disk. Returns `false` if the directory was a finished node already.
 fn grow(given: &DiskPath) -> Result<bool> {
     let dir = given.hold(ClosedStore::IDENTITY).map_err(|error| given.failed("open", &error))?;
     let names = dir.list()?;
@@ -77,7 +81,8 @@ fn grow(given: &DiskPath) -> Result<bool> {
     drop(lock_and_check(&dir)?);
     let stopped = make_replica(open_with_recorded_retention(&dir)?)?;
 
-    // Steps 1 and 2. After an error the directory becomes a plain store again.
+    // Steps 1 and 2. After an error the directory becomes a plain store again. The check runs a second time,
+    // because the directory was unlocked in between.
     let store = lock_and_check(&dir)?;
     if let Err(error) = build_node(&dir, &store, stopped) {
         if let Err(error) = discard_node(&dir) {

@@ -7,7 +7,11 @@
 //!    founds, joins or resumes a cluster, checks the address of the node, and starts the background tasks.
 //!
 //! The `Stage` in the identity says how far the node had got before this start: `Waiting` without a cluster,
-//! `Founding` one, `Joined` with only an id, or `Member`.
+//! `Founding` one, `Joined` with only an id, or `Member`. Step 2 refuses a node that is still `Recovering`
+//! from a lost majority.
+//!
+//! A node that serves a bucket takes none of these steps. It has no directory and no Raft group, so `start`
+//! only starts its server.
 //!
 //! Invariant: a failed start releases the ports and the directory, so the caller can try again at once.
 
@@ -135,6 +139,8 @@ impl NodeBuilder {
         }
         if may_be_known {
             let membership = Arc::clone(membership);
+            // If this node has founded a cluster alone, and another cluster later turns out to know its
+            // address, this task ends the node.
             env::spawn(async move { membership.end_when_claimed().await });
         }
         Ok(())
@@ -178,6 +184,7 @@ impl NodeBuilder {
                 }
                 membership.found().await?;
             }
+            // `Recovering` does not get here, because `identity` has refused it.
             Stage::Joined | Stage::Member | Stage::Recovering => {
                 node.start_group().await?;
             }
@@ -196,6 +203,7 @@ impl NodeBuilder {
         };
         let me = membership.node.me.now();
         let members = group.known_members().await?;
+        // A node that has only just joined may not have the entry that adds it yet.
         let Some(recorded) = members.iter().find(|member| member.id == me.node_id) else {
             return Ok(());
         };
