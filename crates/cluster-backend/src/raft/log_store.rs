@@ -16,7 +16,9 @@
 //!   Such a record adds only that the candidate has won, and a crash may lose that fact.
 //! - After the first failure every later write fails.
 //!
-//! No call blocks the tasks of a running group on the disk.
+//! No call blocks the tasks of a running group on the disk. In one case another thread than the log's does
+//! the work: if the log is idle and a *permit* is free, a worker thread of the node writes and syncs a single
+//! short entry. That entry still goes through the queue, so the order stays.
 
 use std::io;
 use std::path::Path;
@@ -80,7 +82,8 @@ pub(crate) struct LogStore {
     log: RecordLog,
     /// Counts the entries and votes that are on their way to the disk.
     writes: Arc<Writes>,
-    /// The time from the request of an append until it is on stable storage.
+    /// The time from the request of an append until it is on stable storage. Votes that wait for their sync
+    /// count too.
     appends: Arc<Durations>,
     /// A permit lets a worker thread of the node sync an entry itself, which saves the switch to the log's
     /// thread and back.
@@ -119,7 +122,8 @@ impl LogStore {
             pacing: Pacing::default(),
         };
         // A purge first writes the id of its last entry, and then removes the records. Finish a purge that a
-        // power cut has interrupted between the two steps.
+        // power cut has interrupted between the two steps. If the id is damaged, `get_log_state` reports
+        // that.
         if let Ok(Some(purged)) = store.id(PURGED) {
             store.log.purge(purged.index)?;
         }
@@ -146,7 +150,7 @@ impl LogStore {
     }
 
     /// The newest entry that begins at least `bytes` before the entry `last`. A purge through it keeps less
-    /// than `bytes` before `last`.
+    /// than `bytes` before `last`. For example, if each entry takes 100 bytes, `cut_for(10, 250)` is entry 7.
     pub(crate) fn cut_for(&self, last: u64, bytes: u64) -> Option<u64> {
         self.log.cut_for(last, bytes)
     }
