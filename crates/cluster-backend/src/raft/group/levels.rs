@@ -1,7 +1,11 @@
 //! Keeps new kinds of commands away from members that run an older version, which would stop at them.
 //!
-//! Each kind of command has a *level*, a number that grows with the versions of Pentad. The leader proposes a
-//! command only if every member knows its level. It has two sources for the level of a member:
+//! Each kind of command has a *level*, a number that grows with the versions of Pentad. Every version knows
+//! level 0. The leader proposes a command only if every member knows its level. A caller that has no other
+//! way uses `require_level`, which waits and may refuse. A caller that can fall back to an older form asks
+//! `all_know`, which answers at once.
+//!
+//! The leader has two sources for the level of a member:
 //!
 //! - The *report*: a member names its level whenever it answers this leader.
 //! - The *record*, a `KnownLevel` in the store: a level that all members up to a certain id have reached. The
@@ -104,7 +108,11 @@ impl Group {
         Ok(self.state().members.iter().all(|member| knows_level(member, record, level)))
     }
 
-    /// The new record that the leader has to propose; `None` if the stored record needs no update.
+    /// The new record that the leader has to propose; `None` if the stored record needs no update. The level
+    /// of the record can also fall, when a member reports an older version.
+    ///
+    /// For example, the record says level 3 up to id 5. Member 6 joins and reports level 4, and the others
+    /// still have level 3. The new record says level 3 up to id 6.
     pub(crate) fn level_to_record(&self, state: &State) -> Result<Option<KnownLevel>> {
         let record = known_level(&self.view.store())?;
         // `None` is the minimum, so one member with an unknown level prevents a new record.

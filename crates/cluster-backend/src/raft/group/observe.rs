@@ -5,7 +5,11 @@
 //! result is a `State`, which has no type of openraft. The smaller methods here answer one question from the
 //! metrics, without the cost of building a `State`.
 //!
-//! The result is the knowledge of this node, and may be out of date. Reads must use the read index instead.
+//! Only `Group::state` corrects the metrics for a new leader that openraft has not reported yet. While the
+//! disk is slow, `term` can therefore be lower than the term in a `State`.
+//!
+//! All results are the knowledge of this node, and may be out of date. Reads of keys must instead use the
+//! *read index*, for which the leader makes sure that it still leads; see `read_index.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
@@ -205,7 +209,8 @@ impl Group {
         })
     }
 
-    /// The known members; `None` if the node knows none yet.
+    /// The newest membership according to the metrics, which may be uncommitted; `None` if they have none
+    /// yet. Unlike `known_members`, this method does not wait for openraft.
     pub(in crate::raft) fn membership(&self) -> Option<Membership> {
         let stored = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         stored.log_id().is_some().then(|| stored.membership().clone())

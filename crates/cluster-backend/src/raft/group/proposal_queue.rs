@@ -49,7 +49,8 @@ const BUNDLE_BYTES_MAX: usize = 256 << 10;
 /// bundle.
 const BUNDLE_WRITES_MAX: usize = 512;
 
-/// The result of one command, or the error `E` of its entry.
+/// The result of one command, or the error `E` of its entry. `Ok(None)` means that the entry was applied, and
+/// has given no result for the command.
 type Answer<E> = Result<Option<command_result::Result>, E>;
 /// The channel on which a caller waits. It is closed if the caller has given up.
 type Caller<E> = oneshot::Sender<Answer<E>>;
@@ -65,7 +66,8 @@ pub(super) struct Proposals<E>(mpsc::UnboundedSender<(Command, Caller<E>)>);
 
 impl<E: Clone + Send + 'static> Proposals<E> {
     /// Starts the task. It calls `write` with the commands of each entry, and expects their results in the
-    /// same order. `may_bundle` says whether all members accept bundles.
+    /// same order. `may_bundle` says whether all members accept bundles. A call of it also asks the leader to
+    /// enable them, so `pack_entries` calls it only when needed.
     pub(in crate::raft) fn start<F: Future<Output = Result<CommandResults, E>> + Send>(
         write: impl Fn(Vec<Command>) -> F + Send + Sync + 'static,
         may_bundle: impl Fn() -> bool + Send + Sync + 'static,
@@ -103,6 +105,9 @@ impl<E: Clone + Send + 'static> Proposals<E> {
                     let overdue = batches_ended.then(|_| env::sleep(RETURN_MAX));
                     drop(env::timeout(WAIT_MAX, select(pin!(callers_returned), pin!(overdue))).await);
                 }
+                // The callers of the last batch stand in for all callers in flight. The estimate rises at
+                // once, and falls slowly. For example, 10 waiting callers and 14 in flight make it 24, so the
+                // next batch waits for 16. If only one caller remains, it falls to 21, 18, 15 and so on.
                 let callers_in_flight = if batches.is_empty() { 0 } else { last_batch_size };
                 recent_callers = (waiting.len() + callers_in_flight).max(recent_callers * 7 / 8);
                 last_batch_size = waiting.len();

@@ -10,6 +10,9 @@
 //!    stall plus the time that an election would take on that voter's disk. So a long entry, or disks that
 //!    are all slow, move no leadership.
 //!
+//! Step 1 has two further uses. It estimates how long a sync takes on this disk, which a follower reports to
+//! its leader. And `check_follows` turns clients away from a follower whose log has stalled for ten seconds.
+//!
 //! Invariant: the watcher runs beside the heartbeats and touches no file, so a leader that is heard is also
 //! watched.
 
@@ -41,7 +44,8 @@ const ELECTION_COST_MAX: Duration = Duration::from_secs(30);
 /// nothing.
 #[derive(Default)]
 struct Wait {
-    /// A number that changes with every progress, as of the previous round.
+    /// A number that changes with every progress, as of the previous round. For the log it is the count of
+    /// finished writes, and otherwise the index of an entry.
     position: Option<u64>,
     /// How long work has waited without such a change.
     time: Duration,
@@ -141,7 +145,9 @@ impl Watcher {
             raft_config.elect(may_lead);
         }
 
-        // Only a leader knows the progress of the others, so a follower finds no successor.
+        // Only a leader knows the progress of the others, so a follower finds no successor. The position of
+        // the leader is the last entry that it has both stored and applied, so it stands still whether the
+        // log or the store hangs.
         let own_matched = state.member(group.me.now().node_id).and_then(|me| me.matched);
         let own_position = own_matched.min(state.applied);
         let successor = voter_ahead(&state, own_position, group.timing.election_max);

@@ -6,6 +6,15 @@
 //!
 //! A position in the log is an `Option<u64>`, where `None` means no entry. `None` is less than every index,
 //! so positions are compared directly.
+//!
+//! Four fields measure a delay, and each answers another question:
+//!
+//! | field | what is late | known on |
+//! | --- | --- | --- |
+//! | `Replication::log_lag` | A member's log lacks a committed entry. | the leader |
+//! | `Replication::lag` | A member's store has not applied a committed entry. | the leader |
+//! | `State::stalled` | The leader applies nothing, perhaps because of the other nodes. | the leader |
+//! | `State::own_stall` | The log or the store of this node finishes no work. | every node |
 
 use std::fmt;
 use std::time::Duration;
@@ -43,7 +52,8 @@ pub(crate) struct Replication {
     pub(crate) level: Option<u32>,
     /// The index up to which the member has applied the log; `None` if it reports none.
     pub(crate) applied: Option<u64>,
-    /// The age of the oldest committed entry that the member has not applied; known only to the leader.
+    /// The age of the oldest committed entry that the member has not applied; known only to the leader. The
+    /// present wait for the next commit is subtracted, because no member can apply an uncommitted entry.
     pub(crate) lag: Duration,
     /// The age of the oldest committed entry that the member's log lacks; known only to the leader.
     pub(crate) log_lag: Duration,
@@ -71,7 +81,8 @@ pub(crate) struct CatchUp {
     pub(crate) sent_bytes: u64,
     /// When the transfer began.
     pub(crate) begun: Instant,
-    /// The end of the leader's log at about the time at which the transfer began.
+    /// The end of the leader's log at about the time at which the transfer began. `None` until
+    /// `Group::review_catch_ups` first sees the transfer.
     pub(crate) last_log: Option<u64>,
     /// Whether the log has grown faster than the member has received its data.
     pub(crate) is_outrun: bool,
@@ -143,7 +154,8 @@ pub(crate) struct State {
     pub(crate) members_index: Option<u64>,
     /// Whether a membership change is in progress.
     pub(crate) is_changing: bool,
-    /// Whether a joint configuration is committed, and the second step of that change is still missing.
+    /// Whether a *joint configuration*, with both the old and the new set of voters, is committed, and the
+    /// entry with only the new set is still missing.
     pub(crate) is_half_changed: bool,
     /// The reason why the group has stopped, if it has.
     pub(crate) stopped: Option<String>,
