@@ -5,6 +5,11 @@
 //! it. The code that sends snapshots records refusals and the progress of a *catch-up*, which is the transfer
 //! of a snapshot and of the entries after it. The group reads the records, for example for its status.
 //!
+//! A member is *set back* while it lacks entries that it had acknowledged, for example after a start from an
+//! older image of its disk. Suppose that it has acknowledged entry 90, and answers on a later stream with a
+//! conflict at entry 80. `note_answer` then counts one loss, and the member is set back until it matches
+//! entry 90 again.
+//!
 //! A node can lead several times. Each of these *leaderships* has its own `LeaderId`.
 //!
 //! Invariant: an acknowledgement counts only for the leadership that received it, because a later leader may
@@ -62,7 +67,7 @@ impl Followers {
         let mut followers = self.lock();
         let follower = followers.entry(node).or_default();
         if follower.leader < Some(leader) {
-            // A newer leadership starts with an empty record. Only the count of losses carries over.
+            // A newer leadership starts with an empty `replication`. Only the count of losses carries over.
             let log_losses = follower.replication.log_losses;
             follower.replication = Replication { log_losses, ..Replication::default() };
             follower.leader = Some(leader);
@@ -73,8 +78,8 @@ impl Followers {
         AppendStream { node, leader, acknowledged, is_answered: false }
     }
 
-    /// Records an answer that arrived on `stream`. Progress counts only if the stream belongs to the newest
-    /// leadership.
+    /// Records an answer that arrived on `stream`. Every answer shows that the member is alive, and whether
+    /// its disk is full. Progress counts only if the stream belongs to the newest leadership.
     pub(super) fn note_answer(&self, stream: &mut AppendStream, answer: &wire::AppendResponse) {
         let mut followers = self.lock();
         let follower = followers.entry(stream.node).or_default();

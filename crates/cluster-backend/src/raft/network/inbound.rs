@@ -11,10 +11,13 @@
 //! | `snapshot_state`, `snapshot_in` | the leader asks how much of a snapshot is here, and sends the rest |
 //!
 //! The handlers add rules that openraft lacks. A node refuses a vote that could break a lease or lose entries
-//! (`vote_request`), and it stops if the leader's log contradicts its store (`check_history`).
+//! (`vote_request`), and it stops if the leader's log contradicts its store (`check_history`). A *lease* lets
+//! a leader answer reads without asking a majority: a node that has answered the leader votes for no other
+//! node for a while. A *pre-vote* asks whether a node would vote, and changes no term.
 //!
 //! Invariant: a message is processed only if its header matches: the cluster, the group, the receiver, and
-//! the identity of the sender as a member. All others are refused and logged.
+//! the identity of the sender if this node knows it as a member. All others are refused and logged. In a
+//! stream, only the first message has a header.
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -112,7 +115,8 @@ impl Group {
     }
 
     /// Fails with the reason if the sender was removed, or if its store or address differs from that of the
-    /// member whose id it uses. A sender that this node has never heard of passes.
+    /// member whose id it uses. A sender that this node has never heard of passes. Another address is also
+    /// recorded as a claim, as in `note_address`, so a member that has really moved passes later.
     fn check_sender_is_member(&self, from: &wire::NodeIdentity) -> Result<(), String> {
         let Some(membership) = self.membership() else {
             return Ok(());
@@ -244,6 +248,7 @@ impl Group {
         }
         Ok(wire::AppendResponse {
             is_full: self.space().is_full(),
+            // The leader takes an absent index for an older version, so an empty store reports 0.
             applied_index: Some(self.view.progress().applied.map_or(0, |id| id.index)),
             version: std::mem::take(version),
             level: crate::raft::LEVEL,
@@ -332,7 +337,8 @@ impl Group {
         let vote = Vote::required(message.vote, "a vote request has no vote")?;
         let own_vote = self.log.last_vote().map_err(|error| Error::io("read the Raft log", &error))?;
 
-        // In a handover, this is the vote of the leader that has asked the candidate to take over.
+        // In a handover, this is the vote of the leader that has asked the candidate to take over. In any
+        // other election it is `None`. A `Vote` names a term and a node, and a greater vote is newer.
         let transfer_from = match Vote::optional(message.transfer_from)? {
             // A node of an older version does not name that leader. The leader had an earlier term than the
             // candidate, so this node's own vote stands in for it if that vote is from an earlier term.
@@ -390,7 +396,8 @@ impl Group {
         blocking(move || Ok(Incoming::open(directory, meta, message.files)?.state())).await
     }
 
-    /// Receives a snapshot and installs it. Returns the vote of this node.
+    /// Receives a snapshot and installs it. Returns the vote of this node, from which the sender learns
+    /// whether a newer leader has replaced it.
     ///
     /// The stream has one `Start`, any number of `Data` chunks, and one `Checksum`, in this order.
     pub(crate) fn snapshot_in(

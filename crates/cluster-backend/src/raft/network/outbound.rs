@@ -8,9 +8,14 @@
 //! - A snapshot travels in chunks (`full_snapshot`). After a refusal, the link pauses before it reports the
 //!   failure, so that openraft does not send the snapshot again at once.
 //!
-//! Invariants: every stream and message names its sender and receiver, and the receiver refuses it if they do
-//! not match. Responses to appends have the order of the appends. Heartbeats, appends and snapshots use
-//! separate connections, so a large append delays no heartbeat and a snapshot delays no append.
+//! openraft passes the time limit of each call in an `RPCOption`. Its `hard_ttl` is the whole limit, and its
+//! `soft_ttl` three quarters of that. Both are too short for a slow disk or link, so this file uses
+//! multiples.
+//!
+//! Invariants: every call, and the first message of every stream, names its sender and receiver. The receiver
+//! refuses it if they do not match. Responses to appends have the order of the appends. Heartbeats, appends
+//! and snapshots use separate links, each with its own connection, so a large append delays no heartbeat and
+//! a snapshot delays no append.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -136,6 +141,10 @@ impl PeerLink {
 
     /// Converts the status of a failed call for openraft. Also records what the status says about either
     /// node, and logs a cause that needs an operator.
+    ///
+    /// A node that is down, or that refuses this node, becomes `Unreachable`: openraft then pauses as
+    /// `backoff` says before it replicates again. Any other failure becomes `Network`, after which openraft
+    /// pauses only if failures accumulate.
     fn note_failure(&self, status: &tonic::Status) -> RPCError<Types> {
         let text = format!("node {} at {}: {}", self.target, self.address, status.message());
         if status.code() == Code::FailedPrecondition {
@@ -322,7 +331,8 @@ impl RaftNetworkV2<Types> for PeerLink {
             let record = self.network.followers.begin_stream(self.target.0, first.vote.leader_id);
             let requests = futures_util::stream::once(std::future::ready(first)).chain(input);
 
-            // Pace the requests, and turn each into a message.
+            // Pace the requests, and turn each into a message. The pacing holds some requests back for a few
+            // milliseconds, so that fewer of them carry the same entries and commits.
             let (requests, mut acknowledge) = self.network.log.pacing.throttle(requests, coverage_of);
             let mut client = self.client()?;
             let mut opening = wire::AppendRequest {
