@@ -504,6 +504,7 @@ mod tests {
             ("key,value\na,1,000\n", 2, "the third is \"000\""),
             ("key,value,\na,1,2\n", 2, "has 3"),
             ("key,value\n,1\n", 2, "without a key"),
+            ("key,value\nk,\"a\" \"b\"\n", 2, "close before the field ends"),
             ("```csv\nkey,value\n", 1, "```csv"),
         ] {
             let (found, what) = malformed(Format::Csv, TEXT, text.as_bytes());

@@ -84,8 +84,9 @@ enum State {
     /// In quotes that opened on `quote_line`.
     Quoted { quote_line: u64 },
     /// After a quote inside quotes: either the end of the field, or the first half of an escaped quote.
-    /// Spaces do not leave this state, so a quote after them also counts as the second half.
     Closing { quote_line: u64 },
+    /// In spaces after the closing quote.
+    Closed { quote_line: u64 },
 }
 
 impl State {
@@ -251,8 +252,12 @@ impl Parser {
                 }
 
                 // Only spaces may stand between the closing quote and the end of the field.
-                (State::Closing { quote_line }, b' ') => State::Closing { quote_line },
-                (State::Closing { quote_line }, _) => return Err(self.early_closing_quote_error(quote_line)),
+                (State::Closing { quote_line } | State::Closed { quote_line }, b' ') => {
+                    State::Closed { quote_line }
+                }
+                (State::Closing { quote_line } | State::Closed { quote_line }, _) => {
+                    return Err(self.early_closing_quote_error(quote_line));
+                }
             };
         }
         Ok(None)
@@ -280,7 +285,7 @@ impl Parser {
         if let State::Start { spaces } = state {
             self.push_spaces(spaces);
         }
-        let quoted = matches!(state, State::Closing { .. });
+        let quoted = matches!(state, State::Closing { .. } | State::Closed { .. });
         self.fields.push(FieldEnd { offset: self.bytes.len(), quoted });
     }
 
