@@ -3,6 +3,11 @@
 //!
 //! The session calls `Session::connection_command` for each of them, also for those inside a MULTI block.
 //! That function dispatches all of them. This file implements SELECT, AUTH, HELLO, COMMAND and CONFIG.
+//!
+//! `Invocation` has already checked the number of arguments and the name of any subcommand, so this file
+//! indexes the arguments without a check. The *caller* is the client with the rights of its token. The
+//! *batcher* runs the commands on keys for one token and one database, so AUTH and SELECT reset it, and the
+//! session looks up another on first use.
 
 use std::sync::Arc;
 
@@ -84,12 +89,13 @@ impl Session {
 
     async fn select(&mut self, database: &[u8]) -> Outcome {
         self.namespace = self.selectable(database).await?;
-        // A batcher belongs to one token and one database.
+        // The batcher belongs to the previous database.
         self.batcher = None;
         Ok(Reply::OK)
     }
 
-    /// The namespace of a database, if the token covers a part of it. The namespace need not exist.
+    /// The namespace of a database, which need not exist. Fails unless the token covers a part of it. Every
+    /// token may select database 0, the main keyspace, whose name is empty.
     pub(super) async fn selectable(&self, database: &[u8]) -> Result<Arc<str>, Refusal> {
         let namespace = namespace_of(database)?;
         if !namespace.is_empty() {
@@ -229,7 +235,9 @@ fn describe_command(command: &Command) -> Reply {
     Reply::Array(parts)
 }
 
-/// Answers CONFIG GET with the few settings that clients ask for. CONFIG SET changes nothing.
+/// Answers CONFIG GET with the few settings that clients ask for. CONFIG SET changes nothing: it succeeds for
+/// `notify-keyspace-events`, and fails for any other setting. `size` is the default report for a store
+/// without a size bound.
 fn config_reply(arguments: &[Bytes], size: SizeReport) -> Reply {
     let maxmemory = size.bytes_max.to_string();
     let settings = [

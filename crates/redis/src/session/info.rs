@@ -3,8 +3,10 @@
 //! The reply is text. Each section has a line `# Title`, and then a line `name:value` for each field.
 //! Features of Redis that Pentad lacks get fixed values, so that monitors see a healthy standalone server.
 //! Only the section `Keyspace` reads keys: it counts them in each database, and samples their deadlines.
+//! A *database* of Redis is a namespace. Database 0 is the main keyspace, whose name is empty.
 //!
 //! Invariant: a token that is limited to a namespace or a prefix gets no figure that depends on other keys.
+//! For such a token `covers_all_keys` is false, and the sections `Clients` and `Stats` are empty.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -213,6 +215,7 @@ impl Session {
         Ok(names)
     }
 
+    /// The number of keys in `namespace`, or 0 if the token may not learn it. INFO then omits the database.
     async fn count_keys(&self, namespace: &str) -> Result<u64> {
         match self.caller().keyspace_of(namespace).status(Consistency::Eventual).await {
             Ok(status) => Ok(status.entries),
@@ -224,6 +227,7 @@ impl Session {
 
     /// The deadline, if any, of each of the first [`SAMPLE_KEYS`] keys that the token may read in
     /// `namespace`.
+    /// Deadlines are in nanoseconds since 1970. `main_view` only leads to the view of `namespace`.
     async fn sample_deadlines(&self, main_view: &dyn View, namespace: &str) -> Result<Vec<Option<u64>>> {
         let Some(prefix) = self.caller().readable_prefix(namespace)? else { return Ok(Vec::new()) };
         let Some(view) = main_view.namespace(namespace).await? else { return Ok(Vec::new()) };
