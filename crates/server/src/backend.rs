@@ -12,6 +12,23 @@
 //! There are three backends: for a directory, for a bucket, and for a node of a Raft cluster. Most default
 //! methods suit a store with one copy. The functions after the trait are shared by the backends and the
 //! server.
+//!
+//! Terms:
+//!
+//! - A *turn* is a transaction's short lease on keys, during which other writes to them wait. A *lock* is a
+//!   turn on which the commit may rely in place of conditions. An exclusive transaction locks whole
+//!   namespaces.
+//! - A *sequence* numbers a commit. An *offset* is a position in the log, in bytes.
+//!
+//! Several methods tell the health of a server:
+//!
+//! | method | question |
+//! | --- | --- |
+//! | `check_live` | Does the server work without a restart? |
+//! | `check_member` | Will it get further commits? |
+//! | `check_leader` | Does its leader commit? |
+//! | `is_serving` | Should clients send their calls here? |
+//! | `is_current` | Does its copy have every acknowledged write? |
 
 use std::any::Any;
 use std::path::Path;
@@ -155,7 +172,8 @@ pub trait Backend: Send + Sync + 'static {
     /// This server's view of itself and of its cluster.
     fn status(&self) -> wire::StatusResponse;
 
-    /// Two fields of [`Backend::status`]. A backend overrides this if it can find them more cheaply.
+    /// The identity and the Raft term from [`Backend::status`]. A backend overrides this if it can find them
+    /// more cheaply.
     fn node_and_term(&self) -> (wire::NodeIdentity, u64) {
         let status = self.status();
         (status.node.unwrap_or_default(), status.term)
@@ -178,7 +196,8 @@ pub trait Backend: Send + Sync + 'static {
         Ok(false)
     }
 
-    /// The offset that clients see for an entry. It is equal on all members, even if their logs differ.
+    /// The offset that clients see for an entry. It is equal on all members, even if their logs differ. The
+    /// default is the entry's own offset, which suits a store with one log.
     fn offset(&self, info: &Info) -> Result<u64> {
         Ok(info.offset)
     }
@@ -263,7 +282,7 @@ pub trait Backend: Send + Sync + 'static {
         Ok(0)
     }
 
-    /// The free bytes below which the server refuses puts.
+    /// The free bytes on the disk below which the server refuses puts; `None` if the backend names none.
     fn reserved_bytes(&self) -> Option<u64> {
         None
     }

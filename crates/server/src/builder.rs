@@ -7,7 +7,10 @@
 //! 2. Get the guard that keeps a second server away from the store, if the backend needs one.
 //! 3. Bind the ports, and start the threads.
 //! 4. Open the backend, and begin to answer on the ports.
-//! 5. Run the last step of the backend's start, if it has one.
+//! 5. Run the last step of the backend's start, if it has one. A node enters its cluster in this step.
+//!
+//! The *host* is what every backend gets from its server: the runtime, the limits, and the connections to
+//! other nodes.
 //!
 //! Invariant: a failed start releases the ports, so the caller can try again at once.
 
@@ -172,6 +175,8 @@ impl ServerBuilder {
     /// - `Locked`: the store has a server already, or another writer leads it and overrides its options;
     /// - `Io`: a port cannot be opened.
     pub fn start(self, keyspace: Arc<dyn Keyspace>) -> pentad_keyspace::Result<Server> {
+        // The lock is taken here already, so the closure only checks the keyspace and hands the lock on. A
+        // keyspace without files has no lock.
         let lock = keyspace.files().map(Files::lock_for_server).transpose()?;
         let check_and_lock = || check_servable(&*keyspace).map(|()| lock);
         Ok(self.start_backend(check_and_lock, |host, address, _| {
@@ -245,6 +250,8 @@ impl ServerBuilder {
             serve(&host, opened, listener, http)
         };
         let served = open_and_serve();
+        // `threads` keeps the guard even after a failed start, because tasks may use the store until the
+        // threads have ended.
         threads.lock = Box::new(store_guard);
         match served {
             Ok(owner) => Ok(Server::new(owner, threads, bound)),
@@ -314,6 +321,9 @@ fn serve(
         grpc::serve(&owner.service, listener)?;
     }
     if let Some(step) = last_step {
+        // The step runs on the server's threads, and this thread blocks. The caller may itself be a Tokio
+        // task, whose cooperative budget is not refilled while it blocks, so the wait is exempt from that
+        // budget. The outer error means that the step was cancelled or has panicked.
         let step_result = wait(tokio::task::unconstrained(spawn(step))).map_err(|_| stopped())?;
         step_result?;
     }

@@ -38,7 +38,8 @@ pub(crate) struct Standalone {
 
 impl Standalone {
     pub(crate) fn new(host: Arc<Host>, address: String, keyspace: Arc<dyn Keyspace>) -> Self {
-        // Clients and backups know a store by this id, so it has to outlast a restart.
+        // Clients and backups know a store by this id, so it has to outlast a restart. The *incarnation* of a
+        // store does, and changes with a restore.
         let cluster_id = match keyspace.files() {
             Some(files) => files.incarnation().to_vec(),
             // An id has 16 bytes, so the hash of the store's location stands in it twice.
@@ -219,6 +220,7 @@ impl Backend for Standalone {
         }
     }
 
+    /// This server is its own leader.
     async fn check_leader(&self) -> Result<()> {
         self.check_live()
     }
@@ -247,6 +249,8 @@ impl Backend for Standalone {
         }
     }
 
+    /// Whether the disk is full. Unlike `why_puts_are_refused`, this ignores the size bound and a store that
+    /// refuses all writes.
     fn is_full(&self) -> bool {
         self.disk_space().is_some_and(|space| space.is_full)
     }
