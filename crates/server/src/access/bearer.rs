@@ -8,6 +8,16 @@
 //! 2. It refuses the call if the record is missing, has another secret, or has expired.
 //! 3. It compares the record with the call's *effects*: the list of the keys that the call uses, and how.
 //!
+//! A *scope* is `read`, `write` or `admin`. A token is *restricted* if it has a namespace or a prefix, and
+//! lacks the scope `admin`. `Access` has these kinds of methods:
+//!
+//! | methods | purpose | reported to the operator |
+//! | --- | --- | --- |
+//! | `check_valid`, `check`, `narrow_and_check` | refuse a call that the token does not permit | every refusal |
+//! | `count` | applies the rate limit, which the checks do not | every refusal |
+//! | `restriction`, `readable_prefix` and others | tell what the token covers | an invalid token |
+//! | `restrict_status`, `restrict_failure`, `hide_namespaces` | cut an answer down to what the token covers | an invalid token |
+//!
 //! Invariant: a revoked or expired token stops working immediately, even on a stream that was opened long
 //! before.
 
@@ -105,7 +115,7 @@ impl Bearer {
         self
     }
 
-    /// Whether this node knows the token.
+    /// Whether this node has a record that matches the token, even an expired one. This reports no refusal.
     pub(crate) fn is_known(&self) -> Result<bool, Failure> {
         Ok(self.matching_record()?.is_some())
     }
@@ -193,8 +203,8 @@ impl Access {
     /// Refuses a call that may write, unless the token permits it.
     ///
     /// A store can hold entries under the hash of a key, without the key itself. A write may concern both a
-    /// key and such an entry. A prefix never covers an entry without a key, so for a token with a prefix the
-    /// call is first narrowed to the keys alone.
+    /// key and such an entry, but a prefix never covers an entry without a key. So for a token with a prefix,
+    /// this first changes `call` to write the keys alone. The caller must execute the changed call.
     #[inline]
     pub(crate) fn narrow_and_check(&self, call: &mut dyn Effects) -> Result<(), Failure> {
         let Self::Limited(bearer) = self else { return Ok(()) };
@@ -222,15 +232,16 @@ impl Access {
         }
     }
 
-    /// The prefix, possibly empty, of a token that is limited to a namespace or to a prefix; `None` for
-    /// other tokens.
+    /// The prefix of a restricted token, which is empty if only a namespace limits the token. `None` means no
+    /// restriction, whereas the `None` of `readable_prefix` means no access.
     pub(crate) fn restriction(&self) -> Result<Option<Bytes>, Failure> {
         let Self::Limited(bearer) = self else { return Ok(None) };
         let rights = bearer.rights()?;
         Ok(rights.is_restricted().then_some(rights.record.prefix))
     }
 
-    /// Whether the token is limited to one namespace.
+    /// Whether the record of the token names a namespace. Unlike `restriction`, this ignores the scope
+    /// `admin`.
     pub(crate) fn has_one_namespace(&self) -> Result<bool, Failure> {
         let Self::Limited(bearer) = self else { return Ok(false) };
         Ok(bearer.rights()?.record.namespace.is_some())
@@ -249,6 +260,7 @@ impl Access {
     /// store, such as its size.
     pub(crate) fn covers_all_keys(&self) -> bool {
         let Self::Limited(bearer) = self else { return true };
+        // `Action::Name` needs no scope, so this check tests only whether the token is restricted.
         let whole_store = Effect::new(Action::Name, "", Target::AllNamespaces);
         bearer.rights().is_ok_and(|rights| rights.check(&whole_store).is_ok())
     }
