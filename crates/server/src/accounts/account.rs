@@ -1,11 +1,16 @@
 //! `Account`: the figures of one connection, and the switch that closes it.
 //!
-//! The server makes an account for each connection on any port. The account serves four purposes:
+//! The server makes an account for each connection on any port, and one of its own for the callers in its
+//! process. An account serves four purposes:
 //!
 //! - It counts the connection's memory and traffic, from which the server finds clients that stall.
 //! - Its `Activity` describes the connection for operators, as in `CLIENT LIST`.
 //! - It logs slow calls, and the locks of exclusive transactions that the client holds for long.
 //! - Any task can end the connection with `Account::close`.
+//!
+//! The module `budget` adds the methods for *reservations*: the parts of the server's memory that a
+//! connection holds. The locks in an account are only notes for operators. The queue of turns decides who has
+//! a lock.
 //!
 //! Invariant: a closed account stays closed, and every read and write of its connection fails.
 
@@ -64,7 +69,8 @@ pub struct Account {
 #[derive(Clone, Debug)]
 pub struct Activity {
     pub protocol: &'static str,
-    /// The id of the last valid token or certificate: empty for full access, `None` before the first.
+    /// The id of the last valid token or certificate: empty for full access, and `None` until the client has
+    /// authenticated.
     pub user: Option<String>,
     pub opened: Instant,
     /// The name of the last call that has ended.
@@ -178,7 +184,8 @@ impl Account {
     }
 
     /// Measures `count` calls that run together under `name`, until the returned guard is dropped. So a call
-    /// is recorded even if its client gives up. A shutdown waits for the guard.
+    /// is recorded even if its client gives up. If the calls take long, they count as one slow call. A
+    /// shutdown waits for the guard.
     pub fn begin_call<'a>(&'a self, name: &'a str, count: u64) -> impl Sized + 'a {
         RunningCall { account: self, name, count, begun: Instant::now(), _counted: self.all.running.begin() }
     }
@@ -195,7 +202,7 @@ impl Account {
             return;
         }
         activity.slow_calls += 1;
-        // The whole server logs at most one slow call per second.
+        // The whole server logs at most one slow call per second. `None` means that this call is not logged.
         let Some(total) = self.all.count_slow_call(now) else { return };
         let Activity { protocol, user, name, .. } = activity.clone();
         drop(activity);

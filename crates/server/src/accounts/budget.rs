@@ -8,12 +8,16 @@
 //!
 //! A reservation that wants to grow tries these ways in order:
 //!
-//! 1. If it is small, or its connection holds very little, it grows at once, even beyond the budget.
-//! 2. If its connection holds at most `LIGHT_BYTES_MAX`, it skips the queue and may fill the whole budget. An
-//!    urgent reply also skips the queue, and may fill seven eighths.
+//! 1. If it has at most 4 KiB, or its connection at most 64 KiB, it grows at once, even beyond the budget.
+//! 2. If its connection holds at most 4 MiB, it skips the queue and may fill the whole budget. An urgent
+//!    reply of another connection also skips the queue, and may fill seven eighths.
 //! 3. Otherwise it waits in the queue. At the head of the queue it may fill three quarters of the budget.
-//! 4. If that is not enough, it becomes the *overdraft*, which the budget does not count. If another
-//!    reservation is the overdraft already, it goes on waiting.
+//! 4. If that is not enough, it becomes the *overdraft*, which the budget does not count, and which grows
+//!    without a limit. If another reservation is the overdraft already, it goes on waiting.
+//!
+//! These sizes include the growth. `try_skipping_queue` has the ways 1 and 2, and `try_at_head_of_queue` the
+//! ways 3 and 4. A call that lacks memory also sets `was_short`, so that `Accounts::sweep` disconnects
+//! stalled clients.
 //!
 //! Invariants:
 //! - A small call never waits, and large calls leave a quarter of the budget to connections that hold little.
@@ -175,7 +179,8 @@ impl Reservation {
         self.awaits_client = awaits_client;
     }
 
-    /// Sets the size without a check: to shrink, or to count memory that exists already.
+    /// Sets the size without a check: to shrink, or to count memory that exists already. Shrinking is also
+    /// the only way in which an overdraft ends.
     pub fn set(&mut self, bytes: usize) {
         let budget = &self.account.all.budget;
         let shrinks = bytes < self.bytes;
@@ -210,7 +215,9 @@ impl Reservation {
         self.try_at_head_of_queue(bytes)
     }
 
-    /// Waits until the budget allows this size. Fails with `Overloaded` if that takes too long.
+    /// Waits until the budget allows this size. Fails with `Overloaded` if that takes too long, and then
+    /// keeps the old size. If the future is dropped during the wait, `self` is left as a new, empty
+    /// reservation.
     pub async fn resize(&mut self, bytes: usize) -> Result<()> {
         if self.try_resize(bytes) {
             return Ok(());
@@ -283,6 +290,9 @@ impl Reservation {
 
     /// Grows the reservation of a call that has no waiting call ahead of it. If the budget has no room, the
     /// reservation becomes the overdraft, unless another reservation is the overdraft already.
+    ///
+    /// The caller must have tried `try_skipping_queue`. So `bytes` exceeds the present size, and the source
+    /// is the budget.
     fn try_at_head_of_queue(&mut self, bytes: usize) -> bool {
         let budget = &self.account.all.budget;
         let fits = budget.try_add(bytes - self.bytes, budget.large_bytes_max());
