@@ -12,6 +12,11 @@
 //! During a takeover, a standby repeats the write until a writer answers or the time is up. The module
 //! `takeover` chooses the writer, through *claims* that the servers add to the bucket.
 //!
+//! A *request id* lets the writer apply a repeated write once. Each server keeps the records of the tokens in
+//! memory, and `reload` reads them again. `self.leader()` is the writer according to the list of members, and
+//! may be outdated. `self.writer()` is present only if this server is the writer and has its *lease*, the
+//! time in which no other server takes over.
+//!
 //! Invariants: only the writer commits. A standby forwards a write, and repeats it only under its request id.
 //! A read-only server refuses writes, and names the writer.
 
@@ -64,6 +69,7 @@ pub(crate) fn start(
         return Err(Failure::invalid("the server of a bucket needs an address to listen on").into());
     }
     let reader = open_reader_or_create(&*bucket, role)?;
+    // The random id becomes the id of the cluster only if the bucket has no claim yet.
     let claim = Claim::newest_or_create(&*bucket, random_id()?)?;
     let me = wire::NodeIdentity {
         cluster_id: claim.writer.cluster_id.clone(),
@@ -110,7 +116,8 @@ impl BucketServer {
         failure(FailureKind::NotLeader, format!("this server is read-only; {hint}")).with_leader(leader)
     }
 
-    /// Forwards a call to the writer, or executes it here if no other server is known as the writer.
+    /// Forwards a call to the writer, or executes it here if no other server is known as the writer. While
+    /// there is no writer at all, the attempt therefore fails with `NotLeader`, and `write` tries again.
     async fn attempt_write(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
         let Some(leader) = self.leader().filter(|leader| leader.id != self.me.node_id) else {
             return self.execute_as_writer(kind, limit).await;
@@ -283,6 +290,7 @@ impl Backend for BucketServer {
         within(Some(limit), self.reload(Consistency::Linearizable).map_err(failure_of)).await
     }
 
+    /// Waits until a writer is known. A read-only server needs none, and is ready at once.
     async fn ready(&self) {
         while !self.is_read_only && self.leader().is_none() {
             sleep(RETRY_DELAY).await;

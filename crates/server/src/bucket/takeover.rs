@@ -5,8 +5,13 @@
 //! The other servers send it heartbeats. If it stops answering, a *standby* (a server that may write) adds
 //! the next claim, waits until the old lease has ended, and opens the store.
 //!
-//! Invariants: opening the store fences all earlier writers, so no write depends on a clock. A server answers
-//! as the writer only after it has opened the store and then found no newer claim.
+//! A *vacancy* is a claim that names no writer. The first claim of a bucket is one, and a writer adds one
+//! when it shuts down. A vacancy has no lease, so a standby takes over at once. A read-only server sends
+//! heartbeats and reads the claims too, but never takes over.
+//!
+//! Invariants: opening the store *fences* all earlier writers: they can commit no more. So no write depends
+//! on a clock. A server answers as the writer only after it has opened the store and then found no newer
+//! claim.
 //!
 //! # When the writer stops
 //!
@@ -18,8 +23,8 @@
 //!
 //! A writer that cannot write closes the store, and leaves the next claim to its standbys for five seconds.
 //!
-//! After SIGTERM, a standby takes over without these waits. Each write stores its outcome for an hour, even
-//! if it changes nothing, so the new writer applies a repeated write once.
+//! After SIGTERM the writer leaves a vacancy, so a standby skips these waits. Each write stores its outcome
+//! for an hour, even if it changes nothing, so the new writer applies a repeated write once.
 //!
 //! # Reads at the writer
 //!
@@ -157,7 +162,8 @@ struct Candidate {
     roster: Arc<Roster>,
     /// The newest claim that this server has seen.
     claim: Claim,
-    /// The number of rounds in a row in which the writer of `claim` has not answered.
+    /// The number of rounds in a row in which the writer of `claim` has not answered. A *round* is one call
+    /// of `run_round`, and has at most one heartbeat.
     missed: u32,
 }
 
@@ -242,6 +248,8 @@ impl Candidate {
             self.server.serve_as_reader(reader);
         }
 
+        // A claim with this server's own address gets no heartbeat, and the round counts as missed. Such a
+        // claim is left over: this server has stopped writing, or has restarted since.
         let writer_address = self.claim.writer.address.clone();
         let is_vacant = writer_address.is_empty();
         if !is_vacant && writer_address != self.server.me.address {
@@ -295,6 +303,7 @@ impl Candidate {
         }
 
         self.roster.is_opening.store(true, Ordering::SeqCst);
+        // `lead` runs for as long as this server is the writer, and never returns `Ok`.
         let Err(error) = self.lead(was_vacant).await;
         self.roster.is_opening.store(false, Ordering::SeqCst);
         self.roster.forget_leader();
@@ -395,7 +404,8 @@ impl Candidate {
         }
     }
 
-    /// Renews the lease of the writer. Fails if the bucket has a newer claim.
+    /// Renews the lease of the writer. Fails if the bucket has a newer claim. The first renewal is also the
+    /// moment at which this server begins to answer as the writer.
     async fn renew(&mut self, writer: &Arc<Writer>) -> Result<()> {
         // The lease counts from before the check, because a newer claim may appear while the check runs.
         let lease = Lease::from_now();
