@@ -7,7 +7,8 @@
 //! 2. Start the calls that have arrived.
 //! 3. Poll the running calls, and send the replies that are ready as one message.
 //!
-//! A *turn* is the right of a transaction to write some keys while the writes of other clients wait.
+//! A *turn* is the right of a transaction to write some keys while the writes of other clients wait. The task
+//! keeps its running calls in three sets, `turns`, `writes` and `reads`, and polls them in this order.
 //!
 //! Invariants:
 //! - A stream has at most [`CALLS_MAX`] calls in progress, and their bytes fit into the
@@ -144,7 +145,8 @@ impl StreamState {
         }
     }
 
-    /// Polls the turns and the writes, and collects their replies. Returns after [`UNREAD_MAX`].
+    /// Polls the turns and the writes during step 1, and collects their replies. The caller drops this future
+    /// once the transport has room. So it returns only if the client has read nothing for [`UNREAD_MAX`].
     async fn continue_writes(&mut self) {
         let mut overdue = std::pin::pin!(tokio::time::sleep(UNREAD_MAX));
         loop {
@@ -157,7 +159,8 @@ impl StreamState {
         }
     }
 
-    /// Starts calls as long as there are any and the limits allow it.
+    /// Receives messages and starts their calls, as long as there are any and the limits allow it. A started
+    /// call only joins its set; `next_reply` polls it first.
     fn start_calls(&mut self, context: &mut Context<'_>) {
         for _ in 0..STARTS_PER_YIELD {
             if self.calls_in_progress() >= CALLS_MAX {
@@ -199,8 +202,8 @@ impl StreamState {
         }));
     }
 
-    /// Queues the calls of a message. If the message got no memory, its refused calls get their failure at
-    /// once.
+    /// Queues the calls of a message. If the message got no memory, its calls are refused, and get their
+    /// failure at once. Short calls for views and turns still run, because they may release something.
     fn receive(&mut self, Arrival { message, memory }: Arrival) {
         let is_first = std::mem::take(&mut self.is_first_message);
         if is_first && let Err(failure) = self.handler.check(&message) {
@@ -210,7 +213,7 @@ impl StreamState {
         match memory {
             Ok(reservation) => self.reservation = Some(Arc::new(reservation)),
             Err(failure) => {
-                // The reader of the stream has removed the kind of each refused call. The others still run.
+                // `accounts/calls.rs` has marked each refused call by removing its kind.
                 for Call { number, .. } in self.unstarted.extract_if(.., |call| call.kind.is_none()) {
                     self.finished
                         .push_back(Reply { number, kind: Some(reply::Kind::Failure(failure.clone())) });

@@ -9,8 +9,12 @@
 //! - `Watch`, `WatchWithin` and `NewestFirst` answer with a stream. A server limits the number of such
 //!   streams.
 //!
-//! Invariant: a method offers nothing beyond its call. A refusal is a gRPC status with the failure in its
-//! details.
+//! A *view* is the store at one commit, which the server can hold for a client between calls. A *listing by
+//! age* returns the entries newest first. The *account* of a connection reserves the memory of its replies.
+//!
+//! Invariant: a unary method can do nothing that its call cannot do on `Exchange`. A unary method reports a
+//! failure as a gRPC status with the failure in its details, whereas `Exchange` puts it into the reply of the
+//! call.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,6 +140,7 @@ impl KeysService {
         Self { watches_max: limits.watches, watches, listings, views }
     }
 
+    /// A session that holds nothing yet. It lasts as long as its `Exchange` stream, or for one call of `Ask`.
     fn session<T>(&self, request: &Request<T>) -> Box<Session> {
         let guest = Arc::new(guest_of(request));
         Box::new(Session {
@@ -303,7 +308,8 @@ impl Keys for KeysService {
         if let Some(reply::Kind::Failure(failure)) = reply.kind {
             return Err(failure.into());
         }
-        // The call has run, so a write has an unknown outcome if there is no memory for its reply.
+        // The call has run, so a write has an unknown outcome if there is no memory for its reply. `cover`
+        // attaches the reservation to the response.
         let mut memory = session.guest.account().reservation();
         let reserved = memory.resize(reply.encoded_len()).await;
         reserved.map_err(|failure| Failure { outcome_unknown: is_write, ..failure })?;
@@ -336,7 +342,8 @@ impl Keys for KeysService {
     }
 }
 
-/// Executes one call within `timeout_ms`, and turns a failure into a gRPC status.
+/// Executes one call within `timeout_ms`, and turns a failure into a gRPC status. A timeout of 0 means the
+/// server's default.
 async fn execute_call(guest: &Guest, kind: call::Kind, timeout_ms: u32) -> Result<reply::Kind, Status> {
     match guest.answer(Call { number: 0, timeout_ms, kind: Some(kind) }).await.kind {
         Some(reply::Kind::Failure(failure)) => Err(failure.into()),
