@@ -13,6 +13,11 @@
 //!
 //! Each of these entries `b` says in `missing_bytes` how much of the value is still to come.
 //!
+//! Between two pages, a cursor keeps only the rest of a long value and the rest of a listing by age. Scans
+//! and lookups begin anew from each request. So `skip_bytes` matters only to a new cursor, for example after
+//! the client has changed to another node: a cursor with an unfinished value continues it, and ignores the
+//! rest of the request.
+//!
 //! Invariants:
 //! - A page ends after 1 MiB, or with a piece of a long value. In a bucket it also ends after two seconds.
 //! - A scan without a limit begins with short pages, because its caller may need only a few rows.
@@ -84,7 +89,7 @@ impl PendingEntry {
     /// copy.
     fn new(mut entry: ViewEntry, values: Values) -> Self {
         let mut long_value = entry.value.take_if(|value| value.len() as u64 > SHORT_BYTES_MAX);
-        // A long value is sent only if the caller has asked for all values.
+        // Unless the caller has asked for all values, the entry is sent without its long value.
         if values != Values::All {
             long_value = None;
         }
@@ -193,6 +198,9 @@ impl Cursor {
     /// Adds entries until the page is full, and leaves out the first `skip_bytes` bytes of the first value.
     /// Returns whether a later page can continue with `entries`, which is not the case after its end or an
     /// error.
+    ///
+    /// The result concerns only this stream. `page.has_more` tells the client to ask again, and also ends the
+    /// loop.
     async fn fill_page(
         &mut self,
         page: &mut ViewResponse,
@@ -240,7 +248,8 @@ impl Cursor {
 }
 
 /// Streams the entries that `request` names, in its order. If the first value is long, the stream leaves out
-/// its first `skip_bytes` bytes. The stream ends early when its values fill a page.
+/// its first `skip_bytes` bytes. The stream ends early when its values fill a page. The client counts the
+/// entries, and asks again for the remaining lookups, whatever `has_more` says.
 ///
 /// In a bucket each lookup can take a request, so `LANES` lookups run at a time. The stream reads the
 /// metadata first, and then only the values that fit into the page.
@@ -318,6 +327,12 @@ async fn read_entry(
 }
 
 /// The rows and the bytes after which this page of a scan ends.
+///
+/// | scan | first three pages | later pages |
+/// | --- | --- | --- |
+/// | without a limit, on a held view | the rows and the bytes of `FIRST_PAGES` | 1 MiB |
+/// | without a limit, otherwise | only the bytes of `FIRST_PAGES` | 1 MiB |
+/// | with a limit | 1 MiB | 1 MiB |
 fn page_limits(request: &ViewRequest, scan: &ViewScan) -> PageLimits {
     // For a scan without a limit, the client sends its `usize::MAX` less the rows that it has received. That
     // may be a number of 32 bits, so every very large limit counts as none.

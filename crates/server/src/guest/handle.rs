@@ -34,12 +34,15 @@ pub struct Guest {
     pub(crate) service: Arc<Service>,
     /// The rights of the client: full access, or those of a token.
     pub(crate) access: Access,
-    /// The connection of the client; `None` inside the process.
+    /// The connection of the client; `None` for a caller inside the process, which uses the server's own
+    /// account.
     pub(crate) account: Option<Arc<Account>>,
-    /// Whether the caller itself waits for a long lock, and then repeats its write. The server then fails
-    /// such a write at once instead of holding it back.
+    /// Whether the caller itself waits for a *long lock*, and then repeats its write. That is the lock of an
+    /// exclusive transaction that is older than 250 ms. The server then fails such a write at once instead of
+    /// holding it back.
     pub(crate) waits_for_locks: bool,
-    /// Whether this is the program that runs the server.
+    /// Whether this is the program that runs the server. Its eventual reads see its own writes; see the
+    /// module `own_writes`. Other guests can have full access too.
     pub(crate) is_owner: bool,
 }
 
@@ -127,9 +130,9 @@ impl Guest {
         GuestKeyspace::of(Arc::new(self.clone()), "").open_view(pentad_keyspace::At::Now(consistency)).await
     }
 
-    /// The cheapest consistency for a view that has all writes acknowledged before this call. Use it for the
-    /// reads that prepare a write, so that a cluster of one node can still take its fast path for a lone
-    /// write.
+    /// The cheapest consistency for a view that has all writes acknowledged before this call: eventual if
+    /// this server is sure to have them, and linearizable otherwise. Use it for the reads that prepare a
+    /// write, so that a cluster of one node can still take its fast path for a lone write.
     pub fn consistency_for_update(&self) -> Consistency {
         if self.service.backend.is_current() { Consistency::Eventual } else { Consistency::Linearizable }
     }
@@ -177,7 +180,8 @@ impl Guest {
         Ok(pentad_local_backend::Directory::store(directory).read_only_handle())
     }
 
-    /// Checks whether the token permits a call.
+    /// Checks whether the token permits a call of the wire protocol. It neither runs the call nor counts it
+    /// against the rate limit.
     ///
     /// # Errors
     ///
@@ -235,8 +239,8 @@ impl Guest {
         self.service.backend.is_full()
     }
 
-    /// The size of a bounded store. A client that does not cover all keys learns only whether the store
-    /// evicts.
+    /// The size of a store with a size bound; `None` without a bound. A client that does not cover all keys
+    /// learns only whether the store evicts, and gets zero for each figure.
     #[doc(hidden)]
     pub fn size(&self) -> Option<SizeReport> {
         let size = self.service.backend.size()?;
@@ -246,7 +250,8 @@ impl Guest {
         Some(SizeReport { evicts: size.evicts, ..SizeReport::default() })
     }
 
-    /// The figures of the store, whatever the token covers.
+    /// The figures of the whole store. Unlike `status` and `size`, this ignores the token, so the caller must
+    /// hide them from a client that does not cover all keys.
     #[doc(hidden)]
     pub fn report(&self) -> Result<Report, Failure> {
         Ok(self.service.backend.current()?.files()?.report())

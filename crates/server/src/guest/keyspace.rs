@@ -10,6 +10,10 @@
 //! 2. `source` waits until this server's copy of the store satisfies the consistency of the read.
 //! 3. The read runs on that copy. An eventual read is enough by then. `measured` records it in the metrics.
 //!
+//! For a lookup, step 1 returns the lookup to use. For a token with a prefix, that lookup leaves out the
+//! entries that are stored under a hash without a key, because no prefix covers them. A read that returns a
+//! stream checks the token again while it runs, through `while_token_is_valid`.
+//!
 //! A write goes straight to the store if the backend has a *local writer*, that is, if the store is a plain
 //! directory in this process. Otherwise it becomes a message of the wire protocol, which a Raft log can store
 //! and a server can forward.
@@ -138,7 +142,8 @@ impl Keyspace for GuestKeyspace {
         self.guest.admit_range(&self.name, &scan.range)?;
         let rows = async { self.source(consistency).await?.scan(scan, Consistency::Eventual).await };
         let (sequence, rows) = self.guest.measured(CallKind::Range, rows).await?;
-        // A long scan lets other tasks run. A row contains no further rows that would count for that.
+        // A long scan lets other tasks run. The closure counts the rows nested in an item, and a row has
+        // none.
         let rows = yielding(rows, |_| 0);
         Ok((sequence, self.guest.while_token_is_valid(rows, ROWS_PER_CHECK)))
     }
@@ -161,6 +166,8 @@ impl Keyspace for GuestKeyspace {
         }
     }
 
+    /// Waits for a *turn*, during which other writes to the claimed keys wait. The flag says whether the turn
+    /// is a lock. `None` if no turn is granted.
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
         let service = &self.guest.service;
         match service.backend.local_writer() {
@@ -254,6 +261,7 @@ impl Keyspace for GuestKeyspace {
     fn lend_files(&self, hold: Option<LogHold>) -> Result<LentFiles> {
         self.guest.access.check(&Effect::on_store(Action::Administer))?;
         let backend = Arc::clone(&self.guest.service.backend);
+        // `closing` is a future that completes when the server begins to shut down.
         let closing = self.guest.service.host.closing();
         let lending = self.guest.service.host.run(async move {
             let files = match hold {
@@ -270,7 +278,8 @@ impl Keyspace for GuestKeyspace {
         pentad_keyspace::wait(lending).ok_or_else(crate::error::stopped)?
     }
 
-    /// Only a store with a local writer can take the drafts of a transaction as they are.
+    /// The fast path that commits a transaction's *drafts*, its buffered reads and writes, as they are. Only
+    /// a store with a local writer offers it.
     fn direct(&self) -> Option<&dyn DirectKeyspace> {
         self.guest.service.backend.local_writer().map(|_| self as _)
     }

@@ -7,8 +7,9 @@
 //!    store. The view is then opened again in the history of the new store.
 //! 3. The read runs on the store's own view.
 //!
-//! The reads of a remote client check the token once for each page. They then use an *unchecked* copy of the
-//! view, whose guest has full access.
+//! The reads of a remote client check the token once for each page, with this type's own `admit_lookups` or
+//! `admit_range`. These return an *unchecked* copy of the view, whose guest has full access, so step 1 always
+//! passes on the copy.
 //!
 //! Invariants: each read is checked against the token as it is now. Values are read in place, without a copy.
 
@@ -145,8 +146,9 @@ impl GuestView {
         Self { guest, hides_offsets: !self.guest.access.covers_all_keys(), ..self.clone() }
     }
 
-    /// Replaces the offset in the log of this replica by the offset that all nodes share. A real offset
-    /// reveals how much others have written, so a limited token gets one that depends only on the sequence.
+    /// Replaces the entry's *offset*, its position in the log of this replica, by the offset that all nodes
+    /// share. A real offset reveals how much others have written, so a limited token gets one that depends
+    /// only on the sequence: the offset behind the commit before that of the entry.
     fn with_offset(&self, info: Info) -> Result<Info> {
         let offset = if self.hides_offsets || !self.guest.access.covers_all_keys() {
             offset_of_commits(info.sequence.saturating_sub(1))
@@ -157,7 +159,8 @@ impl GuestView {
     }
 
     /// The view to read: `self`, unless a Raft snapshot has replaced its store. In that case, this opens the
-    /// same commit and time in the history of the new store.
+    /// same commit and time in the history of the new store. `self` does not keep the result, so each later
+    /// read opens it again.
     fn current(&self) -> Result<Cow<'_, Self>, Failure> {
         let backend = &self.guest.service.backend;
         if !backend.is_replaced(&self.generation)? {
@@ -185,7 +188,7 @@ impl GuestView {
     ) -> Items<T> {
         match self.guest.admit_range(&self.name, range).and_then(|()| self.current()) {
             Ok(current) => {
-                // An item is one row, and contains no further rows that would count towards a yield.
+                // The closure counts the rows nested in an item, and these items have none.
                 let items = yielding(list(&*current.view), |_| 0);
                 self.guest.while_token_is_valid(items, ROWS_PER_CHECK)
             }
