@@ -3,8 +3,9 @@
 //! `watch` checks the request and its first commit, and then takes its events from one of two sources:
 //!
 //! - Usually from a watch of the keyspace, which also waits for new commits.
-//! - From the batch log, if the request ends at the newest commit (`until_now`), and either asks for commits
-//!   without changes too (`whole_log`) or goes to a bucket.
+//! - From the *batch log*, the commits that the store retains, if the request ends at the newest commit
+//!   (`until_now`), wants no previous values, and either asks for commits without changes too (`whole_log`)
+//!   or goes to a bucket. A bucket is the keyspace without the capability `history`.
 //!
 //! The stream has these messages:
 //!
@@ -14,6 +15,14 @@
 //! | `Commit`, `Expired` | a commit or a part of it; an expired key |
 //! | `ResumeAt` | the commits before this sequence are no longer retained, and the stream continues there |
 //! | `ToldBefore` | all commits before this sequence were sent |
+//!
+//! A large commit is split and joined at three levels:
+//!
+//! 1. The watch of the keyspace may report the commit in several events.
+//! 2. `messages_of_commit` splits each such event into messages of about 1 MiB.
+//! 3. The client joins the messages into one event of its own, up to the first message without
+//!    `is_continued`. That is the last message of the commit, unless `EVENT_CHANGES_MAX` ends the client's
+//!    event earlier.
 //!
 //! Invariants:
 //! - An event is taken from the keyspace only when the receiver is ready for it. A receiver that does not
@@ -49,6 +58,7 @@ pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
     let has_history = keyspace.capabilities().history;
     let can_read_log = until_now && !previous;
     let allows_whole_log = can_read_log && filter.is_none();
+    // A bucket is exempt from this check. It applies the filter below, or opens an ordinary watch.
     if whole_log && has_history && !allows_whole_log {
         let text = "a watch of the whole log must end at the newest commit, cover all keys, and omit \
                     previous values";
@@ -63,6 +73,8 @@ pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
     let LogEnds { oldest, end } = log_ends(&*keyspace).await?;
     // The first commit of a store has the sequence 1.
     let first = from.unwrap_or(end).max(1);
+    // `skip_lost` makes lost commits an event and not an error. The check of the first commit wants the
+    // error, and the running watch wants the event.
     let request = WatchRequest { filter: filter.clone(), from: Some(first), previous, skip_lost: false };
     if !(oldest.min(end)..=end).contains(&first) {
         // The kind is always `NotRetained`: another replica may have the commit, and this one may get it
@@ -120,9 +132,8 @@ async fn log_ends(keyspace: &dyn Keyspace) -> Result<LogEnds> {
 }
 
 /// The messages for each event of a watch. The stream ends with a `ToldBefore` when the watch has ended, or
-/// has reached `end` and would have to wait.
-///
-/// The watch may report a large commit in several events.
+/// has reached `end` and would have to wait. So it may also report commits from `end` on, if they are ready.
+/// With an `end` of `u64::MAX` the stream waits for new commits.
 fn messages_from_watch(watch: Box<dyn Watch>, end: u64) -> Items<Vec<Message>> {
     // `None` once the stream has returned its last item.
     let mut open_watch = Some(watch);
@@ -155,8 +166,9 @@ fn messages_from_watch(watch: Box<dyn Watch>, end: u64) -> Items<Vec<Message>> {
     }))
 }
 
-/// Whether `part` completes the client's event, which has `changes` changes with it. `resume_at` is the
-/// position of the watch after this part.
+/// Whether `part`, an event of the watch, completes the client's event. `changes` counts the changes of the
+/// client's event, including those of `part`. `resume_at` is the position of the watch after `part`, and
+/// passes the commit only with its last part.
 fn ends_client_event(part: &Commit, changes: usize, resume_at: u64) -> bool {
     let only_deletes = part.changes.iter().all(|change| change.value.is_none());
     let is_last_part = resume_at > part.sequence;
