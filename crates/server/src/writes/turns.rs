@@ -6,8 +6,18 @@
 //!
 //! 1. `answer` queues the request, and waits until the earlier turns and writes on its keys have ended.
 //! 2. The backend *protects* the turn from the writes that this queue cannot see, and the turn is granted.
-//! 3. Every write enters the queue (`enter`, `enter_store` or `enter_local`), and calls `wait` if a turn has
-//!    one of its keys. The commit of the transaction names its turn, and ends it.
+//! 3. Every write enters the queue, and calls `wait` if a turn has one of its keys. The commit of the
+//!    transaction names its turn, and ends it.
+//!
+//! A `Writer` has two queues: this one, and that of its store, which also sees the writes of other handles
+//! and processes. It protects a turn by taking a second turn on the same keys there, the *store turn*. So the
+//! entry points differ by their caller:
+//!
+//! | caller | takes a turn with | queues a write with | who lifts a fence |
+//! | --- | --- | --- | --- |
+//! | a client of a cluster's leader | `answer` | `enter` | this queue |
+//! | a client of a `Writer` | `answer` | `enter_store` | the store |
+//! | a caller in the process of a `Writer` | `take`, for a lock | `enter_local`, if it has no turn | the store |
 //!
 //! Terms:
 //!
@@ -19,9 +29,9 @@
 //!   else the id. That number is not a `Ticket`, which is a position in the queue.
 //! - The *epoch* is the Raft term. A `Writer` has only one epoch.
 //!
-//! The queue cannot see the keys of a staged write, which are in its uploaded parts. Such a write waits for
-//! all turns, or only for exclusive ones if it has a turn itself. If it commits an exclusive transaction, it
-//! counts as a write of that transaction's namespaces.
+//! A *staged* write is too long for one message. The queue cannot see its keys, which are in its uploaded
+//! parts. Such a write waits for all turns, or only for exclusive ones if it has a turn itself. If it commits
+//! an exclusive transaction, it counts as a write of that transaction's namespaces.
 //!
 //! Invariant: a lock is valid only in the epoch of its grant. All writes of an epoch pass this queue.
 
@@ -109,7 +119,8 @@ impl OpenTurns {
         }
     }
 
-    /// Ends the turns whose tickets are due. The next sweep comes when the number of turns has doubled.
+    /// Ends the turns whose tickets `is_due` selects. The next sweep comes when the number of turns has
+    /// doubled.
     fn release_if(&mut self, is_due: impl Fn(&Ticket) -> bool) {
         let due = self.by_name.values().filter(|turn| is_due(&turn.ticket));
         for name in Vec::from_iter(due.map(|turn| turn.name)) {
@@ -143,8 +154,12 @@ impl<T: Timers> Turns<T> {
     /// Grants, renews or releases a turn. `protect` is called when the turn has reached the front of the
     /// queue.
     ///
-    /// A response without an id grants no turn. If it has `is_waiting`, the client keeps its position and
-    /// asks again.
+    /// | response | meaning |
+    /// | --- | --- |
+    /// | `id` | The turn is granted. |
+    /// | `is_waiting` | The turn is not granted yet. The client asks again under the same name. |
+    /// | only `is_held` | The answer to a renewal: whether the exclusive turn still holds. |
+    /// | empty | The turn is released, or the transaction gets no turn. |
     pub async fn answer<F: Future<Output = Protection>>(
         &self,
         request: TurnRequest,
@@ -166,8 +181,9 @@ impl<T: Timers> Turns<T> {
         };
         let is_ready = Self::within(Self::wait_limit(deadline), turn.ticket.ready()).await.is_some();
         if !is_ready || turn.ticket.is_over() {
-            // Only a request with a name can come back to its position. A transaction that an exclusive one
-            // has turned away runs without a turn, and its commit waits for the lock.
+            // The time is up, or the turn has ended before its grant. Only a request with a name can ask
+            // again: it keeps its position, or gets a new one if its turn has ended. A transaction that an
+            // exclusive one has turned away runs without a turn, and its commit waits for the lock.
             let is_waiting = request.ticket.is_some() && !turn.ticket.is_turned_away();
             if !is_waiting {
                 self.open().release(turn.name);
@@ -206,6 +222,7 @@ impl<T: Timers> Turns<T> {
             return !lease.is_lost() && ticket.is_intact();
         }
         lease.touch();
+        // If the store's queue is in another process, this may wait until that queue has confirmed the lease.
         lease.is_held().await && ticket.is_intact()
     }
 
@@ -356,8 +373,8 @@ impl<T: Timers> Turns<T> {
     ///    commit whose fence was lifted. It waits for these for half of the time that is left, and then
     ///    fails.
     ///
-    /// A long exclusive transaction makes the write fail early, because the write holds resources of the
-    /// server.
+    /// The write is *impatient*, because it holds resources of the server: an exclusive transaction that is
+    /// older than 250 ms *turns it away*, and the write fails at once.
     pub async fn wait(&self, ticket: &Ticket, can_wait: bool, deadline: Instant) -> Result<()> {
         ticket.make_impatient();
         if Self::within(Self::time_left(deadline) * 3 / 4, ticket.ready()).await.is_some() {

@@ -10,6 +10,14 @@
 //! 3. Convert a message to a batch, and commit the batch durably.
 //! 4. Report the *tail*, the offset of the end of the log, if the write asks for it.
 //!
+//! A message passes `execute`, `write` (step 1) and `commit` (steps 2 to 4). A batch passes `write_batch`.
+//! Both end in `commit_in_store`. A write that has a turn itself skips step 2. A message can also be one step
+//! of an *upload*, a value or a write that is too long for one message; such a step commits nothing.
+//!
+//! There are two queues of turns. The server's queue is `Writer::turns`, where a waiting write holds no slot.
+//! The store's queue also sees the writes of other handles and processes. A client's turn is taken in both
+//! queues, and has a different id in each.
+//!
 //! Invariants: a write is durable when it is answered. The request id of a message goes into its batch, so
 //! the store applies a repeated write once, even after a restart or a takeover.
 
@@ -180,6 +188,7 @@ impl Writer {
             None => Some(self.admission.admit(&batch, None, patience).await?),
             Some(_) => None,
         };
+        // Nobody repeats the batch, so the store need not keep its outcome under a request id.
         batch.request = None;
         batch.durability = Durability::Durable;
         let wants_tail = batch.tail;
@@ -209,7 +218,8 @@ impl Writer {
         }
     }
 
-    /// Admits, converts and commits a message that no turn holds back any more.
+    /// Admits, converts and commits a message that no turn holds back any more. `request.turn` is by now the
+    /// id of the turn in the store.
     async fn commit(&self, request: wire::WriteRequest, deadline: Instant) -> Result<wire::WriteResult> {
         let keyspace = &self.keyspace;
         let write = request.write.unwrap_or_default();
@@ -250,6 +260,7 @@ impl Writer {
         // A refused plan does not know whether the write has asked for the tail.
         let wants_tail = plan.batch.tail || plan.refusal.is_some();
         let outcome = self.commit_in_store(plan.batch).await?;
+        // A refused plan counts as applied only if an earlier attempt was. Otherwise its error stands.
         if !outcome.applied
             && let Some(refusal) = plan.refusal
         {
@@ -302,7 +313,7 @@ impl LocalWriter for Writer {
     }
 
     async fn claim(self: Arc<Self>, claim: &Claim) -> Option<(Turn, bool)> {
-        // An ordinary turn is taken in the store alone.
+        // A turn that is no lock is taken in the store alone.
         if !claim.is_lock() {
             let Protection { store_turn, is_lock } = self.protect(claim).await;
             return Some((store_turn?, is_lock));
