@@ -8,6 +8,9 @@
 //! spans, and the searches rely on that order. If the set is too large, `sort` also joins close neighbours:
 //! `user:17` and `user:42` become one span.
 //!
+//! A set can also be *unknown*, for a write whose keys the queue cannot see. Only `overlaps` heeds that flag;
+//! `covers` looks at the spans alone.
+//!
 //! Invariant: a set has at least the keys that were added. A large set also has keys between close
 //! neighbours.
 
@@ -26,7 +29,8 @@ pub struct KeySet {
     namespaces: BTreeMap<String, Vec<Span>>,
     /// Whether the set may have any key of any namespace. Such a set overlaps every set.
     pub(crate) is_unknown: bool,
-    /// The bytes that were added since the spans were last sorted.
+    /// The bytes that were added since the spans were last sorted. `add` sorts when they exceed `BYTES_MAX`,
+    /// so an unsorted set can take about twice that size.
     added_bytes: usize,
 }
 

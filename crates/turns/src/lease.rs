@@ -17,6 +17,14 @@
 //! locked namespace outside its transaction, it could wait for itself. `pentad-any` uses the record to detect
 //! this, and fails the write when the transactions involved have been idle for 30 s.
 //!
+//! Three flags only ever change from false to true:
+//!
+//! | flag | set by | meaning |
+//! | --- | --- | --- |
+//! | honoured | `honour` | The store keeps the lock while the holder is active. An older store never says so. |
+//! | lost | `lose` | The lock is gone. |
+//! | ended | `end` | The transaction or its store has ended, so a loss no longer counts: `is_lost()` is false. |
+//!
 //! Invariant: a lease only informs. The *fence*, a condition in the holder's commit, decides whether the lock
 //! has held.
 
@@ -61,7 +69,8 @@ pub struct Lease {
     is_ended: AtomicBool,
     /// Set if the queue is in another process.
     confirmation: OnceLock<Mutex<Confirmation>>,
-    /// The number of warnings so far. A server and its store share the lease, and only one should warn.
+    /// The number of warnings that have fallen due because others wait for this lock. The queues of a server
+    /// and of its store share the lease, and only the one that raises this number warns.
     pub(crate) warnings: AtomicU64,
 }
 
@@ -164,8 +173,9 @@ impl Lease {
         self.is_lost.load(SeqCst) || self.is_ended.load(SeqCst)
     }
 
-    /// Whether the holder may go on. If the queue is in another process and its last confirmation has run
-    /// out, this is pending until a renewal has been answered.
+    /// Whether the holder may go on, which is so unless `is_lost`. If the queue is in another
+    /// process and its last confirmation has run out, this counts as a call, and is pending until a renewal
+    /// has been answered.
     #[inline]
     pub fn poll_held(&self, context: &Context<'_>) -> Poll<bool> {
         if let Some(confirmation) = self.confirmation.get() {
@@ -189,7 +199,8 @@ impl Lease {
         std::future::poll_fn(|context| self.poll_held(context)).await
     }
 
-    /// Lets the holder go on until this time, and wakes the calls that wait for a renewal.
+    /// Lets the holder go on until this time, and wakes the calls that wait for a renewal. The first call
+    /// marks the lease as one whose queue is in another process.
     fn confirm(&self, until: Instant) {
         let new_confirmation = || Confirmation { until, wakers: Vec::new() };
         let confirmation = self.confirmation.get_or_init(|| Mutex::new(new_confirmation()));
@@ -217,9 +228,9 @@ pub struct Observer {
     lease: Arc<Lease>,
     /// The lease's counter of calls when the observer last read it.
     calls: u64,
-    /// When the observer last saw that counter change.
+    /// When the observer last saw that counter change. `CALL_TIME_MAX` counts from here.
     called_at: Instant,
-    /// When the observer last saw the counter change, or saw a running call.
+    /// When the observer last saw the counter change, or saw a running call. The idle time counts from here.
     active_at: Instant,
 }
 

@@ -8,11 +8,22 @@
 //! 3. Dropping the ticket removes the entry, and wakes the entries that may go on.
 //!
 //! This file has the locking and the fast paths. The module `rules` decides who waits for whom. A turn is
-//! *intact* as long as no other write to its keys has been in flight since it began to run.
+//! *intact* as long as no other write to its keys has been in flight since it began to run. A *lock* is a
+//! turn whose commit relies on that; see `FENCE`. An entry has a *number*, its order of arrival. A turn
+//! also has a random *id*, by which its commit names it.
 //!
-//! The queue is *active* from the first turn until half a second after the last one. A write that begins
-//! while the queue is not active is *unlisted*: it only raises a counter, and lowers that counter when it
-//! ends. When the queue becomes active, one entry with unknown keys stands for all unlisted writes.
+//! A ready ticket is not always a success. A turn may have ended (`Ticket::is_over`), and an entry that
+//! must not wait for long may have been *turned away* by an exclusive transaction
+//! (`Ticket::is_turned_away`).
+//!
+//! There are two fast paths. The first is the *thin lock*: an exclusive transaction that is alone in the
+//! queue stays outside of the rules. Any call that needs the rules first *inflates* the lock, which enters it
+//! there.
+//!
+//! The second is for writes. The queue is *active* from the first turn until half a second after the last
+//! one. A write that begins while the queue is not active is *unlisted*: it only raises a counter, and lowers
+//! that counter when it ends. When the queue becomes active, one entry with unknown keys stands for all
+//! unlisted writes.
 //!
 //! The queue holds 65,536 turns with 256 MiB of keys; further transactions run without one.
 //!
@@ -143,6 +154,8 @@ impl Shared {
                 return false;
             }
             self.is_active.store(true, SeqCst);
+            // If no unlisted write is in flight, `change` removes this entry again before any turn waits for
+            // it.
             let keys = Keys::new(KeySet::unknown());
             state.unlisted_entry = Some(state.rules.add_running_write(keys, UNLISTED_TIME_MAX));
         }
@@ -221,7 +234,8 @@ impl Queue {
         self.turn_with_id(claim, id)
     }
 
-    /// Queues a turn that keeps its id from an earlier queue. `None` in the same cases as [`Queue::turn`].
+    /// Queues a turn that keeps its id from an earlier queue. `None` in the same cases as [`Queue::turn`],
+    /// and if a turn with this id is still open.
     #[doc(hidden)]
     pub fn turn_with_id(&self, claim: &Claim, id: u64) -> Option<Ticket> {
         if claim.is_exclusive()
@@ -307,7 +321,8 @@ impl Queue {
         lock(&self.0.state).inflated().leases().next().is_some()
     }
 
-    /// Tells the exclusive transactions that they have lost their locks.
+    /// Tells the exclusive transactions that they have lost their locks. The next tick ends their turns,
+    /// except for those whose commit is in flight.
     #[doc(hidden)]
     pub fn revoke_leases(&self) {
         for lease in lock(&self.0.state).inflated().leases() {
@@ -452,7 +467,8 @@ impl Ticket {
         lock(&self.shared.state).rules.turned_away.contains(&number)
     }
 
-    /// Whether this turn lasts, and no other write has changed its keys since it began.
+    /// Whether this turn runs, and no other write has changed its keys since it began. False while the turn
+    /// waits, and once its commit has begun.
     pub fn is_intact(&self) -> bool {
         let mut state = lock(&self.shared.state);
         if state.thin.as_ref().is_some_and(|thin| thin.id == self.id() && thin.is_intact()) {
@@ -461,7 +477,7 @@ impl Ticket {
         state.inflated().is_intact(self.id())
     }
 
-    /// Whether this turn has ended.
+    /// Whether this turn has ended, or its commit has taken it over. A waiting turn is not over.
     pub fn is_over(&self) -> bool {
         !lock(&self.shared.state).inflated().is_open(self.id())
     }

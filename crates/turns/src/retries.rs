@@ -20,6 +20,12 @@
 //! | 6 and later | also the keys between those keys, because each run seems to use others | in even runs |
 //!
 //! Odd runs from the fifth on take no lock, because a stalled write would fail every lock on its keys.
+//!
+//! A turn lasts three times as long as the lost run, between a second and a minute. A transaction that has
+//! outlasted four turns gets no more, and a transaction fails after a hundred runs.
+//!
+//! An *exclusive* transaction does not follow the table. It claims a lock on whole namespaces before its
+//! first run. Its claim has a *lease*, through which the queue sees whether the transaction is still active.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -144,7 +150,7 @@ impl Claim {
         self.keys.covers(namespace, span)
     }
 
-    /// How long the turn lasts if no commit ends it.
+    /// How long the turn lasts if no commit ends it. For an exclusive claim, how long its holder may be idle.
     pub fn length(&self) -> Duration {
         self.length
     }
@@ -184,6 +190,7 @@ fn keys_of_namespaces<'n>(namespaces: impl IntoIterator<Item = &'n str>) -> Arc<
 
 /// Whether a run that took `run_time` has outlasted the turn of `claim`.
 fn is_overrun(claim: &Claim, run_time: Duration) -> bool {
+    // A server may have cut the turn to this length, so the shorter length is assumed everywhere.
     let granted_length = claim.length.min(Claim::SERVED_LENGTH_MAX);
     // The turn began a little before the run, so nine tenths of its length count as all of it.
     run_time >= granted_length * 9 / 10
@@ -243,6 +250,7 @@ impl Retries {
             ));
         }
         let run_time = self.time.take().unwrap_or_else(|| self.began.elapsed());
+        // From here on, `self.run` is the number of the next run, for which the claim is made.
         self.run += 1;
         let lost_claim = self.claim.take();
         if lost_claim.as_ref().is_some_and(|claim| is_overrun(claim, run_time)) {
@@ -270,7 +278,8 @@ impl Retries {
         self.claim.as_ref()
     }
 
-    /// Stops the clock of a run without a turn, because its commit may wait for the turns of others.
+    /// Stops the clock of a run without a turn, because its commit may wait for the turns of others. With a
+    /// turn the clock goes on, because the turn has to last through the commit.
     pub fn begin_commit(&mut self) {
         self.time = self.claim.is_none().then(|| self.began.elapsed());
     }

@@ -13,6 +13,15 @@
 //! 4. If no poll follows within 50 ms, that thread drops the guarded value. The transaction goes on without a
 //!    turn. Each loss doubles the time, so a transaction on a busy executor finishes too.
 //!
+//! Two fields of `State` tell the four phases of the transaction's future:
+//!
+//! | `task_waker` | `woken_at` | phase |
+//! | --- | --- | --- |
+//! | `None` | `None` | It is being polled, or has not begun or has finished. |
+//! | `None` | set | It was woken during the poll. `watch` repeats that wake afterwards. |
+//! | set | `None` | It waits for an event. |
+//! | set | set | It waits for a poll, and only now can it lose its turn. |
+//!
 //! Invariant: a future keeps its turn while it is being polled, and while it waits for an event.
 
 use std::future::poll_fn;
