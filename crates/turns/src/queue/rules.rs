@@ -24,6 +24,9 @@
 //! is exempt from rule 1, and *breaks* the turns that it passes: they are no longer intact. The module
 //! `exclusive` has further rules for the turns of exclusive transactions, which lock whole namespaces.
 //!
+//! A running write is *overdue* once its time limit has passed. It stays in the table without a deadline. The
+//! keys of a write are *unknown* if the queue cannot see them, and then overlap those of every entry.
+//!
 //! Invariants: a turn that has its keys waits for no other turn, so there is no deadlock. A turn is *intact*
 //! only if no write to its keys has been in flight since it began to run.
 
@@ -157,7 +160,13 @@ impl Rules {
     }
 
     /// Adds a write, which waits or is in flight at once. `turn_id` names the writer's own turn, for which
-    /// the write does not wait.
+    /// the write does not wait. That turn counts only if it is open and running.
+    ///
+    /// | the write | its own turn | fence lifted |
+    /// | --- | --- | --- |
+    /// | must wait for another turn | ends now | no |
+    /// | has no fence, and changes no key of its turn | stays open | no |
+    /// | otherwise is the *commit* of its turn | ends with the write | if the turn is intact |
     pub(super) fn add_write(&mut self, keys: Arc<Keys>, turn_id: Option<u64>, has_fence: bool) -> AddedWrite {
         let own_turn = turn_id.and_then(|id| self.running_turn(id));
         let is_fenced_and_unknown = has_fence && keys.set.is_unknown;
@@ -190,7 +199,8 @@ impl Rules {
         if !is_commit {
             return AddedWrite { number, lifts_fence: false };
         }
-        // Decide on the fence first, because `break_turns` may break the writer's own turn too.
+        // Decide on the fence first, because `break_turns` may break the writer's own turn too. It breaks
+        // other turns only if this write overtakes them.
         let lifts_fence = has_fence && self.turns[&own_turn].is_intact;
         self.hand_to_commit(own_turn, number, lifts_fence);
         self.break_turns(&keys);
@@ -279,7 +289,8 @@ impl Rules {
         }
     }
 
-    /// Lets an offered entry run.
+    /// Lets an offered entry run. The turn of an exclusive transaction gets the rules of `exclusive` only if
+    /// it starts intact. Otherwise it runs like any other turn, and ends after its length.
     fn start(&mut self, number: u64) {
         self.enter(number, State::Running);
         let Some(turn) = self.turns.get_mut(&number) else { return };
@@ -345,7 +356,8 @@ impl Rules {
                     entry.offer_time = OFFER_TIME_MAX.min(entry.offer_time * 2);
                     self.enter(number, State::Skipped);
                 }
-                // The turn was running or skipped.
+                // The turn was running or skipped. A gap ends here too, because it is stored as a skipped
+                // turn.
                 (Kind::Turn, _) => self.remove(number),
                 // The write may still take effect, so it stays. It has lost its deadline, which marks it as
                 // overdue, and shorter turns stop waiting for it.
@@ -385,6 +397,7 @@ impl Rules {
             // A write that has had to wait has no turn of its own any more.
             (Kind::Write, _) => (self.blocker_of_write(&keys, None, overtakes), State::Offered),
             (Kind::Turn, State::Waiting) => (self.blocker_of_waiting_turn(number, &keys), State::Draining),
+            // The turn is draining.
             (Kind::Turn, _) => (self.blocker_of_draining_turn(&keys, length), State::Offered),
         };
         if blocker.is_some() {

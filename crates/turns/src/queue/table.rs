@@ -4,9 +4,13 @@
 //! queue has granted them. The [`rules`](super::rules) decide when an entry changes its state. The table
 //! records these decisions, and tells the rules which entries to look at next:
 //!
-//! 1. An entry that begins to wait is *unblocked*. The rules take it with `pop_unblocked`.
+//! 1. An entry that begins to wait or to drain is *unblocked*. That does not mean that it may go on, only
+//!    that the rules must look at it. They take it with `pop_unblocked`.
 //! 2. If the entry cannot go on, the rules name one other entry as its *blocker*.
 //! 3. When the blocker changes, for example because it leaves the table, the entry is unblocked again.
+//!
+//! Three indexes find entries by their keys: `waiting`, and `turns` and `writes` for the entries that have
+//! their keys. A skipped entry is in none of them.
 //!
 //! Invariant: an entry has at most one blocker, and is not looked at for changes of unrelated entries. So no
 //! step visits all waiters.
@@ -18,7 +22,8 @@ use std::time::{Duration, Instant};
 
 use super::index::{Index, Keys};
 
-/// An entry normally passes the first four states in order. Writes leave out `Draining`.
+/// An entry normally passes the first four states in order. Writes leave out `Draining`, and a write that
+/// need not wait begins as `Running`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     /// The entry waits for its keys.
@@ -53,7 +58,8 @@ pub(super) struct Entry {
     state: State,
     /// The number of the entry that this entry waits for.
     blocker: Option<u64>,
-    /// When the time limit of the current state ends.
+    /// When the time limit of the current state ends. `None` without a limit, and after `pop_overdue` has
+    /// returned the entry.
     deadline: Option<Instant>,
 }
 
@@ -80,7 +86,7 @@ impl Entry {
 #[derive(Debug, Default)]
 pub(super) struct Table {
     entries: BTreeMap<u64, Entry>,
-    /// The number that was given out last.
+    /// The number that was given out last. The module `thin` changes it too, to reserve numbers.
     pub(super) last_number: u64,
     /// The turns and writes that wait for their keys.
     pub(super) waiting: Index,
