@@ -2,8 +2,9 @@
 //!
 //! A *turn* is a transaction's lease on keys. An exclusive transaction, the *holder*, locks whole namespaces
 //! for as long as it stays active. Such a turn has no deadline. Instead, the queue's timer calls
-//! `check_holders` on every tick. An *entry* of the queue is a turn or a write. It is *impatient* if its
-//! caller holds resources that others need, and so must not wait here for long.
+//! `check_holders` on every tick, which learns from the holder's `Lease` whether the holder has made a call.
+//! An *entry* of the queue is a turn or a write. It is *impatient* if its caller holds resources that others
+//! need, and so must not wait here for long.
 //!
 //! 1. No write overtakes an exclusive turn. The queue takes the turn away only once the holder has been idle
 //!    for the length of the turn. If no other entry wants the keys, it allows an idle time of an hour.
@@ -51,7 +52,8 @@ pub(super) struct Exclusive {
     is_slow: bool,
     /// Whether the turn has ever turned an entry away, so that it must leave a gap.
     has_turned_away: bool,
-    /// Whether the turn has turned an entry away since the last tick.
+    /// Whether the turn has turned an entry away since the last tick. Such an entry is no waiter in the
+    /// table, but wants the keys all the same.
     is_wanted: bool,
 }
 
@@ -82,7 +84,8 @@ impl Exclusive {
         }
     }
 
-    /// Updates and returns the idle time of the holder. One tick adds at most [`TICK_TIME_MAX`].
+    /// Updates and returns the idle time of the holder. One tick adds at most [`TICK_TIME_MAX`]. For example,
+    /// after a stall of 10 s the observer reports 10 s more, but the idle time grows by only 250 ms.
     fn measure_idle_time(&mut self, now: Instant) -> Duration {
         let tick_time = TICK_TIME_MAX.min(now - self.ticked_at);
         self.idle_time = self.observer.idle_time(now).min(self.idle_time + tick_time);
@@ -105,6 +108,7 @@ impl Exclusive {
         }
         if is_wanted {
             let due = warnings_due(now - self.began);
+            // A server and its store may both watch this lease. Only the queue that raises the count warns.
             let given = lease.warnings.fetch_max(due, Relaxed);
             if given < due {
                 return Verdict::KeepAndWarn;
