@@ -10,6 +10,10 @@
 //! 4. Count the entries of each keyspace in the target, and compare them with the source.
 //! 5. Report.
 //!
+//! A `Place` is an open keyspace: the main keyspace of a store, or one namespace. `Place::held` opens its
+//! view at the first call and then keeps it, whereas `Place::extent` always reports the present state. A
+//! *prehashed* entry is stored under the hash of its key, without the key itself.
+//!
 //! Invariants: the source is only read, unless `--at` copies an older commit back into its own store. A
 //! refused copy writes nothing, and does not fence off the writer of a bucket.
 
@@ -114,7 +118,8 @@ fn not_copied_note(as_of: AsOf, with_namespaces: bool) -> &'static str {
     }
 }
 
-/// Copies the view of `from` into `target`. `force` allows a target that has entries.
+/// Copies the keys of `from.range` in the view of `from` into `target`. `with_namespaces` copies the
+/// namespaces of the store too. `force` allows a target that has entries.
 pub(crate) fn copy_store(
     from: &Place,
     target: &Session<'_>,
@@ -143,11 +148,13 @@ fn copy_and_count(
     force: bool,
 ) -> Result<Copied> {
     key_types::copy_key_types(from, into, names)?;
+    // The loader gathers the entries into commits. A copy prints no line when they have become durable.
     let acknowledgements = None;
     let mut loader = Loader::new(into, BATCH_ROWS, acknowledgements);
     let progress = Progress::new("copying", None);
     let target_time = wait(into.view(At::NOW))?.time();
     let added = copy_keyspaces(from, names, leased, target_time, &mut loader, &progress);
+    // `finish` syncs the entries so far even if `added` is a failure, and then returns that failure.
     let finished = loader.finish(added);
     progress.clear();
     let (loaded, keyspaces) = finished.map_err(|failure| failure.after(INCOMPLETE.to_owned()))?;
@@ -200,6 +207,7 @@ fn check_unopened_target(
                 checked => checked,
             }
         }
+        // Connecting to a cluster fences nobody off, so `check_target` can wait until the target is open.
         Address::Cluster(_) => Ok(()),
     }
 }
@@ -245,7 +253,8 @@ fn copy_keyspaces<'n>(
         let source = keyspace_of(from, name)?;
         loader.enter(name.cloned())?;
         let mut keyed = 0;
-        // The closure returns whether to copy a row, and counts the rows that have no lease.
+        // The closure returns whether to copy a row. It counts an expired row although it leaves the row out,
+        // because `check_count` excuses the expired rows itself, by a later clock.
         let prehashed = copy_entries(&source, loader, progress, &mut |row| {
             if name.is_none() && leased.contains(&row.key) {
                 return false;
@@ -274,7 +283,8 @@ fn existing_namespace(place: &Place, name: &str) -> Result<Place> {
 
 /// At most `limit` keys of `from` that have a lease of etcd in `view`. Only the main keyspace has leases.
 ///
-/// A copy of such a key would have no lease, so a lock would stay locked.
+/// A copy of such a key would have no lease, so a lock would stay locked. If the token or the server does not
+/// let this command read the leases, this warns and returns no keys.
 pub(crate) fn leased_keys_of(from: &Place, view: &dyn View, limit: usize) -> Result<HashSet<Bytes>> {
     if !from.name().is_empty() {
         return Ok(HashSet::new());
@@ -328,7 +338,8 @@ fn check_target(from: &Place, into: &Place, with_namespaces: bool, force: bool) 
 /// Returns the number of entries in `into` after a copy of the `copied` entries of `from`.
 ///
 /// Fails if entries are missing that have not expired. Without `force` the target was empty, so surplus
-/// entries fail the check too.
+/// entries fail the check too. For example, if `copied` is 10 and 2 of these entries have expired, the target
+/// must have 8 to 10 entries, or with `force` at least 8.
 fn check_count(from: &Place, into: &Place, copied: u64, force: bool, loaded: &Loaded) -> Result<u64> {
     let found = into.extent()?.entries;
     // Counting the expired entries takes a scan, so it happens only if entries seem to be missing.
