@@ -2,9 +2,13 @@
 //!
 //! 1. [`run`] checks the options, and chooses the output. A URL names another store, which gets a copy. Any
 //!    other path gets the format of `--format`, or the format that its extension suggests.
-//! 2. `export` opens one view of the store, and passes it to `write_store` or `write_files`.
+//! 2. `export` opens one view of the store, and passes it to `write_store` or `write_files`. Both return
+//!    their counts and warnings as an `Unpacked`, whatever the format.
 //! 3. `export` prints a summary, and warns of everything that the output lacks, such as deadlines, leases,
 //!    the key types of tables, and other namespaces.
+//!
+//! The path `-` means standard output. With `--table`, the export covers only the rows of one typed table,
+//! and a file gets their keys in typed form. Without it, such rows are ordinary entries with encoded keys.
 //!
 //! If `--skip-damaged` has left out entries, the command fails at the end, although the output is usable.
 
@@ -33,7 +37,8 @@ use crate::verbs::keys::tables::{Table, TableRows};
 /// Writes all entries.
 pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
     if arguments.skip_damaged && matches!(global.address()?, Address::Bucket(_)) {
-        // A scan of a bucket cannot continue after a damaged block. So this call refuses the option.
+        // A scan of a bucket cannot continue after a damaged block. For a bucket this call always fails, and
+        // it is here only for its message.
         Session::of(global)?.check_directory("--skip-damaged")?;
     }
     if arguments.all_namespaces && global.namespace().is_some() {
@@ -42,6 +47,7 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
     if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::resolve(&arguments.path)? {
         // `--namespace` selects only the source.
         let target = Session { namespace: None, ..Session::new(global, address) };
+        // A copy needs no `Table`, because `export` has limited `place` to the keys of that table.
         return export(global, arguments, |place, _| write_store(place, &target, arguments));
     }
     check_compression(arguments)?;
@@ -90,6 +96,7 @@ fn dialect_of(arguments: &ExportArgs, format: Format) -> Dialect {
         if arguments.formulas_as_text { Formulas::of(format, arguments.escaped) } else { None };
     Dialect {
         escaped: arguments.escaped,
+        // `None` leaves the default, with which csv gets a header.
         header: arguments.no_header.then_some(false),
         drop_keys: arguments.drop_keys,
         marked_formulas,
@@ -127,6 +134,7 @@ fn lost_types(place: &Place, all_namespaces: bool) -> Option<String> {
     }
 }
 
+/// The names of the tables that have rows in the export, unless the export includes their key types too.
 fn tables_without_types(place: &Place, all_namespaces: bool) -> Result<Vec<String>> {
     let mut keyspace_names = vec![place.name().to_owned()];
     if all_namespaces {
@@ -146,7 +154,8 @@ fn tables_without_types(place: &Place, all_namespaces: bool) -> Result<Vec<Strin
     Ok(table_names)
 }
 
-/// Runs `write` on one view, which is limited to the selected keys. Then reports the result.
+/// Runs `write` on one view, which is limited to the selected keys. `write` also gets the table of `--table`,
+/// if there is one. Then reports the result.
 fn export(
     global: &Global,
     arguments: &ExportArgs,
