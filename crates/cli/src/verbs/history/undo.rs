@@ -7,9 +7,15 @@
 //! 2. It finds the deleted keys of each namespace, and passes them to a `Restorer`, which writes their
 //!    entries again as new commits.
 //!
-//! If a namespace has survived since the commit, the batch log (the retained commits) lists its deleted keys.
-//! The log lists no keys of a namespace that was dropped, by the commit or later. There the undo compares
-//! `before` with `after`, the view just after the commit.
+//! The way to find the keys depends on the fate of the namespace:
+//!
+//! | the namespace | its deleted keys | restored by |
+//! | --- | --- | --- |
+//! | has *survived* since before the commit | the batch log lists them | `restore_surviving` |
+//! | was *dropped*, by the commit or later | `before` has them, and `after` does not | `restore_dropped` |
+//!
+//! The *batch log* holds the retained commits, but lists no keys of a dropped namespace. `after` is the view
+//! just after the commit. In the log, a delete is a change without a value.
 //!
 //! Invariant: a key that any later commit has written stays as it is. So an undo can safely be repeated.
 
@@ -103,6 +109,7 @@ pub(crate) fn run(global: &Global, arguments: &UndoArgs) -> Result<()> {
             Err(Failure::Store(error.context(format!("cannot undo commit {commit}"))))
         }
         Err(failure) => Err(failure),
+        // The undo has neither restored a key nor left one out, and has brought back no namespace.
         Ok(()) if counts == Counts::default() => Err(Failure::Absent(format!(
             "commit {commit} has deleted no key here; if it concerns a namespace that is gone, add \
              --namespace NAME"
@@ -193,6 +200,8 @@ impl Undo<'_> {
         let mut names = BTreeSet::from([namespace.unwrap_or_default().to_owned()]);
         let is_whole_store = namespace.is_none() && self.prefix.is_none();
         if is_whole_store {
+            // These are the namespaces that exist now. The second argument is true here; false would list
+            // none.
             names.extend(names_of(self.root, is_whole_store)?);
             // Only a store in a local directory can list the namespaces that a commit has dropped.
             if let Some(store) = &self.root.store {
@@ -202,13 +211,14 @@ impl Undo<'_> {
         Ok(names)
     }
 
-    /// The view of the namespace before the commit. `None` if that commit or a later one has dropped it.
+    /// The view of the namespace before the commit. `None` if the namespace does not exist now, or if the
+    /// present namespace of that name did not exist then.
     fn view_before_if_survived(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
         let create = false;
         let Some(namespace) = wait(self.root.namespace(name, create))? else { return Ok(None) };
         match wait(namespace.view(At::Commit(self.commit - 1))) {
             Ok(view) => Ok(Some(view)),
-            // A new namespace has taken the name since.
+            // The present namespace of this name was created by the commit or later.
             Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -289,7 +299,8 @@ impl Undo<'_> {
         let place = self.open_namespace(name, IfMissing::Create)?;
         let mut restorer = None;
         if after.is_none() {
-            // Nothing was left after the commit, so the entries that are stored by hash only went too.
+            // Nothing was left after the commit, so the entries that are stored by hash only went too. The
+            // count lets `run` report success even if the dropped namespace was empty.
             counts.namespaces += 1;
             self.get_or_create_restorer(&mut restorer, &place, &*before)?.restore_prehashed(counts)?;
         }
