@@ -13,6 +13,10 @@
 //! Tsv has two readings. With *raw tabs*, the first tab of a line ends the key, and the rest is the value.
 //! With a header or with chosen columns, tsv is a *table* of any width, and is read like csv.
 //!
+//! `Dialect::header` has three states. `Some` says that there is a header, or that there is none. `None` lets
+//! the reader of csv or of a table accept a header if it finds one. A *guessed* header is a `Some(true)` that
+//! step 1 has put in place of the user's `None`; only tsv with raw tabs gets one.
+//!
 //! Invariant: a file is first read to its end, so a refused row leaves the store unchanged. If a later row of
 //! a pipe is refused, the rows before it are in the store, and the message says so.
 
@@ -131,6 +135,16 @@ impl RowOptions {
 
     /// Gives the first `plan` a dry run. Returns that plan, or another plan that fits the input better.
     /// `reopen` returns the input from its first byte.
+    ///
+    /// The other plans are tried in this order. If none fits, the failure is that of the first dry run, or
+    /// that of the binary plan if it was tried.
+    ///
+    /// | the dry run has found | the other plan |
+    /// | --- | --- |
+    /// | a malformed row in a tsv table | gives quotes another meaning |
+    /// | a malformed row or a quoted field, with raw tabs | removes the quotes of a spreadsheet |
+    /// | a malformed row after a guessed header | has raw tabs and no header |
+    /// | bytes that are not UTF-8, and control bytes | takes all bytes unchanged |
     fn check_or_replace<R: BufRead>(&self, plan: Plan, name: &Path, reopen: &dyn Fn() -> R) -> Result<Plan> {
         let dry_run = plan.dry_run(reopen());
         if let Some(requoted_plan) = plan.with_other_quoting(&dry_run, reopen) {
@@ -197,6 +211,7 @@ impl Plan {
     }
 
     /// Looks for a plan whose meaning of quotes fits the input better. `dry_run` is the result of this plan.
+    /// `None` means that there is no better plan, whether or not this one fits.
     fn with_other_quoting<R: BufRead>(
         &self,
         dry_run: &Result<Survey, RowError>,
@@ -207,7 +222,8 @@ impl Plan {
         }
         match dry_run {
             Err(RowError::Malformed { .. }) if !self.has_raw_tabs() => self.table_with_other_quoting(reopen),
-            // A line without a tab may continue a quoted field, so any number of rows will do.
+            // The remaining arms concern raw tabs. A line without a tab is malformed there, but it may
+            // continue a quoted field, so any number of rows will do.
             Err(RowError::Malformed { .. }) => self.with_spreadsheet_quotes(0, reopen),
             // Every line is a valid row, so quotes must not join lines: the number of rows must not fall.
             Ok(survey) if self.has_raw_tabs() && survey.has_spreadsheet_quotes => {

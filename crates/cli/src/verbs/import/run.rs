@@ -7,11 +7,17 @@
 //! 3. The store is opened. `load` feeds the entries to a `Loader`, which commits and syncs them.
 //! 4. The store is closed, and `conclude` prints the report.
 //!
-//! If the input is the URL of another store, `from_store` copies its entries instead.
+//! If the input is the URL of another store, `from_store` copies its entries instead. Unlike `pentad copy`,
+//! it reads only the main keyspace, accepts a target that has entries, and does not count the target
+//! afterwards.
 //!
-//! Invariants: a file is read to its end, and all its rows or checksums are verified, before the store is
-//! opened. A pipe is read only after the store is open, and so locked. However the import ends, everything
-//! that was completely read before is imported, and the message says how far that is.
+//! With `--table`, the rows go into a typed table. Only the open store knows the key type of that table, so
+//! `load` reads a file once more to check its keys, before it writes the first entry.
+//!
+//! Invariants: a file of rows or a container is read to its end, and all its rows or checksums are verified,
+//! before the store is opened. A tree is not checked in advance. A pipe is read only after the store is open,
+//! and so locked. However step 3 ends, everything that it has completely read is imported, and the message
+//! says how far that is.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -75,7 +81,8 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
     conclude(global, &loaded, skipped, begun.elapsed(), &destination, &examples)
 }
 
-/// Reads a file of rows or a container to its end, and verifies it. Returns the plan for a file of rows.
+/// Reads a file of rows or a container to its end, and verifies it. Returns the plan for a file of rows. For
+/// a gzip file, it also replaces the length in `source` with the unpacked length.
 fn check_source(global: &Global, source: &mut Source) -> Result<Option<Plan>> {
     match source {
         Source::Rows { name, origin: Origin::File(file), length, gzip, options } => {
@@ -114,6 +121,7 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
         // This opens the view of the source that the whole copy reads.
         from.held()?;
         warn_of_namespaces(from);
+        // Without `--alignment`, the target gets the default alignment of values.
         let source_alignment = None;
         let target = arguments.alignment.apply(target_session(global)?, source_alignment)?;
         target.open(Access::Create, |into| {
@@ -156,6 +164,7 @@ fn copy_main_keyspace(
     into: &Place,
     examples: &mut Examples,
 ) -> Result<Loaded> {
+    // The empty list selects no namespaces beside the main keyspace.
     copy_key_types(from, into, &[])?;
     let acknowledgements = global.json.then(Output::new);
     let mut loader = Loader::new(into, arguments.batch, acknowledgements);
@@ -255,7 +264,8 @@ fn load(
         table.record(place)?;
         examples.table.clone_from(&arguments.table.name);
     } else {
-        // The input may bring rows for a table that is empty now, with another key type than its record has.
+        // The store records the key type of each table. The input may bring encoded rows of another key type
+        // for a table that is empty now, so the records of empty tables are deleted.
         forget_empty_tables(place)?;
     }
     let mut loader = Loader::new(place, arguments.batch, acknowledgements);
@@ -282,7 +292,7 @@ fn check_table_rows(checked: &CheckedSource, table: &TableRows) -> Result<()> {
     Ok(())
 }
 
-/// Passes all entries of the source to the `loader`.
+/// Passes all entries of the source to the `loader`. `examples` collects some of their keys for the report.
 fn feed(
     arguments: &ImportArgs,
     checked: CheckedSource,
