@@ -4,7 +4,9 @@
 //! 2. After the commit, `Undo::of` finds out whether the store still has the deleted entries. Once the store
 //!    is closed, `Undo::report` prints the `pentad undo` command that brings them back.
 //!
-//! An undo needs the commit itself, and the state just before it. A store usually keeps both for a day.
+//! An undo needs the commit itself, and the state just before it. A store usually keeps both for a day. The
+//! `Outlook` says whether this store does. A local directory is asked through its engine, and a server
+//! through its status. A bucket never has an undo.
 //!
 //! Invariants: no store is open while a question waits. A failure to find the undo never fails the delete,
 //! because a script would then repeat the delete.
@@ -66,7 +68,7 @@ fn question_for(place: &Place, table: Option<&str>, namespace: Option<&str>) -> 
 }
 
 /// Whether there are keys with `prefix`, and `range` holds them all. That is so if it holds the first and the
-/// last of them.
+/// last of them. Callers use this to decide `takes_all` for `confirm`.
 pub(super) fn holds_all(place: &Place, range: &KeyRange, prefix: &[u8]) -> Result<bool> {
     let all_keys = KeyRange::prefix(prefix);
     for reverse in [false, true] {
@@ -99,7 +101,8 @@ enum Outlook {
     Kept,
     /// The store may drop the entries before the day has passed, for this reason.
     Brief(String),
-    /// The next compaction may drop the entries.
+    /// The entries are still on disk, but the next compaction may drop them. Only a local directory reports
+    /// this.
     Unprotected,
     /// The store has dropped them already.
     Gone,
@@ -215,6 +218,8 @@ fn outlook_of_directory(store: &Store, commit: Sequence) -> Outlook {
         // `undo_limit` describes a setting of the store that ends the undo early.
         return store.undo_limit().map_or(Outlook::Kept, Outlook::Brief);
     }
+    // `oldest_on_disk` is the oldest commit whose state can be read. It is `None` only in a store without
+    // commits. The undo needs the state of `commit - 1`.
     let has_state_before_commit = store.stats().oldest_on_disk < Some(commit);
     if has_state_before_commit { Outlook::Unprotected } else { Outlook::Gone }
 }
@@ -229,6 +234,8 @@ fn outlook_of_server(place: &Place, commit: u64) -> Result<Outlook> {
         }
         status => status?,
     };
+    // `oldest_view` is the oldest readable state, and `None` if the server does not report it.
+    // `oldest_commit` is the oldest commit whose changes can be listed, and `None` if there is none.
     let lacks_state_before_commit = status.oldest_view.is_some_and(|oldest| oldest >= commit);
     let lacks_commit = status.oldest_commit.is_none_or(|oldest| oldest > commit);
     if lacks_state_before_commit || lacks_commit {
