@@ -3,6 +3,9 @@
 //! A *single* backup holds one state of the store. With `--follow`, the verb runs a *continuous* backup
 //! instead, which keeps copying new commits, and can restore every state between its first and last commit.
 //!
+//! In a `BackupInfo`, `sequence` is the last commit of the backup. A continuous backup restores the commits
+//! from `first_sequence` to `sequence`.
+//!
 //! This file also has the parts that `backups`, `restore` and `serve --backup` share: the options that reach
 //! the backups, the classification of their errors, and the description of a backup as text and as JSON.
 
@@ -67,6 +70,7 @@ fn take_single(
         interrupt::watch()?;
     }
     let progress = Progress::new("backing up", Some(0));
+    // The *subject* is the store to back up. The callback stops the backup after a signal.
     let back_up = |subject: BackupSubject| {
         let result = subject.take(to.as_os_str(), options, &mut |done, total| {
             progress.set(done, total);
@@ -99,6 +103,7 @@ fn take_single(
 /// of their own. Only a store in a bucket is encrypted itself, so only there do two keys make sense.
 fn access_options(global: &Global, arguments: &BackupArgs, bucket: Option<&str>) -> Result<BackupOptions> {
     let store_key = global.encryption_key()?;
+    // `target` holds the options that open the backups. It begins with the key of `--encryption-key-file`.
     let mut target = options_for(global, &arguments.to, bucket)?;
     if let Some(backup_key_file) = &arguments.to_encryption_key_file {
         if store_key.is_some() && bucket.is_none() {
@@ -122,7 +127,8 @@ pub(crate) fn options_for(global: &Global, backups: &Path, bucket: Option<&str>)
         Some(store_url) => bucket::open_options(store_url, None, Access::Read)?,
         None => Options::new(),
     };
-    // The options of a bucket come from the environment, and not from its URL, so one set serves both URLs.
+    // These options replace those above. The options of a bucket come from the environment, and not from its
+    // URL, so one set serves both the store and the backups.
     if let Address::Bucket(backups_url) = Address::resolve(backups)? {
         options = bucket::open_options(&backups_url, None, Access::Read)?;
     }
@@ -235,6 +241,7 @@ fn report_object(report: &BackupReport) -> Value {
         ("copied_bytes", report.copied_bytes),
         ("linked", report.linked),
         ("reused", report.reused),
+        // This is the number of old backups that were deleted.
         ("given_up", report.removed as u64),
     ] {
         object.insert(name.to_owned(), value.into());

@@ -82,7 +82,8 @@ fn lay_out_for_terminal(lines: &[String], place: &Place, spaces: &[Space], colum
 }
 
 /// Puts the short lines at the beginning into two columns, so that the whole report fits a usual screen. The
-/// first half of them goes to the left, and the second half to the right.
+/// first half of them goes to the left, and the second half to the right. Five short lines `a` to `e` become
+/// the three lines `a c`, `b d` and `e`.
 fn in_two_columns(lines: &[String], columns: usize) -> Vec<String> {
     let short_lines = lines.iter().take_while(|line| line.len() + GAP_COLUMNS <= HALF_COLUMNS).count();
     let pairs = if columns >= 2 * HALF_COLUMNS { short_lines / 2 } else { 0 };
@@ -182,6 +183,17 @@ fn lines(stats: &Stats) -> Vec<String> {
     lines
 }
 
+/// The rows of a local directory. Some labels are too short to explain themselves:
+///
+/// | label | meaning |
+/// | --- | --- |
+/// | oldest kept | the oldest commit whose changes can be listed |
+/// | readable from | the oldest commit whose state can be read |
+/// | incl. reserve | the part of "on disk" that is kept so that a full disk can be emptied |
+/// | live | the bytes that a reader can reach, at older commits too |
+/// | incl. history | the part of "live" that belongs to replaced, deleted or expired entries |
+/// | dead | the bytes that no reader can reach, and that compaction can free |
+/// | linked | the files that the store shares with a record log, such as the Raft log |
 fn rows(stats: &Stats) -> Vec<(&'static str, String)> {
     let mut rows = vec![
         ("keys", human::count(stats.keys)),
