@@ -11,6 +11,10 @@
 //!
 //! The private key of each is in a second file, such as `CA_KEY` or `SERVER_KEY`.
 //!
+//! To change its CAs, a cluster gets new ones in another directory. `certs node` and `certs client` then
+//! replace the certificates in their output directory, but only add to its files of trusted CAs. So such a
+//! file can hold several CAs, until the operator removes the old one.
+//!
 //! Invariants: an existing CA is never replaced, because every node and client would need the new one. A node
 //! never loses a CA that it trusts. A file gets its name when it is complete, and from its first byte on only
 //! its owner can read a key.
@@ -113,7 +117,8 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     issue(&nodes_ca, node_params, &hosts[0], valid, &out.join(NODE), &out.join(NODE_KEY))?;
 
-    // The signing has assumed the names of the CAs, so a CA from another tool fails only here.
+    // `load_issuer` has assumed the common names of the CAs. A CA from another tool has another name, so the
+    // new certificates do not lead back to it. That shows only here, after the files are written.
     for (ca, certificate) in NODE_CHAINS {
         check_chain(&ca_dir.join(ca), &out.join(certificate), &hosts[0]).map_err(|why| {
             Failure::Refused(format!(

@@ -1,10 +1,19 @@
 //! `serve`: runs a server until a signal ends it.
 //!
-//! The server serves one of three kinds of `Data`: a plain store, a node of a Raft cluster, or a bucket. It
-//! goes through these steps:
+//! The server serves one of three kinds of `Data`. `--store` and `--standalone` select the kind:
+//!
+//! | `--store` names | the server serves |
+//! | --- | --- |
+//! | the URL of a bucket | that bucket, as its writer, or with `--read-only` as a reader |
+//! | the directory of a store | that *plain store*, without replication |
+//! | an empty or missing directory, with `--standalone` | a new plain store |
+//! | any other directory, without `--standalone` | a node of a Raft cluster |
+//!
+//! The server goes through these steps:
 //!
 //! 1. It checks the arguments, and decides on the kind of data.
-//! 2. It opens the data and listens. Then it opens the ports of other protocols, and starts the backup.
+//! 2. It opens the data and listens. Then it opens the ports of other protocols, and starts the continuous
+//!    backup of `--backup`.
 //! 3. It prints its address, reports to systemd that it is ready, and waits for a signal or a failure.
 //! 4. It shuts down, within `SHUTDOWN_MAX`.
 //!
@@ -110,9 +119,9 @@ async fn serve_until_stopped(
     tracing::info!("the node is shutting down");
     notify_manager("STOPPING=1");
     limit_shutdown();
-    // Stopping a backup runs its last round. A node gives the backup its files only while it runs, so that
-    // round comes before the shutdown. A plain store stays open, so its last round comes after the last
-    // write.
+    // A continuous backup copies the new commits in *rounds*, and stopping it runs a last round. A node gives
+    // the backup its files only while it runs, so that round comes before the shutdown. A plain store stays
+    // open after the shutdown, so its last round comes then, and includes the last write.
     if plain_store.is_none()
         && let Some(backup) = backup.take()
     {
@@ -295,6 +304,7 @@ fn notify_manager(state: &str) {
 /// Prints the address on which the server listens. The JSON form also has the id of the node, if it has one.
 fn print_address(global: &Global, server: &Server) -> Result<()> {
     let address = server.address().map(|address| address.to_string()).unwrap_or_default();
+    // The id 0 means that the server has no node id.
     let id = server.owner().status().node.map(|node| node.node_id).filter(|id| *id != 0);
     let mut output = Output::new();
     if global.json {
