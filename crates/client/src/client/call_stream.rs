@@ -7,6 +7,13 @@
 //!    `InFlight`, and packs them into one message.
 //! 3. The task `read_replies` finds the call of each reply by its number, and passes the reply to the caller.
 //!
+//! A call can also end without a reply. Its caller may *abandon* it, and then learns whether it was sent.
+//! `Outgoing` refuses it as *late* if it has spent three quarters of its time in the queue. And the end of
+//! the stream fails all calls in flight.
+//!
+//! A call in flight takes one of the `IN_FLIGHT_MAX` *slots* of the stream. It also keeps the *permit* that
+//! it came with: its share of the client's limit on the bytes in flight.
+//!
 //! A *turn* is a short lease that a transaction holds on some keys. A node holds back other writes to those
 //! keys until the turn ends. If such writes filled all slots of the stream, the holder of the turn could not
 //! send its commit. So they may fill only half of the slots, and further ones are *parked* in the client.
@@ -14,7 +21,8 @@
 //! Invariants:
 //! - When the transport has capacity, all queued calls go out in one message of up to 1 MiB, without waiting
 //!   for more.
-//! - Every accepted call gets one reply, or the error that the stream was lost.
+//! - Every accepted call gets one reply, or a `Lost` that says why not. If the transport drops `Outgoing`,
+//!   the calls that still wait there see their channels close instead.
 //! - The permits that calls bring with them bound the bytes in flight.
 //! - At most [`IN_FLIGHT_MAX`] calls are in flight. The others wait here, where they can fail with a known
 //!   outcome.
@@ -107,7 +115,9 @@ struct Queued {
 
 impl Queued {
     /// Claims the call for the stream. Returns false if the call is late, or if its caller has given up.
-    /// The release of a view is always sent, although nobody waits for its reply.
+    ///
+    /// A *release* tells the node to drop a snapshot that it keeps for this client. Nobody waits for its
+    /// reply, and it is due at once, so it would fail both tests. It is always sent.
     fn claim_for_sending(&self, now: Instant) -> bool {
         if is_release(&self.call.kind) {
             return true;
@@ -175,8 +185,9 @@ impl CallStream {
         drop(answer);
         let was_sent = is_taken.swap(true, Ordering::AcqRel);
         if was_sent {
-            // The receiver is gone, so this removes the call. That frees its slot, and also its permit, which
-            // the next attempt needs.
+            // The caller does not know the number of its call. But its receiver is gone, so removing all
+            // calls without a receiver removes this one. That frees its slot, and also its permit, which the
+            // next attempt needs.
             let mut state = self.in_flight.state();
             state.calls.retain(|_, sent| !sent.answer.is_closed());
             state.wake_sender();
@@ -257,7 +268,8 @@ struct Outgoing {
     in_flight: Arc<InFlight>,
     /// The number of the last call.
     last_number: u64,
-    /// A message with the id of the cluster and no calls, which the first calls fill. `None` once it is sent.
+    /// Only the first message of a stream names the cluster. This is that message, still without its calls.
+    /// `None` once it is sent.
     first_message: Option<Calls>,
 }
 

@@ -1,9 +1,10 @@
 //! `Cluster`: members, leadership and the state of the nodes, for operators. `Client::cluster` returns it.
 //!
-//! Its methods are of three sorts:
+//! Its methods are of four sorts:
 //!
 //! - A method that takes the address of a node to ask, such as `status_of`, asks only that node, once.
 //! - `status` and `former_ids` ask all known nodes at the same time.
+//! - `members` and `health` ask one node after another until one answers, the leader first.
 //! - A change of the members or of the leader goes through `request_change`, which looks for the leader.
 //!
 //! The status and the health each come in three forms, because a released message type never gains fields.
@@ -265,8 +266,9 @@ impl<'c> Cluster<'c> {
     /// Sends a change to the probable leader. `send_request` makes the gRPC call on the node that it is
     /// given.
     ///
-    /// The request is repeated only if the node has certainly not begun the change. The repetitions end at
-    /// the client's deadline, or after `LEADER_SEARCH_MAX` if the failure names no leader.
+    /// The request is repeated only if the node has certainly not begun the change: either the request never
+    /// left the client, or the node has refused it with `NotLeader` or `Stopped`. The repetitions end at the
+    /// client's deadline, or after `LEADER_SEARCH_MAX` if the failure names no leader.
     async fn request_change<T, F>(
         self,
         send_request: impl Fn(ClusterClient<Route>) -> F,
@@ -281,6 +283,8 @@ impl<'c> Cluster<'c> {
             let link = self.client.inner.known_nodes.leader_or_next();
             // The request does not name its cluster, so the client checks the node's cluster first.
             let cluster_check = timeout_at(until, self.client.inner.check_member(&link)).await;
+            // The two timeouts below differ. During the request the change may have begun, so its outcome is
+            // unknown. During the check nothing was requested yet.
             let FailedAttempt { failure, is_unsent_and_retryable } = match cluster_check {
                 Ok(Ok(())) => match timeout_at(until, send_request(link.cluster())).await {
                     Ok(Ok(response)) => return Ok(response.into_inner()),
@@ -304,7 +308,8 @@ impl<'c> Cluster<'c> {
                 return Err(with_advice(Failure { message, ..failure }));
             }
 
-            // If the failure names a new leader, the next attempt goes there without a pause.
+            // If the failure names a new leader, the next attempt goes there without a pause. If it names no
+            // leader at all, `learn_leader` makes the client forget the one that it knew.
             let is_new_leader = self.client.inner.known_nodes.learn_leader(failure.leader.as_ref());
             if !is_new_leader {
                 link.back_off();

@@ -10,6 +10,10 @@
 //! 4. A task reads the answers that come later. If one names another cluster, the client refuses all later
 //!    calls.
 //!
+//! A node may belong to no cluster yet, and then reports an empty cluster id. If all nodes that answer are
+//! like that, the client waits for every request to end, and connects all the same. It needs that to
+//! bootstrap a cluster.
+//!
 //! After a failed attempt of a call, `Inner::search_leader` asks all known nodes for the leader again. The
 //! requests for the status and the members of one node are here too.
 
@@ -70,12 +74,13 @@ pub(super) async fn connect(
     let reference = choose_reference_node(&mut requests).await?;
 
     let status = &reference.status;
+    // A node that knows no leader reports an empty address, from which `learn_leader` learns no leader.
     let leader = LeaderHint { id: status.leader_id.unwrap_or(0), address: status.leader_address.clone() };
     client.inner.serves_bucket.get_or_init(|| status.serves_bucket);
     client.inner.known_nodes.learn_leader(Some(&leader));
     client.inner.known_nodes.learn_cluster(&cluster_of(status));
-    // Knowing all members saves forwarding. A failure is ignored, because a node without a cluster cannot
-    // list any.
+    // With all members known, a call can go straight to the leader, and no node has to forward it. A failure
+    // is ignored, because a node without a cluster cannot list any members.
     if let Ok(members) = members(&reference.link).await {
         client.inner.known_nodes.learn_members(&members);
     }
@@ -237,7 +242,7 @@ pub(super) fn is_silence(failure: &Failure) -> bool {
     matches!(failure.kind(), FailureKind::TimedOut | FailureKind::Unavailable)
 }
 
-/// Requests the members from a node.
+/// Requests the members from a node. Unlike `status`, this does not mark a node as silent.
 pub(super) async fn members(link: &Link) -> Result<MembersResponse, Failure> {
     match timeout(REQUEST_TIMEOUT, link.cluster().members(MembersRequest {})).await {
         Ok(answered) => Ok(answered?.into_inner()),
@@ -287,6 +292,7 @@ impl Inner {
                 if members.leader_id.is_none() {
                     continue;
                 }
+                // This stores the leader too. It stores nothing if the answer comes from another cluster.
                 let is_our_cluster = inner.known_nodes.learn_members(&members);
                 if is_our_cluster {
                     break;

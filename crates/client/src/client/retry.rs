@@ -7,12 +7,21 @@
 //! 2. `Attempts::judge` decides whether the result is final. If so, the call ends, with two exceptions. An
 //!    eventual get that may have missed a write of this client is repeated as a linearizable get. And some
 //!    reads of a commit that the node lacks ask the other nodes for it.
-//! 3. Otherwise the call pauses, unless the failure names a new leader. It gives up if too little time is
-//!    left.
+//! 3. Otherwise the call pauses, unless the failure names a new leader. A write that an exclusive transaction
+//!    has *turned away* waits in `lock_waiters` instead, where one write tries on behalf of all that wait for
+//!    the same namespaces. The call gives up if too little time is left.
 //!
 //! A *hold* is an id under which a node keeps a snapshot for this client. A *turn* is the right of a
 //! transaction to write some keys; the leader holds back other writes of these keys meanwhile. In this file
 //! `self.deadline` is the time that a call may take, and `until` is the instant at which that time ends.
+//!
+//! A failed attempt is repeated only before the instant `last_start`, which depends on the failure:
+//!
+//! | the call | `last_start` is before `until` by |
+//! | --- | --- |
+//! | a write that was turned away | an eighth of the deadline |
+//! | a write that met an overload | a quarter of the deadline |
+//! | any other call | a sixteenth of the deadline, at most `REPLY_MARGIN_MAX` |
 //!
 //! Invariant: a read may be repeated freely. A write is repeated only under its number, which makes nodes
 //! apply it once. `attempts.rs` derives the outcome from the attempts.
@@ -73,6 +82,7 @@ impl Client {
     async fn execute(&self, mut kind: call::Kind, holds: &[&Hold]) -> Result<reply::Kind, Failure> {
         self.inner.check_one_cluster()?;
         let until = Instant::now() + self.deadline;
+        // A watch that the user has started earlier must be active first, or it could miss this write.
         self.wait_for_watches(until).await?;
         let is_write = matches!(kind, call::Kind::Write(_) | call::Kind::PruneBatches(_));
         let open_number = self.number_write(&mut kind);
@@ -102,6 +112,8 @@ impl Client {
                     Ok(reply) => return Ok(reply),
                     Err(failure) => failure,
                 };
+                // `Pruned` says only that this node lacks the commit. Another node may have it, if the read
+                // went to an arbitrary replica, or if an earlier reply has shown the commit to the client.
                 let lacks_commit = failure.kind() == FailureKind::Pruned;
                 if lacks_commit && (is_eventual || continues_earlier_read(&kind)) {
                     return self.read_elsewhere(&link, &kind, holds, bytes, until).await.ok_or(failure);
@@ -217,8 +229,8 @@ impl Client {
         None
     }
 
-    /// Gives a write its request number. Returns `None` for other calls, and if the caller has numbered the
-    /// write.
+    /// Gives a write its request number. Nodes remember the result under that number until the returned guard
+    /// is dropped. Returns `None` for other calls, and if the caller has numbered the write.
     fn number_write(&self, kind: &mut call::Kind) -> Option<OpenNumber<'_>> {
         let request: &mut Option<RequestId> = match kind {
             call::Kind::Write(write) => &mut write.request,

@@ -8,6 +8,14 @@
 //!    with the next node. It gives up if the failure is final, or after failures for as long as the client's
 //!    deadline.
 //!
+//! Two failures have rules of their own in step 3. If a node lacks the next commit, the reader asks the
+//! cluster whether to try another node, to report a loss, or to give up (`MissingCommit`). If a node is
+//! *full*, which means at its limit of watches, the reader tries the other nodes first.
+//!
+//! The position of the reader is `request.from`. Commits move it, and so do the *progress reports* with which
+//! a node says that it has sent all matching commits before some sequence. The reader passes a report on as a
+//! `Watching` event, and `Watch` normally hides all such events but the first.
+//!
 //! Invariant: the watch returns every matching commit once, whole and in order, from the requested one on,
 //! however often it changes nodes. Commits that no node retains are reported as lost. Expiries take no
 //! sequence, so the watch may miss them while it changes nodes.
@@ -205,7 +213,7 @@ impl Stream for Watch {
 /// Reads a watch from one node after another, and joins the messages of a commit into one event.
 pub(super) struct WatchReader {
     client: Client,
-    /// The node to ask first, instead of the next one in turn.
+    /// The node to ask first, instead of the next one in turn. The first attempt takes it out.
     first_node: Option<Arc<Link>>,
     /// Empty for the default keyspace.
     namespace: String,
@@ -223,7 +231,8 @@ pub(super) struct WatchReader {
     value_pieces: Option<Box<dyn ValueBuffer>>,
     /// The pieces that have arrived of the long previous value of the next change.
     previous_pieces: Option<Box<dyn ValueBuffer>>,
-    /// Whether a node has accepted the watch.
+    /// Whether any node has ever accepted the watch. From then on, a dropped commit is a `Lost` event instead
+    /// of an error, and the watch waits longer for a node that is not full.
     was_accepted: bool,
     /// Whether the watch has ended, with an error or at the newest commit.
     is_over: bool,
@@ -331,7 +340,8 @@ impl WatchReader {
     }
 
     /// Whether every node that answers is full. The reader chooses a full node again only if no other node is
-    /// left, so the sign is that the last refusal came from a node that had refused before.
+    /// left, so the sign is that the last refusal came from a node that had refused before: true for the
+    /// refusals `a, b, a`, and false for `a, b`.
     fn are_all_nodes_full(&self) -> bool {
         self.full_nodes.split_last().is_some_and(|(last, earlier)| earlier.contains(last))
     }
@@ -434,6 +444,7 @@ impl WatchReader {
             }
             Event::Commit(part) => self.join_commit(part).map(WatchEvent::Commit),
             Event::Expired(expired) => Some(WatchEvent::Expired(expired)),
+            // The node has had to skip the commits before `sequence`.
             Event::ResumeAt(sequence) => {
                 self.request.from = Some(sequence);
                 Some(WatchEvent::Lost(sequence))
@@ -524,15 +535,16 @@ async fn check_not_recreated(link: &Link, namespace: String, sequence: u64) -> R
 
 /// The reason why a node lacks a commit.
 enum MissingCommit {
-    /// Other nodes have the commit; this one may get it soon.
+    /// Other nodes have the commit, or the cluster cannot be asked now. The watch tries again.
     Elsewhere,
-    /// The commit does not exist yet, or was already dropped when the watch began.
+    /// The commit lies beyond the next one, or was already dropped when the watch began. The watch fails.
     Nowhere,
     /// The commit was dropped during the watch. `oldest` is the oldest commit that is still retained.
     Lost { oldest: u64 },
 }
 
-/// Whether the request may succeed at another node, or at the same one later.
+/// Whether the request may succeed at another node, or at the same one later. The function of the same name
+/// in `attempts.rs`, for calls, also accepts `LeaseNotHeld` and some error codes.
 pub(super) fn is_retryable(failure: &Failure) -> bool {
     matches!(
         failure.kind(),
