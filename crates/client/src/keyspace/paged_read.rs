@@ -9,7 +9,15 @@
 //! 2. `next_piece` returns the entries of the pages as they are, and fetches when a page is used up.
 //! 3. `next_entry` joins the pieces of a long value.
 //!
-//! Between two pages, the node keeps the view under an id that the client has chosen: the *hold*.
+//! Some kinds of read, such as a count, have no entries. Their callers use only `fetch`, and find the result
+//! in the page.
+//!
+//! Between two pages, the node keeps the view under an id that the client has chosen: a *hold*. Three things
+//! bear that name:
+//!
+//! - `hold` is the id of this read. The node frees it after the last page.
+//! - `request.hold` is a flag that asks the node to keep that id after the last page too.
+//! - `view_hold` is the id of the `SnapshotView` that this read belongs to, if any. It outlasts the read.
 //!
 //! Invariants: all pages come from one view. Each request describes all the work that remains, so the read
 //! can continue at another node, also in the middle of a value.
@@ -149,7 +157,9 @@ impl PagedRead {
             time_ns: Some(page.time_ns),
             holder: NO_HOLDER,
         });
-        // `skip_bytes` counts the received bytes of the first value that is still incomplete.
+        // `skip_bytes` counts the received bytes of the first value that is still incomplete. If one page
+        // ends with 100 bytes of a value, and the next has 50 more, it is 100 and then 150. If the third page
+        // completes that value and has 30 bytes of the next one, it is 30.
         if complete_count > 0 {
             request.skip_bytes = 0;
         }
@@ -167,6 +177,8 @@ impl PagedRead {
             _ => {}
         }
 
+        // `page.has_more` covers only the lookups that were sent, so the remaining lookups decide instead. A
+        // read of the last value has one entry, and goes on while that entry is incomplete.
         self.has_more = match request.kind {
             Some(Kind::Lookups(_)) => !self.lookups.is_empty(),
             Some(Kind::LastValue(_)) => piece_bytes > 0,
@@ -230,7 +242,8 @@ impl PagedRead {
     }
 
     /// The remaining entries, with whole values. After the error `Unavailable` the caller may poll the stream
-    /// again, which repeats the call. Any other error ends the stream.
+    /// again, which repeats the call. `FAILURES_MAX` such errors in a row end the stream, and so does any
+    /// other error.
     pub(super) fn entries(self) -> Items<ViewEntry> {
         self.into_stream(LongValues::Whole)
     }

@@ -8,7 +8,12 @@
 //!   of their key. An older node refuses them as `Unsupported`.
 //!
 //! A get of a key tries the plain read first. Most other reads try the paged read first, and fall back to
-//! plain reads on an older node. Such a fallback is a future, which runs only if it is needed.
+//! plain reads on an older node. Such a fallback is a future, which runs only if it is needed. Where it needs
+//! a view, it uses a `HistoryView`, which reads one commit with plain reads.
+//!
+//! The calls need a Tokio runtime. A *direct* keyspace uses that of its client. A *detached* keyspace uses a
+//! private runtime, so that any thread can wait for it. If the client has none, it starts a *twin* that has
+//! one. The two share the highest sequence that either has seen, which `Client::see` raises.
 
 use std::sync::{Arc, OnceLock};
 
@@ -34,8 +39,8 @@ use crate::{Caller as _, Client, FailureKind, Keys, Within};
 pub(crate) struct Remote {
     /// The client of the user.
     origin: Client,
-    /// The client that makes the calls. It is `origin`, or a copy of it on a private runtime. That copy
-    /// starts with the first call.
+    /// The client that makes the calls: `origin`, or its twin. In a detached keyspace, the first call sets
+    /// it.
     calling: OnceLock<Client>,
     /// The namespace; empty for the default keyspace.
     name: String,
@@ -122,6 +127,7 @@ async fn read_whole_or_in_pieces<T>(
     whole: impl Future<Output = Result<T>>,
     in_pieces: impl Future<Output = Result<T>>,
 ) -> Result<T> {
+    // Plain reads cannot look up a hash, so for such lookups `whole` is only the fallback on an older node.
     let has_only_keys = lookups.iter().all(|lookup| matches!(lookup, Lookup::Key(_)));
     if !has_only_keys {
         return fall_back_if_unsupported(Box::pin(in_pieces).await, whole).await;
@@ -229,6 +235,7 @@ impl Keyspace for Remote {
         Ok(outcome)
     }
 
+    /// Waits for a turn. The flag in the result says whether the turn is a lock.
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
         let client = self.writer()?;
         // A client without a private runtime makes its calls on the caller's runtime.
@@ -255,6 +262,7 @@ impl Keyspace for Remote {
         watch::commits(self.client()?, &self.name, from).await
     }
 
+    /// The keys and values that the commit `sequence` has put; `None` if the batch log lacks that commit.
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
         match self.keys(Consistency::Linearizable)?.batch(sequence).await {
             // The commit is longer than a message, so it has to come from the stream of commits below.

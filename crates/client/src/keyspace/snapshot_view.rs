@@ -42,6 +42,9 @@ impl SnapshotView {
     /// Opens a view of the namespace `name`. Returns a [`HistoryView`] if the node is too old to hold a
     /// snapshot.
     pub(super) async fn open(client: &Client, name: &str, at: At) -> Result<Arc<dyn View>> {
+        // A request without a view reads the present state. A view without a time means the time of its
+        // commit. It names no holder, because the node will keep the snapshot under the id of the opening
+        // read.
         let (consistency, view) = match at {
             At::Now(consistency) => (consistency, None),
             At::Commit(sequence) => {
@@ -72,6 +75,7 @@ impl SnapshotView {
             sequence: page.sequence,
             time: page.time_ns,
         };
+        // The hold of the opening read becomes the hold of the view. Later reads have holds of their own too.
         Ok(Arc::new(Self { fallback, hold: Arc::new(read.hold) }))
     }
 
@@ -99,7 +103,8 @@ impl SnapshotView {
     }
 }
 
-/// Returns `result`, unless the node was too old for the call. Only then does it run `fallback`.
+/// Returns `result`, unless the node was too old for the call. Only then does it run `fallback`: a future
+/// does nothing until it is awaited, so callers can pass one that they will rarely need.
 pub(super) async fn fall_back_if_unsupported<T>(
     result: Result<T>,
     fallback: impl Future<Output = Result<T>>,
@@ -161,6 +166,7 @@ pub(super) fn stream_rows(read: PagedRead, fallback: HistoryView, mut scan: Scan
             scan.limit = scan.limit.saturating_sub(1);
             stream::iter(Some(Ok(Row { key, value, deadline: deadline_ns }))).left_stream()
         }
+        // This error is the last item of `read`, so the fallback runs once, and no row comes twice.
         Err(error) if error.kind() == ErrorKind::Unsupported => fallback.scan(scan.clone()).right_stream(),
         Err(error) => stream::iter(Some(Err(error))).left_stream(),
     });
