@@ -9,8 +9,9 @@
 //! - `Membership::note_sender` records it if another cluster takes this address for one of its members. That
 //!   shows, for example, that a member has lost its directory. This works without a group too.
 //! - [`Group::check`](crate::raft::Group::check) refuses a header that does not fit the membership. The group
-//!   does that itself for the messages of Raft, and this file does it for `forward`, `relay` and
-//!   `read_index`.
+//!   does that itself for the messages of Raft and of snapshots, and `Health` does it for `digest`. This file
+//!   does it for `forward`, `relay` and `read_index`. `greet` and `invite` are exempt, because they must also
+//!   reach a node without a group.
 //!
 //! Some answers have a field `failure`. Such a method reports a refusal there, and not as a gRPC status.
 //!
@@ -141,7 +142,8 @@ impl Peer for RaftBackend {
         group.pre_vote(request).await.map(Response::new).map_err(status_of)
     }
 
-    /// Receives a snapshot from the leader, and installs it.
+    /// Receives a snapshot from the leader, and installs it. The receipt has this node's vote of Raft, or the
+    /// failure.
     async fn snapshot(
         &self,
         request: Request<Streaming<wire::SnapshotChunk>>,
@@ -169,7 +171,8 @@ impl Peer for RaftBackend {
         Ok(Response::new(wire::SnapshotStateResponse { bytes }))
     }
 
-    /// The leader asks this node to stand for election at once.
+    /// The leader hands its leadership to the node `to`. That node stands for election at once, and every
+    /// receiver stays out of other elections for a moment.
     async fn transfer_leader(
         &self,
         request: Request<wire::TransferLeaderRequest>,
@@ -227,6 +230,8 @@ impl Peer for RaftBackend {
         let request = request.into_inner();
         let group = self.group_for(request.header.as_ref())?;
         group.check(request.header.as_ref()).map_err(status_of)?;
+        // With `Lease` the leader relies on its lease. With `Confirmed`, a majority must confirm that it
+        // still leads, after the read was requested.
         let certainty = match request.consistency() {
             wire::Consistency::Lease => Certainty::Lease,
             _ => Certainty::Confirmed,

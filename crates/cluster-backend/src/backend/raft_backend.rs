@@ -10,7 +10,10 @@
 //!
 //! `node.group()` is this node's part in Raft. It fails while the node belongs to no cluster, and after the
 //! node has failed. `group.view().store()` is the present replica, which a snapshot from the leader can
-//! replace.
+//! replace. The field `node.group`, without the call, still has the group after a failure.
+//!
+//! `refresh` is a default method of `Backend`. It calls `source` for a linearizable read, and so waits until
+//! the replica has every acknowledged write.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -117,6 +120,7 @@ impl Backend for RaftBackend {
             // The wait for the replica needs timers, so it runs on the threads of the server.
             let reads = Arc::clone(&self.reads);
             let time_left = begun + CALL_MAX - env::now();
+            // `run` returns `None` if the server has stopped.
             let waiting = self.node.host.run(async move { reads.store(consistency, time_left).await });
             Box::pin(waiting).await.ok_or_else(stopped)??
         };
@@ -165,11 +169,14 @@ impl Backend for RaftBackend {
         Ok(!std::ptr::addr_eq(Arc::as_ptr(old_store), Arc::as_ptr(&store)))
     }
 
+    /// The offset that clients see for an entry. The logs of the replicas differ, so this derives an offset
+    /// that is equal on all of them from the commit of the entry, and ignores `info.offset`.
     fn offset(&self, info: &Info) -> Result<u64> {
         Ok(offset_of(&*self.store()?, info.sequence).map_err(Error::from)?)
     }
 
-    /// This node's estimate of the time of the cluster, converted to the wall clock.
+    /// This node's estimate of the time of the cluster, converted to the wall clock, in nanoseconds since
+    /// 1970. Unlike `token_time`, it advances on a follower without log entries too.
     fn time(&self) -> Result<u64> {
         let group = self.node.group()?;
         Ok(group.view().store().to_wall_time(Timestamp(group.time_estimate())).0)
@@ -182,6 +189,7 @@ impl Backend for RaftBackend {
         Ok(group.view().store().to_wall_time(Timestamp(group.time_now())).0)
     }
 
+    /// The bytes of the unfinished uploads, for the size bound.
     async fn upload_bytes(&self) -> Result<u64> {
         let store = self.node.group()?.view().store();
         Ok(env::spawn_blocking(move || upload_bytes(&store)).await.map_err(|_| stopped())??)
@@ -196,6 +204,7 @@ impl Backend for RaftBackend {
         Ok(())
     }
 
+    /// Fails if Raft has stopped on this node, which only a restart mends.
     fn check_live(&self) -> Result<()> {
         let stop_reason = self.node.group().ok().and_then(|group| group.state().stopped);
         match stop_reason {
@@ -204,11 +213,13 @@ impl Backend for RaftBackend {
         }
     }
 
+    /// Whether clients should send their calls here.
     fn is_serving(&self) -> bool {
         let knows_leader = self.node.group().is_ok_and(|group| group.state().leader.is_some());
         knows_leader && self.check_member().is_ok()
     }
 
+    /// Fails if the leader of the cluster commits nothing.
     async fn check_leader(&self) -> Result<()> {
         Ok(self.health.check_commits().await?)
     }
@@ -257,6 +268,7 @@ impl Backend for RaftBackend {
     /// that compactions can go on meanwhile. But a snapshot copies the active segment, so the short later
     /// rounds read the files of the store itself.
     async fn backup_round(&self, name: &str, copied: u64) -> Result<Arc<dyn BackupFiles>> {
+        // `hold_log` also asks compaction to keep the log from that segment on, for the next round.
         let has_segment = self.current()?.files()?.hold_log(name, copied);
         if !has_segment {
             return self.backup().await;
