@@ -6,7 +6,8 @@
 //! `Within` selects another namespace for the items after it in its list.
 //!
 //! A value that is too long for one log entry is *staged*: earlier entries carry it as an *upload*, and the
-//! write names only the id of that upload.
+//! write names only the id of that upload. A whole write can be uploaded in parts too. The replica joins
+//! those parts first, and passes the joined write to `batch_of`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +25,8 @@ use pentad_server::writes::unknown;
 use super::long_put;
 use crate::error::{Error, ErrorKind, Result};
 
-/// Returns the keyspace with the given name. If it returns `None`, the batch stays in its present keyspace.
+/// Returns the keyspace with the given name; the empty name means the main keyspace. A replica fails for a
+/// missing namespace, and never returns `None`. With `None`, the batch stays in its present keyspace.
 type FindKeyspace<'f> = &'f dyn Fn(&str) -> Result<Option<Store>>;
 
 /// The values of the uploads that a write refers to, by the id of the upload.
@@ -55,7 +57,8 @@ pub(crate) fn batch_of(
     find_keyspace: FindKeyspace<'_>,
 ) -> Result<Batch> {
     let mut batch = Batch::with_capacity(write.operations.len(), 0);
-    // This sets the limit of older versions, because all replicas must refuse the same writes.
+    // This lowers the limit on the number of operations to that of older versions, because all replicas must
+    // refuse the same writes.
     batch.limit_operations();
     for condition in &write.conditions {
         add_condition(&mut batch, condition, staged, find_keyspace)?;
@@ -113,6 +116,7 @@ fn add_condition(
     let expect = match condition.expect.as_ref().ok_or_else(|| unknown("condition"))? {
         condition::Expect::Within(namespace) => return select_namespace(batch, namespace, find_keyspace),
         condition::Expect::Range(range) => {
+            // The range must have `keys` keys, and none of them may be newer than the commit `since`.
             batch.when_range(range_of(range.bounds.as_ref())?, range.keys, Sequence(range.since));
             return Ok(());
         }
@@ -143,7 +147,8 @@ fn add_operation(
     match operation.kind.as_ref().ok_or_else(|| unknown("operation"))? {
         Kind::Put(put) => {
             let value = match (record, long_put(operation)) {
-                // The store can point to a long value in the Raft log, so that it is written only once.
+                // The store can point to a long value in the Raft log, so that it is written only once. Here
+                // "long" means 8 KiB or more; such a value still fits into one entry, unlike a staged one.
                 (Some(record), Some(_)) => record.part(&put.value),
                 _ => (&put.value).into(),
             };
