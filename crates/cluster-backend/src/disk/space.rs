@@ -10,7 +10,9 @@
 //! | *low* | less than the reserve is free | a put waits for that task, or is refused |
 //! | *full* | low, and the task has tried in vain | a put is refused at once |
 //!
-//! A low disk stays low until 1.25 times the reserve is free.
+//! A disk also becomes low if a put does not fit while the free space is just above the reserve. A low disk
+//! stays low until 1.25 times the reserve is free. With a reserve of 256 MiB, the disk is scarce below 512
+//! MiB and low below 256 MiB, and puts resume at 320 MiB.
 //!
 //! The task, in `maintenance/disk_space.rs`, calls `measure` regularly. The leader calls `admit_or_wait`
 //! before it proposes a write that needs space. It also refuses such a write while no majority of the voters
@@ -61,7 +63,8 @@ pub(crate) struct DiskSpace {
     free_bytes: AtomicU64,
     /// The bytes of the admitted writes that have not finished yet.
     admitted_bytes: AtomicU64,
-    /// The bytes of the writes that have asked for admission since the last measurement.
+    /// The bytes of the writes that have asked for admission since the last measurement. They only decide
+    /// when `admit` measures again; unlike `admitted_bytes`, they do not count against the free space.
     unmeasured_bytes: AtomicU64,
     is_low: AtomicBool,
     /// Whether so many other voters lack space that no majority has any.
@@ -76,7 +79,8 @@ impl DiskSpace {
     /// Measures the disk of `path`, which must exist.
     pub(crate) fn of(path: &DiskPath) -> Result<Self> {
         // `hold` keeps the directory open, so a measurement works even while the process has no free file
-        // descriptor. Its argument only names the file whose owner any new files would get.
+        // descriptor. Its argument only names the file whose owner any new files would get. That does not
+        // matter here, because `DiskSpace` creates no files.
         let path = &path.hold("ballast").map_err(|error| measurement_error(path, &error))?;
         Ok(Self::new(path, total_bytes(path)?, free_bytes(path)?))
     }
@@ -132,7 +136,7 @@ impl DiskSpace {
         self.total_bytes
     }
 
-    /// The reserve for everything except puts.
+    /// The reserve for everything except puts. It is 0 if the file system does not report its size.
     pub(crate) fn kept_bytes(&self) -> u64 {
         KEPT_BYTES_MAX.min(self.total_bytes / KEPT_DIVISOR)
     }
@@ -213,6 +217,8 @@ impl DiskSpace {
     ///
     /// [`ErrorKind::DiskFull`] if there is too little space. Nothing was written.
     fn admit(&self, bytes: u64) -> Result<Admission<'_>> {
+        // The margin has two uses below: it bounds the writes between two measurements, and it is the width
+        // of the zone "just above the reserve". It is 16 MiB on a large disk.
         let margin = self.kept_bytes() / 16;
 
         // The last measurement is outdated once the writes since then exceed the margin.
@@ -271,6 +277,7 @@ impl DiskSpace {
 
     /// The reason why puts are refused at the moment, if they are.
     pub(crate) fn refuses_puts(&self) -> Option<String> {
+        // With no bytes needed, only a low disk or a majority without space is a reason.
         self.refusal(0)
     }
 
