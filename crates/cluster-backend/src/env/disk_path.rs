@@ -45,7 +45,8 @@ impl AsRef<Path> for DiskPath {
 }
 
 impl DiskPath {
-    /// A path on the disk of the machine. It is looked up by name at each use.
+    /// A path on the disk of the machine. Unlike the result of `hold`, it is looked up by name at each use,
+    /// so it does not follow a directory that is moved.
     pub(crate) fn new(path: impl Into<PathBuf>) -> Self {
         Self { disk: crate::env::environment().disk, path: path.into() }
     }
@@ -169,6 +170,7 @@ impl DiskPath {
         let write = || {
             let file = temporary.create()?;
             file.write_all_at(bytes, 0)?;
+            // `planted` is false, except in a test that checks whether the simulation notices a missing sync.
             if !planted(Bug::RenamedBeforeSync) {
                 file.sync_whole()?;
             }

@@ -10,15 +10,20 @@
 //!
 //! 1. The log or the state machine asks for the node's only *permit*, with `try_take`. Without it, the work
 //!    goes to the usual thread.
-//! 2. `DiskPermit::spawn` or `run_when_idle` runs the job in a turn. The end of the job frees the permit.
+//! 2. The job runs in a turn: the sync of the log through `DiskPermit::spawn`, and the application to the
+//!    store through `run_when_idle`. The end of the job frees the permit.
 //! 3. Tokio may leave sockets and timers unattended while that worker blocks. So a *watchdog* thread wakes
 //!    another worker if the job takes 10 to 20 ms. A slow disk delays a heartbeat only that long.
+//!
+//! The watchdog sleeps until a permit is taken. It then looks at the permit once per *tick* of 10 ms, and
+//! goes back to sleep after a whole tick without one.
 //!
 //! After a read the node refuses the next 64 permits, because a reader would wait for the sync. Eventual
 //! reads through the keyspace do not count.
 //!
-//! Invariants: at most one worker of a node waits for the disk, and never the only one. It holds no task of
-//! the consensus meanwhile. The watchdog wakes another worker after two ticks at most.
+//! Invariants: at most one worker of a node waits for the disk, and never the only worker of a runtime. Other
+//! workers can poll the tasks of the set meanwhile. The watchdog wakes another worker after two ticks at
+//! most.
 
 use std::fmt;
 use std::io;
@@ -154,8 +159,9 @@ impl DiskPermit {
     /// Runs `job` in the present turn, once all tasks of the set wait. That saves a task of Tokio.
     ///
     /// Tokio lets no other worker steal the task that a worker has woken last. So one task outside the set
-    /// may have to wait for the job. Only a leader may call this, because its heartbeats run entirely within
-    /// the set.
+    /// may have to wait for the job. `spawn` avoids that, because its new turn becomes that last task. Only a
+    /// leader may call this method, because its heartbeats run entirely within the set, and so cannot be that
+    /// task.
     pub(crate) fn run_when_idle(self, job: impl FnOnce() + Send + 'static) {
         self.0.tasks.clone().when_idle(self.release_after(job));
     }

@@ -9,13 +9,19 @@
 //! 2. The turn makes a *pass*: it takes the tasks out of the shared state, polls those that were woken, and
 //!    puts all back. It makes further passes as long as new wakeups arrive, up to a limit.
 //! 3. A turn can also run a *job*: a closure that may block on the disk. The tasks are in the shared state
-//!    meanwhile, so another turn can poll them.
+//!    meanwhile, so another turn can poll them. A job runs before the first pass of a new turn
+//!    (`start_turn`), or in the present turn once all tasks wait (`when_idle`).
 //!
 //! A thread *enters* the set for a turn, or to start tasks in it. Its own wakeups then only set the flag, and
-//! it starts a turn for them when it leaves.
+//! it starts a turn for them when it leaves. Meanwhile `TaskSet::current` returns the set, which is how the
+//! tasks that openraft spawns get into it.
 //!
-//! Invariants: one thread at a time polls the tasks, and they must not block. So another thread reads the log
-//! entries that are no longer in memory. No wakeup is lost. The tasks end with the runtime.
+//! A scheduled turn can be stuck behind a long task of its worker, and a job can delay the wakeups of its own
+//! thread. So a *rescue* task starts another turn whenever it finds the flag set. A surplus turn does no
+//! harm: it ends at once if another turn has the tasks.
+//!
+//! Invariants: one thread at a time polls the tasks. So a task must not block; for example, it leaves it to
+//! another thread to read log entries from the disk. No wakeup is lost. The tasks end with the runtime.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -109,7 +115,8 @@ impl TaskSet {
     }
 
     /// Runs `job` on this worker as soon as all tasks wait. Other workers can poll the tasks meanwhile. Only
-    /// the tasks of the set call this, and only for one job at a time.
+    /// the tasks of the set call this, and only for one job at a time. So a turn is running, which finds the
+    /// job without a wakeup.
     pub(super) fn when_idle(&self, job: Job) {
         let mut state = self.state();
         if state.has_ended {
