@@ -231,14 +231,17 @@ impl<E: Entries> Index<E> {
     /// bucket, because only the group leader adds keys.
     fn previous_slow_path(&self, index_key: &IndexKey<'_>) -> Option<PreviousVersion> {
         let IndexKey { space, key, hash } = *index_key;
-        if let Some(in_bucket) = self.buckets.read(hash, |bucket| bucket.find(space, key)) {
-            // The hash has a collision bucket, which holds all of its keys.
-            let address = in_bucket?;
-            return self.entries.show(address, |entry| PreviousVersion::of(address, entry));
-        }
         // If an address leads to no entry, compaction may just have moved that entry, so the search starts
         // again. An address that is still dangling on retry is garbage.
         let mut dangling = DanglingAddresses::default();
+        while let Some(in_bucket) = self.buckets.read(hash, |bucket| bucket.find(space, key)) {
+            // The hash has a collision bucket, which holds all of its keys.
+            let address = in_bucket?;
+            let previous = self.entries.show(address, |entry| PreviousVersion::of(address, entry));
+            if previous.is_some() || !dangling.is_first_miss(address) {
+                return previous;
+            }
+        }
         loop {
             let mut previous = None;
             let mut is_stale = false;

@@ -9,8 +9,9 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
@@ -86,6 +87,16 @@ struct State {
     changes: u64,
     /// How often an entry was read.
     reads: AtomicUsize,
+    before_next_show: Mutex<Option<Interruption>>,
+}
+
+/// Work that a test runs in the middle of a lookup, as another thread could.
+struct Interruption(Box<dyn FnOnce() + Send>);
+
+impl fmt::Debug for Interruption {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Interruption")
+    }
 }
 
 impl FakeLog {
@@ -114,6 +125,11 @@ impl FakeLog {
         state.tail += ENTRY_BYTES;
         let stored = Stored { space, key: key.to_vec(), kind, bytes, commit_position, rank: state.last_rank };
         state.push(active, stored)
+    }
+
+    /// Runs `work` once, just before the index next looks at an entry through `Entries::show`.
+    pub(super) fn before_next_show(&self, work: impl FnOnce() + Send + 'static) {
+        *self.0.read().unwrap().before_next_show.lock().unwrap() = Some(Interruption(Box::new(work)));
     }
 
     /// Where the log ends.
@@ -290,6 +306,10 @@ impl FakeLog {
 /// `read` runs without a lock, because a key comparison reads one entry while it holds another.
 impl Entries for FakeLog {
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
+        let interruption = self.0.read().unwrap().before_next_show.lock().unwrap().take();
+        if let Some(Interruption(work)) = interruption {
+            work();
+        }
         let stored = self.at(address)?;
         Some(read(&stored.entry()))
     }

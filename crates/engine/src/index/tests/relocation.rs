@@ -6,8 +6,10 @@
 //! and time sees. `store.collect(commit, time)` makes that view the oldest in use, and returns the names of
 //! the versions that the index then drops.
 
+use std::sync::Arc;
+
 use super::compaction;
-use super::store::{DELETE, PLAIN, Store, hash_of, key, keyed};
+use super::store::{DELETE, PLAIN, Store, flooded_hash, flooded_keys, hash_of, key, keyed};
 use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
 use crate::format::space::Space;
@@ -50,6 +52,29 @@ fn f11_the_key_revision_of_a_version_that_moved_after_its_lookup_is_known() {
     // With the old log reader, and with one that knows the new segment.
     assert_eq!(store.index.revision(&name, &previous, &reader), first);
     assert_eq!(store.index.revision(&name, &previous, &store.index.reader()), first);
+}
+
+/// A writer once took a key in a collision bucket for absent, if compaction moved its entry between the search
+/// of the bucket and the read of the entry.
+#[test]
+fn f11_a_writer_finds_a_colliding_key_that_moves_during_its_lookup() {
+    let mut store = Store::default();
+    let keys = flooded_keys(100);
+    store.write_all(&keys, PLAIN);
+    let store = Arc::new(store);
+    let compacting = Arc::clone(&store);
+    store.log.before_next_show(move || {
+        let inputs = compacting.log.compaction_inputs(1, 1);
+        compaction::compact(&compacting.log, &compacting.index, &inputs, &mut |_| ());
+        for &slot in inputs.iter() {
+            compacting.log.remove(slot);
+        }
+    });
+
+    let name = IndexKey { space: Space::Keys, key: &keys[0], hash: flooded_hash() };
+    let previous = store.index.resolver([name.hash].into_iter(), 1).previous(&name);
+    assert_eq!(Arc::strong_count(&store), 1, "the compaction has run");
+    assert_eq!(previous.map(|found| found.version.bytes), Some(1));
 }
 
 #[test]
