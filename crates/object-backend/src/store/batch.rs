@@ -97,7 +97,8 @@ pub struct Outcome {
     pub applied: bool,
     /// The sequence that the commit took; `None` when it changed nothing.
     pub sequence: Option<u64>,
-    /// The length of the log after the commit.
+    /// The *length of the log* after the commit: a count of the bytes of all changes so far. Dropping old
+    /// commits does not reduce it.
     pub tail: u64,
     /// How many live entries the operations deleted.
     pub deleted: u64,
@@ -176,12 +177,14 @@ impl Batch {
         self.add(Step::DeleteRange { range: KeyRange::prefix(prefix) })
     }
 
-    /// Moves the entry of `from` to `to`, with its deadline.
+    /// Moves the entry of `from` to `to`, with its deadline. The whole batch fails if `from` does not exist,
+    /// or equals `to`.
     pub fn rename(&mut self, from: impl AsRef<[u8]>, to: impl AsRef<[u8]>) -> &mut Self {
         self.add(Step::Rename { from: copied(from), to: copied(to) })
     }
 
-    /// Adds `by` to the decimal number at `key`; a missing key counts as 0, and the sum saturates.
+    /// Adds `by` to the decimal number at `key`, and clears its deadline. A missing key counts as 0, and the
+    /// sum saturates.
     pub fn increment(&mut self, key: impl AsRef<[u8]>, by: i64) -> &mut Self {
         self.add(Step::Increment { key: copied(key), delta: by })
     }
@@ -207,8 +210,9 @@ impl Batch {
     }
 }
 
-/// The key and the value that a step stores, if it stores an entry. A put by hash has the empty key here. A
-/// rename and an increment have no value, because the writer takes it from the store.
+/// The key and the value that a step stores; `None` if the step brings no new key or value. A put by hash
+/// stores its value without a key, so it has the empty key here. A rename and an increment have no value,
+/// because the writer takes it from the store.
 pub(super) fn stored_by(step: &Step) -> Option<(&[u8], Option<&Content>)> {
     match step {
         Step::Put { key, value, .. } => Some((key, Some(value))),

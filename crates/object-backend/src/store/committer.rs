@@ -1,20 +1,28 @@
 //! The committer: the task that makes all commits of a store. The handles of the store send it jobs.
 //!
-//! It commits the waiting batches as one *group*:
+//! The store keeps its data as *rows* of SlateDB, an LSM tree in the object store. The committer commits the
+//! waiting batches as one *group*:
 //!
 //! 1. It begins a transaction of SlateDB, and a [`Writer`] converts each batch to rows in it.
-//! 2. It removes some expired entries (the *sweep*) and the oldest commits of the batch log.
+//! 2. It removes some expired entries (the *sweep*), and the oldest commits of the *batch log*, the record of
+//!    the latest commits that watches read.
 //! 3. It *seals* the writer, which writes the counters of the store, its [`State`].
 //! 4. It commits the transaction, and waits for the object store if a batch must be durable.
 //! 5. It *publishes* the new rows and counters for new views, and answers the callers.
 //!
-//! Between jobs it removes rows of dropped namespaces (the *purge*) and builds the indexes by hash and by
-//! age.
+//! After each job it removes some rows of dropped namespaces (the *purge*), and continues a begun build of
+//! the indexes by hash and by age. While such work is left, it does not wait for the next job.
+//!
+//! | failure | who gets the error | afterwards |
+//! | --- | --- | --- |
+//! | a *refusal*: one batch is invalid (`is_refusal`) | that batch | The rest of the group commits. |
+//! | any other error before step 4 | the whole group | Nothing was written. Later jobs run. |
+//! | the write or the wait of step 4 | the whole group | The outcome is unknown. All later writes fail. |
 //!
 //! Invariants: sequences follow the order of the queue, and a failed commit takes none. A commit is
-//! acknowledged and visible only when it is as durable as requested. A refusal waits as well, because it can
-//! depend on an earlier commit of the group. After a write with an unknown outcome the committer writes
-//! nothing more. The next open determines the outcome.
+//! acknowledged and visible only when it is as durable as requested. A refused batch also gets its answer
+//! only after the write, because the refusal can depend on an earlier commit of the group. After a write with
+//! an unknown outcome, only the next open determines that outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -77,7 +85,8 @@ pub(super) struct Committer {
     pub(super) indexing_failed_at: Option<Instant>,
     /// Whether the close after a load deletes the replaced tables too.
     pub(super) reclaims_at_close: bool,
-    /// SlateDB's sequence number of the last acknowledged commit.
+    /// SlateDB's own sequence number (not `State::sequence`) of the write with the last acknowledged commit.
+    /// The close compares it with SlateDB's durable position.
     pub(super) acknowledged_seq: u64,
     /// The error after which the committer writes nothing more.
     pub(super) fatal_error: Option<Error>,
@@ -213,7 +222,10 @@ impl Committer {
         requested.max().unwrap_or(self.durability)
     }
 
-    /// Writes a group, and sets the result of each of its commits.
+    /// Writes a group, and sets the result of each of its commits. An `Err` overrides all those results.
+    ///
+    /// The writer cannot undo rows. So if a batch is refused halfway, the loop drops the transaction, and
+    /// applies the group again without that batch. Each restart leaves out one more batch, so the loop ends.
     async fn write_group(&mut self, group: &mut [Pending]) -> Result<()> {
         let durability = self.durability_of(group);
         let now_ns = self.clock.now_ns();
@@ -258,7 +270,8 @@ impl Committer {
         format!("cannot write to {}", self.location.name)
     }
 
-    /// Commits, syncs and publishes a transaction that can change any key. `state` has its counters.
+    /// Calls `commit_in_flight` for a transaction that is no group. Such a transaction does not list its
+    /// keys, so every linearizable read waits for it.
     async fn commit_transaction(
         &mut self,
         transaction: DbTransaction,
@@ -280,8 +293,9 @@ impl Committer {
         durability: Durability,
     ) -> Result<()> {
         if state.format > self.state.format {
-            // The marker object has the format. An older program reads it first, and so gives up before it
-            // fences off this writer.
+            // The *marker*, the object that identifies the store, also names its format. An older program
+            // reads the marker first, and so gives up before it *fences off* this writer: before it takes the
+            // store over, and makes all writes of this writer fail.
             marker::raise(&self.location, state.format).await?;
         }
         self.published.send_if_modified(|published| {
@@ -317,6 +331,9 @@ impl Committer {
 
     /// Stops all writes after a write with an unknown outcome. Returns the error for the callers of that
     /// write.
+    ///
+    /// Unless another writer has taken over, the write stays in flight, with a failure. So the linearizable
+    /// reads that would wait for it fail, and do not return a value that the write may have replaced.
     fn fail_write(&mut self, error: &Error) -> Error {
         let text = format!("{error}; reopen the store to find out whether this write was committed");
         self.fatal_error = Some(Error::new(
@@ -438,7 +455,8 @@ impl Committer {
         Ok(())
     }
 
-    /// Removes all expired entries and the rows of dropped namespaces. Always writes the counters.
+    /// The *full sweep*: removes all expired entries and the rows of dropped namespaces. It writes the
+    /// counters even if it removes nothing, because `Store::compact` needs that write.
     async fn sweep(&mut self) -> Result<()> {
         self.purge.retry_if_failed();
         while self.purge.is_due() {
@@ -494,7 +512,9 @@ impl Committer {
 
 /// Applies the commits of a group in order, except for those that an earlier attempt has refused.
 async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<GroupOutcome> {
-    // The steps since the last prefetch. This start value makes the first commit with steps prefetch.
+    // A *prefetch* reads the rows of up to `STEPS_MAX` steps at once, across batches, so that many small
+    // batches do not each wait for the object store. The next prefetch is due at the first batch that reaches
+    // beyond those steps. This start value makes the first batch with steps prefetch.
     let mut steps_since_prefetch = STEPS_MAX;
     for at in 0..group.len() {
         let steps = group[at].batch.steps.len();
@@ -517,6 +537,7 @@ async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<GroupOu
                 if writer.written > written_before {
                     return Ok(GroupOutcome::MustRestart);
                 }
+                // The batch has written no row, so restoring the counters undoes it.
                 writer.state = state_before;
             }
             Err(error) => return Err(error),

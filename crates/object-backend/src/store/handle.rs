@@ -10,6 +10,14 @@
 //! A *turn* is a short lease on keys, with which a contended transaction can finish. Each turn and each
 //! commit has a *ticket* in the queue of turns, and a commit waits while another's turn covers its keys.
 //!
+//! A batch reaches the committer in one of two ways, which both end in `submit_in`:
+//!
+//! | | `commit`, through `commit_in` | `submit` |
+//! | --- | --- | --- |
+//! | waits for the turns on its keys | in the caller | in the committer's queue |
+//! | counts against the memory of that queue | yes, and waits for room | no |
+//! | is sent | after these waits | during the call |
+//!
 //! Invariant: dropping the last handle closes the store and ends its threads.
 
 use std::fmt;
@@ -189,7 +197,8 @@ impl Store {
         if self.shared.is_closed.load(Ordering::Acquire) { Err(self.closed()) } else { Ok(()) }
     }
 
-    /// The main keyspace at the last visible commit.
+    /// The main keyspace at the last visible commit. A linearizable read calls `catch_up` first. Fails if the
+    /// last refresh of a reader has failed.
     pub(crate) fn view(&self) -> Result<View> {
         self.check_open()?;
         let Published { rows, state, failure, .. } = self.shared.published.borrow().clone();
@@ -281,6 +290,8 @@ impl Store {
     /// keep their order. So if a transaction has its turn on a key of the first batch, all of them wait.
     pub fn submit(&self, batch: Batch) -> impl Future<Output = Result<Outcome>> + Send + use<> {
         let mut batch = batch.inner;
+        // The batch must not wait for a turn that the calling thread holds. It gets its ticket on the
+        // committer's thread, so it has to carry the id of that turn.
         batch.turn = turns::turn_of_thread();
         let outcome = self.submit_in(Space::OWN, batch, None);
         async move { outcome.await.map(Outcome::of) }
@@ -302,6 +313,7 @@ impl Store {
         if batch.steps.iter().any(|step| searched_hash(step, batch.merges_hashes).is_some()) {
             self.await_indexes().await?;
         }
+        // A batch that is larger than the whole queue asks for all of its capacity, and so waits alone.
         let bytes = u32::try_from(batch::weight(&batch)).unwrap_or(u32::MAX).min(WAITING_BYTES_MAX);
         let ticket = self.turns().map(|turns| ticket_for(turns, name, &mut batch));
         if let Some(ticket) = &ticket {
@@ -348,6 +360,9 @@ impl Store {
 
     /// Waits for a turn on the keys of `claim`. `None` in a reader, if the queue of turns grants none, or if
     /// an exclusive turn was lost before this call returns.
+    ///
+    /// An *exclusive* transaction keeps its turn for as long as it is active. Only its claim has a *lease*,
+    /// through which the queue of turns sees that activity.
     pub(crate) async fn turn(&self, claim: &Claim) -> Option<Turn> {
         let ticket = self.turns()?.turn(claim)?;
         ticket.ready().await;
@@ -485,7 +500,8 @@ impl Store {
             let tables_before = count_tables();
             let bytes_before = count_bytes().await?;
 
-            // The sweep deletes the expired entries, and the flush puts these deletes into the merge.
+            // The upgrade comes first, so that the merge writes tables of the newest format. The sweep
+            // deletes the expired entries, and the flush puts these deletes into the merge.
             self.send_job(Job::Upgrade).await?;
             self.send_job(Job::Sweep).await?;
             maintenance.flush(db).await?;

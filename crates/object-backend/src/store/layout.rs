@@ -1,8 +1,9 @@
 //! The layout of a store in the rows of SlateDB: the keys and values of each kind of row, and their encoding.
 //!
-//! A *row* is a key and a value of SlateDB. An *entry* is a user's value with its metadata, stored under a
-//! key or under a key hash alone. The *batch log* records the changes of the latest commits. A *long value*
-//! does not fit into the row of its entry, and has rows of its own, its *pieces*.
+//! A *row* is a key and a value of SlateDB, the LSM tree that holds the store. An *entry* is a user's value
+//! with its metadata. It is stored under a key, or under a key hash alone if the user has supplied only the
+//! hash. The *batch log* records the changes of the latest commits. A *long value* does not fit into the row
+//! of its entry, and has rows of its own, its *pieces*.
 //!
 //! Invariants: the first byte of a key is the kind of the row. Numbers in keys are big-endian, so that rows
 //! sort by them. Numbers in values are little-endian. A value that ends early is damage.
@@ -105,6 +106,12 @@ impl Space {
     }
 
     /// Undoes [`Space::row`]: returns the `parts` of a row, from its key without the first byte.
+    ///
+    /// ```text
+    /// namespace   row of the entry "abc"   key                 result
+    /// main        e abc                    abc                 abc
+    /// number 7    w 7 (8 bytes) e abc      7 (8 bytes) e abc   abc
+    /// ```
     pub(super) fn parts(self, key: Bytes) -> Bytes {
         const NUMBER_AND_KIND_BYTES: usize = size_of::<u64>() + 1;
         if self == Self::OWN { key } else { key.slice(NUMBER_AND_KIND_BYTES..) }
@@ -189,7 +196,8 @@ pub fn key_hash(key: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(key)
 }
 
-/// The state of the indexes by hash and by age, in all namespaces. It only advances.
+/// The state of the indexes by hash and by age, in all namespaces. It only advances. A new store starts as
+/// `Absent` (see `State::raised_to`), and the writer builds the indexes when it first needs them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Indexes {
     /// There are no index rows, and every entry has a key.
@@ -221,7 +229,7 @@ pub(crate) struct State {
     pub(crate) sequence: u64,
     /// The first commit in the batch log; `sequence` + 1 if the log is empty.
     pub(crate) oldest: u64,
-    /// The value that `tail` had after the commit `oldest`.
+    /// The value that `tail` had after the commit `oldest`. A retention by bytes measures from there.
     pub(crate) oldest_end: u64,
     /// The *length of the log*: the bytes of all changes so far. Dropping old commits does not reduce it.
     pub(crate) tail: u64,
@@ -231,7 +239,8 @@ pub(crate) struct State {
     pub(crate) time_ns: u64,
     /// The first unused id for long values and namespaces.
     pub(crate) next_id: u64,
-    /// The number of writes, so that no two states are equal.
+    /// The number of times that this row was written, so that no two states are equal. Unlike `sequence`, it
+    /// also counts writes without a commit, such as a removal of expired entries.
     pub(crate) writes: u64,
     pub(crate) indexes: Indexes,
     /// How far the removal of expired entries has come. Older versions ignore it, and their writes reset it.
@@ -383,7 +392,7 @@ const LONG_BYTES: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) position: Position,
-    /// The length of the log before this entry.
+    /// The value of `State::tail` before this entry was written. It is no position in any object.
     pub(crate) offset: u64,
     /// The commit that created the key.
     pub(crate) created: u64,
@@ -394,7 +403,8 @@ pub(crate) struct Entry {
     /// The deadline in nanoseconds since 1970; [`NEVER`] if there is none.
     pub(crate) deadline_ns: u64,
     pub(crate) value: Stored,
-    /// Whether its commit in the batch log refers to this short value, and has no copy.
+    /// Whether its commit in the batch log refers to this short value, and has no copy. If such an entry is
+    /// removed while the batch log has the commit, the value moves to a row `o`.
     pub(crate) is_referenced: bool,
 }
 

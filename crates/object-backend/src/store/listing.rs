@@ -8,7 +8,7 @@
 //!    its own, and the queue reads several such values concurrently.
 //!
 //! The *lookahead* is the number of entries that a call may fetch besides the one that it returns. It begins
-//! at 0 and grows with each call, so a short listing wastes few requests.
+//! at 0 and grows by one with each call, up to `LANES - 1`, so a short listing wastes few requests.
 //!
 //! Invariant: the call after an error repeats the failed read, so a listing skips no entry and repeats none.
 //! Only the error of a damaged value takes the place of its entry.
@@ -39,7 +39,8 @@ struct Scan {
     start: Bound<Vec<u8>>,
     end: Bound<Vec<u8>>,
     order: IterationOrder,
-    /// The number of rows for which the scan reads ahead.
+    /// The number of rows for which a new iterator reads ahead. It is only a hint, and never ends the scan.
+    /// `Range` counts it down for each live entry that it finds.
     expected_rows: usize,
     /// `None` before the first row, and after an error.
     iterator: Option<Box<DbIterator>>,
@@ -138,8 +139,9 @@ impl<K> Pending<K> {
         Ok(Some((key, entry, value)))
     }
 
-    /// Reads the first long values concurrently, and returns the result of the first read. A later value
-    /// whose read fails is read again when its entry is the first.
+    /// Reads the first long values concurrently into their entries, and returns the result of the first read.
+    /// A later value whose read fails is read again when its entry is the first. The first entry of the queue
+    /// must need a read.
     async fn read_values(&mut self, view: &View, values: Values, lookahead: usize) -> Result<()> {
         let mut reads = Vec::new();
         let mut bytes = 0;
@@ -177,8 +179,9 @@ impl Range {
         let lookahead = std::mem::take(&mut self.pending.lookahead);
         let entries = &mut self.pending.entries;
         while let Some(scan) = &mut self.scan {
-            // One entry is enough, unless its value needs requests. Then the values of further entries are
-            // read at the same time.
+            // One entry is enough, unless its value is long and has to be read. Then the loop queues up to
+            // `lookahead` further entries, so that `take` reads their values at the same time. It does not
+            // look beyond the entries that the caller expects to use.
             if let Some(first) = entries.front() {
                 let has_looked_ahead = entries.len() > lookahead || scan.expected_rows == 0;
                 if !needs_value_read(first, values) || has_looked_ahead {

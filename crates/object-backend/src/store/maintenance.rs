@@ -1,8 +1,12 @@
 //! `Maintenance`: the background work of a writer, which keeps SlateDB's objects few.
 //!
+//! SlateDB first stores rows in its write-ahead log (WAL), a series of small objects. A *flush* writes them
+//! to a sorted *table* in *level 0*, and its compactor *merges* tables into larger ones. The *manifest* lists
+//! the tables in use.
+//!
 //! [`Maintenance::start`] runs three loops until the database closes:
 //!
-//! - `keep_log_short` flushes the write-ahead log (WAL) to a table when the WAL has many objects.
+//! - `keep_log_short` flushes the WAL when it has many objects.
 //! - `keep_tables_few` runs SlateDB's compactor when level 0 has enough tables for a merge. The parts of the
 //!   compactor poll each other through the object store. So the compactor runs only while it has work, and an
 //!   idle writer sends almost no requests.
@@ -11,6 +15,14 @@
 //! The committer and `Store::compact` also call the single steps. SlateDB retries some failed requests
 //! without end, so its calls go through the *watchdog*, which ends a wait if requests keep failing. A
 //! *checkpoint* of SlateDB keeps the tables of one manifest from being collected.
+//!
+//! Three callers run the garbage collector. They differ in the age at which an unused object is deleted:
+//!
+//! | caller | WAL objects | tables | checkpoints of compactions |
+//! | --- | --- | --- | --- |
+//! | `keep_collecting` | `UNUSED_AGE` | `UNUSED_AGE` | stay until they expire |
+//! | `delete_log` | at once | `UNUSED_AGE` | stay until they expire |
+//! | `reclaim` | at once | at once | are deleted first |
 //!
 //! Invariants: a writer runs one compactor at a time. The garbage collector uses the clock of the machine,
 //! because a clock that is ahead would expire the checkpoints of readers.
@@ -81,7 +93,7 @@ pub(super) struct Maintenance {
     poll_interval: Duration,
     /// Whether a close waits longer than [`GRACE`] for running merges.
     waits_for_merges: bool,
-    /// The time of `clock` before this writer's first merge.
+    /// The time of `clock` before this writer's first merge. It tells this writer's merges from earlier ones.
     opened_ms: AtomicI64,
     /// Set when the format of the store allows compression.
     codec: OnceLock<CompressionCodec>,
@@ -168,6 +180,8 @@ impl Maintenance {
         self.mend_key().await
     }
 
+    /// Closes SlateDB, and gives a running compactor or collector `GRACE` to end. With `waits_for_merges`
+    /// it then waits until an interruption would waste no merge. Last it interrupts whatever still runs.
     async fn close_database(&self, db: &Db) -> Result<()> {
         let error_context = format!("cannot close {}", self.location.name);
         // The flush inside `db.close()` may have to wait for a compaction, and a closing database sees the
@@ -318,7 +332,8 @@ impl Maintenance {
         }
     }
 
-    /// Runs a compactor until it is idle. Dropping the future would leave the compactor running.
+    /// Runs a compactor until it is idle. `merge` selects the tables: those of similar sizes, or all. The
+    /// future must run to its end, because dropping it would leave the compactor running.
     async fn merge(&self, merge: Merge) -> Result<()> {
         let _compacting = self.compacting.lock().await;
         let codec = self.codec();
@@ -390,7 +405,8 @@ impl Maintenance {
         self.collect(Duration::ZERO, UNUSED_AGE).await
     }
 
-    /// Merges all tables.
+    /// Merges all tables. The compactor also becomes idle if it gives up, so the merge counts as a success
+    /// only if none of the earlier tables is left.
     pub(super) async fn merge_all(&self, db: &Db) -> Result<()> {
         let table_ids = || db.manifest().all_sst_views().map(|view| view.sst.id).collect::<HashSet<_>>();
         let ids_before = table_ids();

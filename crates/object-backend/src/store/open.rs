@@ -1,9 +1,10 @@
 //! Opens a store, as its writer or as a reader. `ObjectOptions` calls this.
 //!
-//! A writer takes these steps:
+//! A store is a database of SlateDB, an LSM tree in an object store. Its *manifest* lists its tables, and its
+//! write-ahead log (WAL) has the newest rows. A writer takes these steps:
 //!
 //! 1. It checks or creates the *marker*, the object that identifies a store and names its format.
-//! 2. It checks SlateDB's manifest and write-ahead log (WAL) for lost objects.
+//! 2. It checks the manifest and the WAL for lost objects.
 //! 3. It opens SlateDB. This adds an empty object to the WAL, the *fence*, after which the previous writer
 //!    cannot write.
 //! 4. It reads the counters of the store, and removes the values that earlier writers left half streamed.
@@ -92,7 +93,7 @@ fn locate(
     create: bool,
 ) -> Result<(Location, String)> {
     // Object stores in memory all have the same name, and the name of the caller's object store need not be
-    // unique. The address of the object store identifies those.
+    // unique. The address of the `ObjectStore` value in memory identifies those.
     let is_in_memory = place.trim_start().to_ascii_lowercase().starts_with("memory:");
     let has_unique_name = objects.is_none() && !is_in_memory;
     let location = match &objects {
@@ -150,7 +151,8 @@ async fn start_writer(
     let rows = Source::Snapshot(db.snapshot().map_err(open_error)?);
     let (publisher, published) = watch::channel(Published { rows, state, failure: None, in_flight: None });
 
-    // The committer looks for the rows of dropped namespaces, unless no namespace has ever taken an id.
+    // The committer looks for the rows of dropped namespaces, unless the store has never had a namespace.
+    // Namespaces and long values take their ids from one counter, which begins at 1.
     let may_have_namespaces = state.next_id > 1;
     let mut committer = Committer {
         db: db.clone(),
@@ -172,8 +174,9 @@ async fn start_writer(
     };
     let has_commits_only_in_wal = state_row.is_some_and(|row| row.seq > db.manifest().last_l0_seq());
     if has_commits_only_in_wal {
-        // A gap in the WAL counts as harmless if only fences follow it. With a row behind the fence, the loss
-        // of these commits is reported as damage.
+        // A later open takes a missing WAL object for an unused id if only fences follow it (see `wal.rs`).
+        // That would hide the loss of these commits. This write changes no key, but puts a row behind the new
+        // fence, so that such a loss is reported as damage.
         committer.write_state(state).await?;
     }
     committer.load_retention(options.retention).await?;

@@ -167,7 +167,8 @@ async fn get_each<R: DbReadOps + Sync>(rows: &R, keys: &[Vec<u8>]) -> Result<Vec
     Ok(found)
 }
 
-/// The next row of a scan: its key without the kind, and its value.
+/// The next row of a scan: its key without the first byte, and its value. For a row of a namespace, that key
+/// still begins with the number of the namespace and the inner kind; `Space::parts` removes them.
 pub(super) async fn next(scan: &mut DbIterator) -> Result<Option<(Bytes, Bytes)>> {
     let row = scan.next().await.map_err(|error| unread(&error))?;
     Ok(row.map(|row| (row.key.slice(1..), row.value)))
@@ -178,8 +179,9 @@ pub(super) async fn entry<R: DbReadOps + Sync>(rows: &R, entry_key: &EntryKey) -
     get(rows, &entry_key.row()).await?.map(Entry::from_bytes).transpose()
 }
 
-/// Reads the first `count` rows within `bounds`, and returns the entries among them. Also returns the key of
-/// the last row, after which the caller continues; `None` if the bounds have fewer than `count` rows.
+/// Reads the first `count` rows within `bounds`, and returns the entries among them; other kinds of rows
+/// count, but are left out. Also returns the whole key of the last row, after which the caller continues;
+/// `None` if the bounds have fewer than `count` rows.
 pub(super) async fn some_entries<R: DbReadOps + Sync>(
     rows: &R,
     bounds: RowBounds,
@@ -239,7 +241,8 @@ pub(super) async fn value<R: DbReadOps + Sync>(rows: &R, stored: &Stored) -> Res
     Ok(whole.freeze())
 }
 
-/// The rows with the pieces of a long value, in their order.
+/// The rows with the pieces of a long value, in their order. The scan does not notice a missing piece, so a
+/// caller that needs the whole value checks the length.
 pub(super) async fn pieces<R: DbReadOps + Sync>(rows: &R, long: Long) -> Result<DbIterator> {
     pieces_from(rows, long, 0).await
 }

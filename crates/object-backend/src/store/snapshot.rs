@@ -58,7 +58,7 @@ pub struct Row {
     pub info: EntryInfo,
 }
 
-/// A commit of the batch log.
+/// A commit of the *batch log*, the record of the latest commits and their changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Commit {
@@ -195,7 +195,8 @@ impl Snapshot {
         Ok(NewestFirst { snapshot: self.clone(), newest: Newest::default() })
     }
 
-    /// A commit of the batch log; `None` if it does not exist, or is no longer retained.
+    /// A commit of the batch log, with its changes to the main keyspace; `None` if it does not exist, or is
+    /// no longer retained.
     ///
     /// # Errors
     ///

@@ -7,7 +7,9 @@
 //! - By age: [`ByAge`] reads the batch log backwards. Beyond that, it scans all entries for each page of
 //!   results.
 //!
-//! These scans are slow, so in a writer they also start the build of the indexes.
+//! These scans are slow, so in a writer they also start the build of the indexes. A scan by hash always
+//! starts it. A listing by age starts it at its `SCANS_MAX`th scan, or if it needs a scan for its first
+//! entry.
 //!
 //! Invariants: the results are those of the indexes. Memory is bounded; beyond the bounds, reads repeat their
 //! scans.
@@ -54,6 +56,9 @@ pub(super) struct Unindexed {
 ///
 /// The cache serves the views of the commits `first_sequence` to `last_sequence`: it has each of their keys
 /// that lies outside `uncached`.
+///
+/// Two methods fill it. `scan` adds the keys of one view in key order, and moves the start of `uncached` past
+/// them. `advance` adds the keys that later commits have changed, and raises `last_sequence`.
 struct KeyCache {
     first_sequence: u64,
     last_sequence: u64,
@@ -102,6 +107,7 @@ impl Unindexed {
 
         let cache = caches.entry(view.space).or_insert_with(|| KeyCache::new(view));
         let serves_view = cache.advance(view, bytes_max).await?;
+        // Each namespace has only one cache, so a view that it cannot serve starts it over.
         if !serves_view {
             *cache = KeyCache::new(view);
         }
@@ -138,8 +144,9 @@ impl KeyCache {
         keyed.chain([EntryKey::Hash(space, hash)]).collect()
     }
 
-    /// Scans the uncached keys, and caches them until the cache has `bytes_max` bytes. The scan always runs
-    /// to the end, and adds each key whose hash is in `candidates` to that map.
+    /// Scans the uncached keys, and caches them until the cache has `bytes_max` bytes. The scan goes on to
+    /// the end even then, because it also completes `candidates`: that map has an element for each wanted
+    /// hash, and the scan adds the uncached keys with that hash.
     async fn scan(&mut self, view: &View, bytes_max: usize, candidates: &mut Candidates) -> Result<()> {
         let Some(bounds) = self.uncached.clone() else { return Ok(()) };
         view.unindexed.request_indexes();
@@ -255,8 +262,8 @@ impl ByAge {
         Ok(found)
     }
 
-    /// Fills the page with the keys that the commit before `end` has put. Returns false if the batch log
-    /// cannot supply the next page.
+    /// Fills the page with the keys that the commit before `end` has put. The page may stay empty. Returns
+    /// false if the batch log cannot supply the next page, so that the caller has to scan.
     async fn read_commit(&mut self, view: &View, end: Position) -> Result<bool> {
         let sequence = end.sequence - 1;
         // Only a scan ends a page inside a commit, and only a scan can continue there.
@@ -283,6 +290,10 @@ impl ByAge {
 
     /// Scans all entries, and fills the page with the newest entries before `end` that fit into
     /// [`PAGE_BYTES_MAX`].
+    ///
+    /// The scan meets the entries in key order, so it drops the oldest one whenever the page is too full.
+    /// With room for two entries, and the positions 5, 9, 7, 3 before `end`: 7 pushes 5 out, and 3 is skipped
+    /// because it is older than 5. The page has 7 and 9, and the next page ends before 7.
     async fn scan(&mut self, view: &View, end: Position) -> Result<()> {
         // The row keys of the newest entries so far, by position.
         let mut newest = BTreeMap::new();

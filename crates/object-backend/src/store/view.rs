@@ -8,7 +8,7 @@
 //! value whose *pieces* are rows of their own. The *batch log* records the changes of the latest commits.
 //!
 //! Invariant: all reads of a view see the same commit, and none sees an entry that has expired by the time of
-//! the view.
+//! the view. Only the batch log still reports the put of such an entry.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -96,7 +96,9 @@ impl View {
     /// The live entry that `lookup` finds. If several entries match, this is the entry that was written last.
     pub(crate) async fn find(&self, lookup: Lookup<'_>) -> Result<Option<Entry>> {
         let keyed = |key| EntryKey::Key(self.space, Bytes::copy_from_slice(key));
-        // The entry keys to try, the newest first. The cases that know no such order return at once.
+        // A lookup that has one entry key, or gets several from the index in the order of their age, takes
+        // the first live entry in the loop below. The other lookups have unordered candidates, so `newest_of`
+        // reads them all.
         let entry_keys = match lookup {
             Lookup::KeyOrHash(key) if self.may_have_prehashed() => {
                 let entry_keys = [keyed(key), EntryKey::Hash(self.space, layout::key_hash(key))];
@@ -130,8 +132,8 @@ impl View {
         Ok(entries.into_iter().max_by_key(|entry| entry.position))
     }
 
-    /// Whether an entry may be stored under a hash alone. The first such entry starts the build of the
-    /// indexes.
+    /// Whether the store may have a *prehashed* entry: one that is stored under a hash alone. The first put
+    /// of such an entry moves the indexes out of `Absent`, so a store in that state has none.
     pub(crate) fn may_have_prehashed(&self) -> bool {
         self.state.indexes != Indexes::Absent
     }
@@ -218,6 +220,12 @@ impl View {
     }
 
     /// The changes of a commit to the keys in `space` that `is_wanted` selects, with their values.
+    ///
+    /// | the batch log has | the value comes from |
+    /// | --- | --- |
+    /// | a copy of a short value | that copy |
+    /// | the id of a long value | the pieces of that value |
+    /// | a `Reference` | the entry that the put wrote, or a row `OLD_VALUE` if that entry is gone |
     pub(crate) async fn changes(
         &self,
         logged: Logged,
@@ -225,7 +233,8 @@ impl View {
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<Vec<Change>> {
         let mut changes = Vec::new();
-        // The batch log has only copies of short values. The other values are read after the loop.
+        // A put without a copy has the value `None`, like a delete, until the reads after the loop fill it
+        // in.
         let mut references = Vec::new();
         let mut long_values = Vec::new();
         for change in logged.changes {

@@ -20,6 +20,14 @@
 //! A new writer continues the sequence numbers of the rows. So if they jump across an empty object, that
 //! object is no fence, and has lost its bytes.
 //!
+//! SlateDB's *manifest* lists its tables, and has three numbers that the checks use:
+//!
+//! | number | meaning |
+//! | --- | --- |
+//! | `replay_after_wal_id` | Tables have the rows of all objects up to this id, which may be gone. |
+//! | `next_wal_sst_id` | The manifest has *counted* the ids below this one: it knows that they were used. |
+//! | `last_l0_seq` | The sequence number of the last row in a table. Ids number objects, not rows. |
+//!
 //! Invariant: a gap counts as skipped only if nothing but fences follows it, and no manifest has counted its
 //! id. A writer that replays commits puts a row behind its fence, so the loss of those commits never looks
 //! like a skipped id.
@@ -92,7 +100,9 @@ impl Wal {
         (*path == self.path(id)).then_some(id)
     }
 
-    /// The skipped ids after `after`, in order.
+    /// The skipped ids after `after`, in order. Only the gaps behind the last object with rows can be
+    /// skipped, and either all of them are or none. The callers treat every other gap as a lost object,
+    /// unless a request finds that object.
     async fn skipped_ids(&self, after: u64, listing: &Listing) -> Result<Vec<u64>> {
         let only_fences_after = last_with_rows(listing).unwrap_or(after);
         let gaps = Vec::from_iter(absent_ids(only_fences_after, listing).take(SKIPPED_MAX + 1));
@@ -147,7 +157,8 @@ impl Wal {
     }
 
     /// Fails if an empty object in `listing` is no fence. That is so if the sequence numbers jump across the
-    /// object, and no table has the missing rows.
+    /// object, and no table has the missing rows. For example, if the rows of object 5 end at 40 and object 6
+    /// is empty, the rows of object 7 must begin at 41. If they begin at 45, object 6 has lost four numbers.
     async fn check_fences(&self, listing: &Listing) -> Result<()> {
         // The manifest is read only when it is needed.
         let mut manifest: Option<VersionedManifest> = None;
@@ -198,7 +209,8 @@ impl Wal {
     }
 
     /// Checks for a writer that the log after the id `after` has lost no object, and then fills the skipped
-    /// ids with fences. Returns the time of the last row in milliseconds.
+    /// ids with fences. Returns the time of the last row in milliseconds since 1970, so that the writer can
+    /// advance its clock past it; `None` if these objects have no rows.
     pub(super) async fn prepare(&self, after: u64) -> Result<Option<i64>> {
         let listing = self.list(after).await?;
         self.check_fences(&listing).await?;

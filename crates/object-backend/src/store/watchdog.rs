@@ -13,7 +13,10 @@
 //! collector may delete there. If no object above the boundary is left, SlateDB reads the folder again and
 //! again. So the watchdog also counts the gets in these folders, and checks the boundary from time to time.
 //!
-//! Invariant: a wait ends only after several failures during this wait. A slow service ends no wait.
+//! The watchdog also notes the id of the newest manifest that passes through it, for `manifest_id`.
+//!
+//! Invariant: the watchdog ends a wait only after several failures during this wait. They may be failures of
+//! any request, because it does not know which requests a wait depends on. A slow service ends no wait.
 
 use std::fmt;
 use std::sync::Arc;
@@ -49,7 +52,7 @@ const GETS_PER_CHECK: u64 = 64;
 pub(super) struct Watchdog {
     /// The location of the store. Its `objects` serve the requests.
     location: Location,
-    /// The time for which a wait lasts at least, however many requests fail.
+    /// The watchdog ends no wait before this time has passed, however many requests fail.
     patience: Duration,
     /// A channel, so that a new failure wakes the waits.
     failures: watch::Sender<Failures>,
@@ -256,7 +259,8 @@ impl ObjectStore for Watchdog {
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         let tag = ObjectStoreCallTag::from_extensions(&options.extensions);
         let result = self.observe(self.location.objects.get_opts(path, options).await);
-        // The compactor does not report a bad table, unlike the other readers of tables.
+        // SlateDB tags each get of a table with the part that sends it. The compactor does not report a bad
+        // table, unlike the other readers of tables, so its gets are the only sign of that damage.
         if let Some(ObjectStoreCallTag { kind: TableStoreKind::Compactor, retry, .. }) = tag {
             // SlateDB tags a get as a retry after a failed checksum.
             let is_damaged = retry.is_some();

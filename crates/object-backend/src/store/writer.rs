@@ -17,6 +17,20 @@
 //! A batch can be refused halfway, and the writer undoes nothing. [`Writer::written`] shows the committer
 //! whether the batch has written rows, so that the transaction has to be dropped.
 //!
+//! Several methods take an entry away. Only a *delete* is a change of the commit:
+//!
+//! | method | takes | counts in the outcome and the batch log |
+//! | --- | --- | --- |
+//! | `remove` | a given entry, live or expired | no |
+//! | `remove_live` | the live entry of an entry key, if any | no |
+//! | `remove_merged` | the live entry under the hash of a key, if `merges_hashes` is set | no |
+//! | `delete_entry` | a given entry | yes |
+//! | `delete` | the live entry of an entry key, if any | yes |
+//!
+//! A *long value* does not fit into its entry, and has rows of its own. It counts its *references*: one from
+//! each entry that has it, and one from each put of it in the batch log. Hence a put to a key adds two,
+//! `ENTRY_AND_LOG`. The removal of the last reference frees the value.
+//!
 //! Invariant: an entry, its index rows, its commit in the batch log and the counters of the store are written
 //! together.
 
@@ -75,8 +89,7 @@ pub(super) struct Writer<'t> {
     pub(super) dropped: Vec<Space>,
     /// The rows that were read ahead, by key; `None` for a row that does not exist.
     prefetched: HashMap<Vec<u8>, Option<Bytes>>,
-    /// The long values that were read ahead for a batch that returns previous values, by id. A *long value*
-    /// does not fit into its entry, and has rows of its own.
+    /// The long values that were read ahead for a batch that returns previous values, by id.
     prefetched_values: HashMap<u64, Bytes>,
     /// Reads the oldest commits of the batch log when they are dropped.
     log_reader: LogReader,
@@ -169,7 +182,8 @@ impl<'t> Writer<'t> {
     }
 
     /// Applies a batch whose first step is in the namespace `home`. If a condition does not hold, it writes
-    /// nothing and returns an outcome that is not `applied`.
+    /// nothing and returns an outcome that is not `applied`. The committer calls this through `apply_once`,
+    /// which answers a repeated request with its recorded outcome.
     pub(super) async fn apply(&mut self, home: Space, batch: &Batch) -> Result<Outcome> {
         // In a store without indexes every entry has a key, so there is nothing to merge.
         self.merges_hashes = batch.merges_hashes && self.state.indexes != Indexes::Absent;
@@ -177,6 +191,7 @@ impl<'t> Writer<'t> {
         if !self.all_conditions_hold(&batch.steps, &spaces).await? {
             return Ok(Outcome { tail: self.state.tail, ..Outcome::default() });
         }
+        // `check_quota` refuses only a batch that adds keys, so it needs their number before the batch.
         let quota = match batch.keys_max {
             Some(keys_max) => Some((keys_max, self.count_live_entries(home).await?)),
             None => None,
@@ -195,6 +210,7 @@ impl<'t> Writer<'t> {
                     self.prefetch_previous(next_steps, next_spaces).await?;
                 }
             }
+            // From here on, `commit.space` and `commit.entry_key` refer to this step's namespace.
             commit.enter(*space, step)?;
             if batch.previous
                 && let Step::Put { key, .. } | Step::Delete { key } = step
@@ -296,6 +312,7 @@ impl<'t> Writer<'t> {
 
     /// Writes the new entry of `entry_key` with its index rows. If the entry has a key, the put also goes
     /// into the batch log. `old` is the present entry of `entry_key`, live or expired, and is removed first.
+    /// The caller must have added the references of a long `value`.
     async fn insert(
         &mut self,
         commit: &mut Commit,
@@ -341,8 +358,8 @@ impl<'t> Writer<'t> {
         }
         self.add_to_entry_count(entry_key.space(), 1).await?;
         if !entry.is_live(self.now_ns) {
-            // The entry has expired already. The sweep may have passed its deadline, and would then never
-            // find the entry.
+            // The entry has expired already. The sweep never goes back to earlier deadlines, and may have
+            // passed this one. So the entry is removed here, and only the batch log keeps the put.
             self.remove(entry_key, &entry).await?;
         }
         self.state.tail += OPERATION_BYTES + key_bytes + value_bytes;
