@@ -13,6 +13,16 @@
 //! The node still returns `a`, although it has expired in the view. So the methods with the suffix
 //! `_at_commit` return the node's answer, and their callers fetch the deadlines and drop such keys.
 //!
+//! | reads | commit | deadlines are judged at | keys are dropped here |
+//! | --- | --- | --- | --- |
+//! | by default | the latest | the node's present time | no |
+//! | after `Keys::at` | the given one | the time of that commit | no |
+//! | in a view from `Keys::view` | that of the view | the view's *own time* | yes |
+//!
+//! In the last case, `get` and `page` always fetch the deadlines: `get` in a concurrent call, and `page` with
+//! its rows. `get_many` would need a call for each key, and `count` a listing. So these two first ask whether
+//! the time has moved at all (`may_have_expired`).
+//!
 //! Invariant: one method reads one consistent view. Only [`Keys::rows`] may read several.
 
 use bytes::Bytes;
@@ -203,7 +213,7 @@ impl<C: Caller> Keys<C> {
         Ok(self.commit(batch).await?.deleted > 0)
     }
 
-    /// The names of all namespaces.
+    /// The names of all namespaces. This call ignores the view.
     ///
     /// # Errors
     ///
@@ -454,7 +464,7 @@ impl<C: Caller> Keys<C> {
         }
     }
 
-    /// The number of keys, and the range of retained commits.
+    /// The number of keys, and the range of retained commits. This call ignores the view.
     ///
     /// # Errors
     ///

@@ -4,10 +4,11 @@
 //! *steps*. Each step is a small write of its own, which changes no key. It carries a *piece* of a value, or
 //! a *part* of a write.
 //!
-//! The function `write` sends a write of any permitted size. If the write is too large for one message:
+//! The function `write` sends a write of up to 1 GiB. If the write is too large for one message of 64 MiB:
 //!
-//! 1. Each long value becomes an upload of pieces, and the write refers to that upload.
-//! 2. If the write is still too large, it becomes an upload of parts.
+//! 1. Each value of more than 8 MiB becomes an upload of pieces, and the write refers to that upload.
+//! 2. If the write is still too large, it becomes an upload of parts. A part is an encoded `Write` with some
+//!    of the conditions or some of the operations.
 //! 3. A last write refers to the uploads, and commits everything.
 //! 4. If that write is not applied, the uploads are discarded, or else they expire.
 //!
@@ -120,7 +121,8 @@ pub(crate) async fn write(
     Box::pin(write_staged(caller, request)).await
 }
 
-/// Whether `write` needs no staging. The first test spares all but the largest writes the full check.
+/// Whether `write` needs no staging. The first test spares all but the largest writes the full check. So a
+/// short write that breaks another limit also counts as fitting; staging would not help it.
 fn fits_one_message(write: &Write) -> bool {
     write.encoded_len() <= VALUE_BYTES_MAX || write.check_limits().is_ok()
 }
@@ -137,9 +139,9 @@ async fn write_staged(
     let stage_and_commit = async {
         stage_values(caller, &mut write, &mut uploads).await?;
         if !fits_one_message(&write) {
-            // A fence is the condition that marks a commit under a lock. The leader has to see it, and does
-            // not read the parts. So the fence stays in the last write, and so does `merges_hashes`, which
-            // means nothing in a part.
+            // A commit under a lock has a *fence*: a condition that never holds, and that the leader removes
+            // if the lock is intact (see `keyspace/turn.rs`). The leader does not read the parts for that. So
+            // the fence stays in the last write, and so does `merges_hashes`, which means nothing in a part.
             let conditions = write.take_fences();
             let merges_hashes = std::mem::take(&mut write.merges_hashes);
             let steps = write.into_parts().map(Step::Part);
@@ -150,7 +152,8 @@ async fn write_staged(
     };
     let outcome = stage_and_commit.await;
 
-    // An applied write has removed its uploads. A cluster that does not answer is not asked again.
+    // An applied write has removed its uploads. After an outage or a timeout a discard would probably fail
+    // too, so the uploads are left to expire.
     let should_discard = match &outcome {
         Ok(result) => !result.applied,
         Err(failure) => !matches!(failure.kind(), FailureKind::Unavailable | FailureKind::TimedOut),
@@ -303,6 +306,11 @@ pub fn not_alone() -> Failure {
 ///
 /// An item for which `is_selection` holds selects the namespace of the items after it. Each part begins in
 /// the default keyspace, so it starts with a copy of the latest selection.
+///
+/// ```text
+/// items   within "a", put 1, put 2, put 3
+/// parts   (within "a", put 1, put 2), (within "a", put 3)
+/// ```
 fn split<T: Message + Clone>(items: Vec<T>, is_selection: fn(&T) -> bool) -> impl Iterator<Item = Vec<T>> {
     let mut items = items.into_iter().map(|item| (item.encoded_len(), item)).peekable();
     let mut latest_selection = None;
