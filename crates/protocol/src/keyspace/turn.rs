@@ -2,7 +2,8 @@
 //!
 //! A transaction that has lost a conflict asks for a *turn* on its keys. During the turn the leader holds
 //! back other writes to these keys, so the next attempt can commit. A [`Claim`] describes the keys and the
-//! length of the turn.
+//! length of the turn. An *exclusive* transaction instead keeps its turn for as long as it is active. Only
+//! its claim has a *lease*, which records that activity.
 //!
 //! 1. The transaction queues in [`OwnTurns`], behind the transactions of the same handle on the same keys.
 //! 2. It sends a request with a random *ticket*. It repeats the request until the turn begins; the ticket
@@ -13,8 +14,10 @@
 //! An older leader grants a shorter turn and no lock. If the leader grants no turn at all, the transaction
 //! pauses for a random time, and goes on without a turn.
 //!
-//! A turn may be a *lock*. Its commit may then have a *fence*: a condition that can never hold, and that the
-//! leader removes only if no other write has changed a key of the turn.
+//! A turn may be a *lock*. Its commit then relies on the turn in place of its conditions on keys that may
+//! expire, so that an expiry is no conflict. It has a *fence* for them: a condition that can never hold. The
+//! leader removes the fence only if no other write has changed a key of the turn. In every other case, also
+//! on an older leader, the commit is a conflict.
 //!
 //! The request fails at the client's deadline. The transactions in the handle's queue then fail too, each
 //! when it has waited for that long.
@@ -83,6 +86,10 @@ impl OwnTurns {
             wait_until(runtime, start + deadline).await;
             Err(no_turn_within(deadline))
         };
+        // Two timers can end the wait. The timer in `request` starts when this transaction asks the leader.
+        // The timer in `give_up` counts from `queued_at`, but applies only after some request of this handle
+        // has failed. So a long queue is no error while the leader serves it, and a dead leader does not cost
+        // each queued transaction a whole deadline in turn.
         let queued_at = Instant::now();
         let unserved = self.unserved.notified();
         let give_up = async {
@@ -91,7 +98,8 @@ impl OwnTurns {
         };
         let request = async {
             // The handle's own queue takes the claim as an ordinary turn; only the leader gets its lease. If
-            // that queue is full, the transaction asks the leader at once.
+            // that queue is full, the transaction asks the leader at once. The local ticket ends with this
+            // block, so the next transaction asks as soon as this one has its answer.
             let local_ticket = self.queue.turn(&claim.clone().with_lease(None));
             if let Some(ticket) = &local_ticket {
                 ticket.ready().await;
@@ -113,7 +121,7 @@ async fn race<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -
 }
 
 /// Sleeps until `end`. The timer runs in a task of `runtime`, because a timer panics if it is polled after
-/// its runtime has stopped.
+/// its runtime has stopped. If `runtime` has stopped, this returns at once.
 async fn wait_until(runtime: &Handle, end: Instant) {
     let mut timer = tokio::task::JoinSet::new();
     timer.spawn_on(async move { sleep_until(end).await }, runtime);
@@ -265,6 +273,15 @@ impl Write {
 
     /// Removes all fences from the conditions. Returns the conditions that another write needs to be fenced
     /// alike: the selection of the first fence's namespace, if there is one, and that fence.
+    ///
+    /// The leader calls this to let a commit through, and ignores the result. A staged write moves the result
+    /// to its last message.
+    ///
+    /// ```text
+    /// before     within "a", x is absent, fence, within "b", fence
+    /// after      within "a", x is absent, within "b"
+    /// returned   within "a", fence
+    /// ```
     pub fn take_fences(&mut self) -> Vec<Condition> {
         let Some(first_index) = self.conditions.iter().position(is_fence) else { return Vec::new() };
         let first_fence = &self.conditions[first_index];
