@@ -4,6 +4,18 @@
 //! connections from clients and from other nodes. Two CAs are in use: `ca.crt` verifies the certificate that
 //! a node presents to clients, and `node-ca.crt` verifies the certificates among nodes.
 //!
+//! For its outgoing connections, a program takes the first line that applies:
+//!
+//! | program | trusts | authenticates with |
+//! | --- | --- | --- |
+//! | a node | `node-ca.crt` | `node.crt` |
+//! | a client with a token | `ca.crt` | the token |
+//! | a client with `node.crt` | `node-ca.crt` | `node.crt`, as a node |
+//! | a client with `client.crt` | `ca.crt` | `client.crt` |
+//! | any other client | `ca.crt` | nothing |
+//!
+//! For incoming connections, a node presents `server.crt` to clients, and `node.crt` to nodes.
+//!
 //! 1. [`Credentials::load`] reads the files and builds the configurations.
 //! 2. Each new connection takes the current configuration.
 //! 3. [`Credentials::refresh`] reads the files again, and replaces all configurations if the files have
@@ -71,6 +83,7 @@ struct State {
     current: Arc<TlsConfigs>,
     /// The contents of the files from which `current` was made.
     files: Files,
+    /// The changed files that were refused at the last read; see `note_refusal`.
     refused: Option<RefusedFiles>,
     /// When the files were last read, with any result.
     last_read: Instant,
@@ -88,7 +101,7 @@ impl State {
     }
 }
 
-/// The files that were invalid at the last read.
+/// Invalid files, and whether `refresh` has returned their error.
 struct RefusedFiles {
     files: Files,
     was_reported: bool,
@@ -157,6 +170,9 @@ impl Credentials {
     /// Checks whether the files have changed, and loads them if they are valid. An error is reported once,
     /// and only after a second read has confirmed it, because a certificate and its key cannot be replaced at
     /// the same moment.
+    ///
+    /// `None` means that there is nothing to report: the files are unchanged, or the token cannot be read, or
+    /// the files are invalid and this is not the second read of them.
     pub fn refresh(&self) -> Option<News> {
         let read = Files::read(&self.certs, &self.security);
         let mut state = self.state();
