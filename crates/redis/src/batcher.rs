@@ -6,15 +6,25 @@
 //! A connection hands its pipelined commands over as a *job*. Each *step* of the job is a command or a MULTI
 //! block, and gets one reply. A *batch* is the jobs that run together.
 //!
-//! 1. [`Batcher::answer`] puts a job that may write into a queue, which forms the batches. Any other job is a
-//!    batch of its own.
+//! 1. [`Batcher::answer`] puts a job that may write into a queue, which forms the batches. A job is a batch
+//!    of its own if it only reads, is larger than a batch, has KEYS, or was deferred for a slow script.
 //! 2. `execute_together` runs a batch on a fast path if it has only GETs or only simple puts, and otherwise
 //!    in a transaction. After a conflict, the transaction runs all commands again.
 //! 3. If the batch fails, `execute` runs smaller and smaller parts of it, to find the command at fault.
 //!
 //! A job may come back *deferred*: it has left its batch before the commit, and its connection submits it
 //! again later. That happens if the job runs a slow script, lacks memory for its replies or meets a long
-//! lock, so that no other job waits for it. A job may also come back with replies for only its first steps.
+//! lock, so that no other job waits for it. A job may also come back with replies for only its first steps,
+//! or for none, because its batch was full. The connection then submits the remaining steps.
+//!
+//! An *attempt* is one run of a transaction: a view of the store, and the buffered writes. It cannot undo a
+//! single command. So commands run again in three cases, and each run replaces their replies:
+//!
+//! | cause | where | what runs again |
+//! | --- | --- | --- |
+//! | the commit meets a conflict | `transact` | all jobs, on a newer view |
+//! | the store fails a command, or a job is deferred | `transact` | all but that step or job |
+//! | the whole batch fails, and has written nothing | `execute` | each job alone, then each step alone |
 //!
 //! Invariants: the commands of a connection take effect in their order. A command that the store refuses
 //! fails alone, or with its MULTI block. No command runs again after a commit with an unknown outcome.
@@ -113,7 +123,8 @@ async fn execute(context: &Arc<Context>, jobs: &mut [Job]) {
     let Err(error) = execute_together(context, jobs).await else { return };
     let has_written_nothing = !error.is_outcome_unknown();
 
-    // An exclusive transaction has locked the namespace. Each connection waits for its end.
+    // An exclusive transaction has locked the namespace, and the store has *turned the commit away* instead
+    // of letting it wait. Each connection waits for the end of the lock itself.
     if is_turned_away(&error.to_string()) && has_written_nothing {
         for job in undeferred(jobs) {
             job.defer(Deferral::Lock);
@@ -210,11 +221,11 @@ async fn execute_together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()
         && job.deferral.is_none()
         && gets::takes(context, job)
     {
-        // After the first two errors, the job goes on to the transaction below.
+        // The two empty arms below fall through, so that the job runs in a transaction.
         match gets::answer(context, job).await {
             // A transaction fails each command alone, and reads a database without a namespace as empty.
             Err(error) if may_stem_from_one_command(&error) => {}
-            // A snapshot from the leader may have replaced the store.
+            // A snapshot from the leader may have closed and replaced the store, so the job gets another try.
             Err(error) if error.kind() == ErrorKind::Closed => {}
             answered => return answered,
         }
@@ -257,7 +268,8 @@ async fn transact(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
             let is_committed = attempt.commit().await?;
             if is_committed {
                 if !is_read_only {
-                    // After a conflict, the next increments skip their fast path.
+                    // After a conflict, the next increments skip their fast path, because only a transaction
+                    // queues for contended keys. A commit without a conflict allows the fast path again.
                     context.has_conflicts.store(has_conflicts, Ordering::Relaxed);
                 }
                 return Ok(());
@@ -285,7 +297,7 @@ enum Progress {
 
 /// Runs the steps of a job in `attempt`, and replaces the job's replies.
 async fn run_job(attempt: &mut Attempt, job: &mut Job) -> Result<Progress> {
-    // Only a store in a bucket has no history.
+    // Only a store in a bucket cannot read older commits, so that capability identifies it.
     let is_bucket = !attempt.context.selected.capabilities().history;
     attempt.script_time = if job.runs_alone {
         ScriptTime::Full

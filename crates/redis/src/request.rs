@@ -10,8 +10,9 @@
 //! 2. For each word of an array it expects the line `$LENGTH`.
 //! 3. It then waits for that many bytes and a line break. The first word is the name of the command.
 //!
-//! Invariants: no byte is examined twice, however slowly a request arrives. A request has a limited number of
-//! arguments and bytes, and memory is allocated for arguments only when they have arrived.
+//! Invariants: the search for the end of a line never starts over, however slowly a request arrives. A
+//! request has a limited number of arguments and bytes, and memory is allocated for arguments only when they
+//! have arrived.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use pentad_protocol::MESSAGE_BYTES_MAX;
@@ -108,12 +109,15 @@ impl RequestParser {
         }
     }
 
-    /// The bytes that the buffer needs for the announced argument.
+    /// The length that the buffer must reach for the announced word and its line break, including the bytes
+    /// that it has already. 0 if no word is announced.
     pub(crate) fn wanted_bytes(&self) -> usize {
         self.announced_length.map_or(0, |length| length + LINE_BREAK.len())
     }
 
-    /// Takes the next whole request out of `buffer`; `None` if there is none yet.
+    /// Takes the next whole request out of `buffer`; `None` if there is none yet. Empty lines and empty
+    /// arrays are skipped. With `is_unauthenticated`, an array has much lower limits. Between calls, the
+    /// caller must keep the unparsed bytes at the start of `buffer`.
     ///
     /// # Errors
     ///
@@ -256,7 +260,8 @@ fn parse_number(digits: &[u8]) -> Option<usize> {
         // Numbers of one or two digits take a fast path.
         [ones @ b'0'..=b'9'] => Some(usize::from(ones - b'0')),
         [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => Some(usize::from((tens - b'0') * 10 + (ones - b'0'))),
-        // An empty request is ignored; clients send it to keep a connection open.
+        // `*-1` is an empty request, which is ignored; clients send it to keep a connection open. `$-1`
+        // shares this arm, and counts as the length 0.
         b"-1" => Some(0),
         digits if digits.len() <= DIGITS_MAX => std::str::from_utf8(digits).ok()?.parse().ok(),
         _ => None,

@@ -11,14 +11,26 @@
 //! 4. It hands the steps to the *batcher* as one *job*, and sends the replies.
 //! 5. It waits for more bytes, or for a published message if the client is a subscriber.
 //!
+//! A `Link` is the socket with its buffers. The kind of a request decides its way:
+//!
+//! | request | function | effect |
+//! | --- | --- | --- |
+//! | a command on keys or a script, outside a block | `collect_group` | It becomes a step. |
+//! | `MULTI`, or most commands inside a block | `group_or_answer` | Its known reply becomes a step. |
+//! | `EXEC` of only key commands, without `WATCH` | `group_or_answer` | The whole block becomes a step. |
+//! | a short `PUBLISH` | `group_or_answer` | It joins the group's messages. |
+//! | any other, or one that `admit` refuses | `answer_alone` | The group runs first. |
+//!
+//! For a subscriber, all requests but those of the first line go to `answer_alone`.
+//!
 //! The connections with the same token and database share a batcher, which runs a job in one of these ways:
 //!
 //! - A job that only reads runs at once, on one view. A job of plain `GET` commands needs no transaction
 //!   (`batcher/gets.rs`), and a single `GET` needs no view either.
-//! - A job that may write joins a queue, unless it is the only job (`batcher/queue.rs`). All waiting jobs
-//!   form a *batch*, which has one transaction and one commit. A batch of plain `SET` commands and increments
-//!   needs no transaction (`batcher/puts.rs`). After half a second the next batch begins beside a slow batch;
-//!   up to eight slow batches run at once.
+//! - A job that may write joins a queue (`batcher/queue.rs`), unless the queue is idle or the job has to run
+//!   alone. All waiting jobs form a *batch*, which has one transaction and one commit. A batch of plain `SET`
+//!   commands and increments needs no transaction (`batcher/puts.rs`). After half a second the next batch
+//!   begins beside a slow batch; up to eight slow batches run at once.
 //!
 //! The transaction spans all databases that its commands use, on one view. A script runs inside it, on a
 //! thread of the batcher, and the cluster replicates only the script's effects. The server checks the token
@@ -419,7 +431,8 @@ impl Session {
     /// Runs a job until at least its first step has a reply. The link gets the reservation for the replies.
     ///
     /// The batcher may hand the job back with a *deferral*: a reason why it could not run in its batch. This
-    /// function removes that reason, and submits the job again.
+    /// function removes that reason, and submits the job again. A job may also come back with neither a reply
+    /// nor a deferral, because its batch was full; the loop then just submits it again.
     async fn run_job(&mut self, job: &mut Job, link: &mut Link) {
         let account = Arc::clone(self.gateway.account());
         // This measures the time and counts 0 calls. The answered steps are counted below.
@@ -459,6 +472,8 @@ impl Session {
                 return;
             }
             self.batcher().answer(job).await;
+            // Another refusal by the lock is cleared here, and the loop waits again. Any other deferral stays
+            // in the job, for `run_job`.
             let is_locked = job.deferral.take_if(|deferral| matches!(deferral, Deferral::Lock)).is_some();
             if !is_locked || !job.replies.is_empty() {
                 return;
