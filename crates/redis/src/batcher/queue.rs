@@ -9,10 +9,15 @@
 //!   a batch, runs it, and sends each job back with its replies.
 //!
 //! A batch that takes more than half a second is *slow*. It gives the runner up, and goes on beside the next
-//! batches.
+//! batches. If `SLOW_BATCHES_MAX` of those run already, it keeps the runner until one of them ends, or it
+//! ends itself.
 //!
-//! Invariants: batches begin in the order of their jobs. One batch runs at a time, unless it is slow. No job
-//! waits for a request that has not arrived yet.
+//! The queue's task may fail a job without running it: if the job has waited for more than `WAIT_MAX`, or if
+//! its token has exceeded its rate of calls.
+//!
+//! Invariants: the jobs in the channel begin in their order. A connection that takes the free runner can
+//! overtake them; that is harmless, because a connection has one job at a time. One batch runs at a time,
+//! unless it is slow. No job waits for a request that has not arrived yet.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -138,7 +143,8 @@ impl Queue {
         Self { waiting, context, runner }
     }
 
-    /// Runs a job of `bytes` bytes in a batch.
+    /// Runs a job of `bytes` bytes in a batch. The job moves through the channel, and is back in `job` at the
+    /// end. If it gets lost on the way, `job` holds only an error reply for each of its steps.
     pub(super) async fn answer(&self, job: &mut Job, bytes: usize) {
         // A lone write runs in the task of its connection, which saves two wakeups.
         if let Some(runner) = self.idle_runner() {
