@@ -3,9 +3,12 @@
 //! The dispatcher calls one function for each command, inside a transaction. `arguments` holds the words
 //! after the command's name. Their number has been checked against the command's arity, so indexing is safe.
 //!
-//! `Database` offers three reads: `read` gets a value for a plain read, `get` gets a value that the command
-//! goes on to change, and `info` gets only the length and the expiry. The last argument of a write, such as
-//! `"set"`, names the event for keyspace notifications.
+//! `Database` offers three reads: `read` gets a value for a plain read and counts a hit or a miss, `get` gets
+//! a value that the command goes on to change, and `info` gets only the length and the expiry. The last
+//! argument of a write, such as `"set"`, names the event for keyspace notifications.
+//!
+//! An error reply, such as a syntax error, undoes no write of its command. So each function checks its
+//! arguments and the length of the value before its first write.
 
 use bytes::{Bytes, BytesMut};
 use pentad_keyspace::Expiry;
@@ -87,14 +90,17 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Whether SET with these arguments depends on the current value.
+/// Whether SET with these arguments depends on the current entry of its key. The permission check and the
+/// batcher ask this before the options are parsed. It is not the opposite of `blind_set`: `SET k v EXAT 5`
+/// reads no entry, but needs the time.
 pub(crate) fn set_depends(arguments: &[Bytes]) -> bool {
     let reads_key = |option: &Bytes| ["NX", "XX", "GET", "KEEPTTL"].iter().any(|word| is(option, word));
     let options = &arguments[2..];
     options.iter().any(reads_key)
 }
 
-/// A *blind* SET needs neither the current value nor the time, so it can commit without a transaction.
+/// A *blind* SET needs neither the current value nor the time, so the batcher's fast path can commit it
+/// without a transaction. Every other SET runs in `set`.
 pub(crate) struct BlindSet<'a> {
     pub(crate) key: &'a Bytes,
     pub(crate) value: &'a Bytes,
