@@ -27,7 +27,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use pentad_keyspace::{self as keyspace, At, Change, Consistency, ErrorKind, KeyRange, Keyspace, View, Watch};
+use pentad_keyspace::{
+    self as keyspace, At, Change, Consistency, ErrorKind, KeyRange, Keyspace, View, Watch,
+};
 use pentad_server::Guest;
 use tokio::sync::mpsc;
 use tonic::Status;
