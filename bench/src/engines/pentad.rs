@@ -3,7 +3,7 @@
 use pentad_any::{Batch, Bytes, LocalOptions, Options, Store};
 
 use super::pentad_engine::options;
-use super::{Direction, Engine, Place, Reader};
+use super::{Direction, Engine, PentadEngine, Place, Reader};
 use crate::data::Sum;
 use crate::error::{During, Result};
 
