@@ -2,6 +2,7 @@
 
 use pentad_any::keyspace::wait;
 use pentad_any::{Batch, ErrorKind, KeyRange, Retention, WatchFilter};
+use pentad_testkit::until;
 
 use super::run::Run;
 use crate::large_commits::next_commit;
@@ -44,10 +45,15 @@ impl Run {
         }
         let store = self.store();
         let mut watch = store.watch(WatchFilter::prefix(PREFIX), None).unwrap();
-        if let Err(error) = store.commit(puts.clone()) {
-            // On a busy machine, a long commit can outlast the deadline of a node. The watch must still get it.
+        until("the store has the commit", || {
+            let Err(error) = store.commit(puts.clone()) else { return Some(()) };
+            // On a busy machine, a long commit can outlast the deadline of a node, or its leader. So a read
+            // decides: the watch must get a commit that has happened, and one that has not is repeated.
             assert!(error.kind() == ErrorKind::Unavailable && error.is_outcome_unknown(), "{error}");
-        }
+            let first_row = until("the store answers", || store.get(format!("{PREFIX}0")).ok());
+            println!("a long commit got \"{error}\", and has happened: {}", first_row.is_some());
+            first_row.map(drop)
+        });
         let watched = next_commit(&mut watch).changes.into_iter().map(|change| change.value.unwrap().len());
         assert_eq!(watched.sum::<usize>(), length, "the watch has missed a part of the commit");
         drop(watch);
