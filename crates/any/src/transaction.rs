@@ -8,13 +8,14 @@
 //!    run wait for this transaction. The next run then begins on a new snapshot.
 //!
 //! An *exclusive* transaction (`begin_write`, in `exclusive`) locks namespaces instead, and runs once.
-//! `reader` reads through a shared reference. Before the core commits, `commit_run` and its blocking twin
-//! `commit_blocking` wait if the caller holds the lock of another transaction (`holders`), and check the key
-//! types of the typed tables that were written.
+//! `writes` has the writes, and `reader` reads through a shared reference. Before the core commits,
+//! `commit_run` and its blocking twin `commit_blocking` wait if the caller holds the lock of another
+//! transaction (`holders`), and check the key types of the typed tables that were written.
 
 mod exclusive;
 mod holders;
 mod reader;
+mod writes;
 
 use std::future::poll_fn;
 use std::ops::RangeBounds;
@@ -23,8 +24,7 @@ use std::sync::Arc;
 
 use pentad_keyspace::turns::{Watchdog, holding};
 use pentad_keyspace::{
-    At, Bytes, Content, Durability, Error, ErrorKind, Expiry, KeyRange, Outcome, Result, Row, Scan, View,
-    wait, yield_periodically,
+    At, Bytes, Error, ErrorKind, KeyRange, Outcome, Result, Row, Scan, View, wait, yield_periodically,
 };
 
 pub use self::holders::{Holders, Holding};
@@ -504,97 +504,3 @@ impl Transaction {
         inner.core.commit_blocking()
     }
 }
-
-/// Implements the methods that never wait, for both kinds of transactions. `Transaction` passes `inner`, so
-/// `self$(.$inner())?.core` expands to `self.inner().core`. Otherwise it expands to `self.core`.
-macro_rules! buffered {
-    ($type:ty $(, $inner:ident)?) => {
-        impl $type {
-            /// The last commit that the transaction sees.
-            pub fn sequence(&self) -> u64 {
-                self$(.$inner)?.core.view().sequence()
-            }
-
-            /// Stores `value` under `key` at the commit.
-            pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> &mut Self {
-                self.put_expiring(key, value, Expiry::Never)
-            }
-
-            /// Stores `value` under `key` at the commit, with a deadline. A time to live begins at the
-            /// commit.
-            pub fn put_expiring(
-                &mut self,
-                key: impl AsRef<[u8]>,
-                value: impl AsRef<[u8]>,
-                expiry: impl Into<Expiry>,
-            ) -> &mut Self {
-                self$(.$inner())?.core.put_copy(key.as_ref(), value.as_ref(), expiry.into());
-                self
-            }
-
-            /// Stores a finished [stream](Store::stream) under `key` at the commit. Write the stream before
-            /// the transaction, and put a clone in each run.
-            ///
-            /// ```
-            /// # let store = pentad_any::Store::in_memory()?;
-            /// let mut writer = store.stream()?;
-            /// std::io::copy(&mut &b"a scanned invoice"[..], &mut writer)?;
-            /// let attachment = writer.finish()?;
-            /// store.transact(|transaction| {
-            ///     let key = format!("attachment:{}", transaction.increment("attachments", 1)?);
-            ///     transaction.put_content(&key, attachment.clone(), pentad_any::Expiry::Never);
-            ///     transaction.put("name:invoice.pdf", &key);
-            ///     Ok(())
-            /// })?;
-            /// assert_eq!(store.get("attachment:1")?.unwrap(), "a scanned invoice");
-            /// # Ok::<(), Box<dyn std::error::Error>>(())
-            /// ```
-            ///
-            /// The transaction sees and counts the key, but cannot read the stream. A get or a range that
-            /// reaches it fails with [`ErrorKind::InvalidInput`], and so does the commit after that.
-            pub fn put_content(
-                &mut self,
-                key: impl AsRef<[u8]>,
-                value: impl Into<Content>,
-                expiry: impl Into<Expiry>,
-            ) -> &mut Self {
-                self$(.$inner())?.core.put_content(key, value, expiry.into());
-                self
-            }
-
-            /// Changes the deadline of `key` at the commit, if the key exists.
-            pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> &mut Self {
-                self$(.$inner())?.core.set_expiry(key, expiry.into());
-                self
-            }
-
-            /// Deletes `key` at the commit, if it exists.
-            pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-                self$(.$inner())?.core.delete(key);
-                self
-            }
-
-            /// Deletes the keys that `bounds` have at the commit, except those that the transaction puts
-            /// after this call. The commit does not depend on them.
-            pub fn delete_range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> &mut Self {
-                self$(.$inner())?.core.delete_range(KeyRange::new(bounds));
-                self
-            }
-
-            /// Deletes the keys that start with `prefix`, by the rules of `delete_range`. These keys include
-            /// rows of tables; see [`Store::delete_prefix`].
-            pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> &mut Self {
-                self.delete_range(KeyRange::prefix(prefix))
-            }
-
-            /// Sets the durability of the commit.
-            pub fn durability(&mut self, durability: Durability) -> &mut Self {
-                self$(.$inner())?.core.durability(durability);
-                self
-            }
-        }
-    };
-}
-
-buffered!(AsyncTransaction);
-buffered!(Transaction, inner);

@@ -7,8 +7,9 @@
 //!
 //! - New data must pass [`Reserve::admit`], which first refills the reserve to its wanted size. The reserve
 //!   is then *whole*. If that fails, or too few bytes are available, the put is refused.
-//! - Deletes, compaction, opens and closes pass their work to one of the `run` methods. If the disk refuses
-//!   the work, the method truncates the reserve file, runs the work again, and refills the reserve.
+//! - Deletes, compaction, opens and closes pass their work to one of the `run` methods in `release`. If the
+//!   disk refuses the work, the method truncates the reserve file, runs the work again, and refills the
+//!   reserve.
 //!
 //! A *quota* is a limit that the free bytes do not show. If the disk refuses a put in spite of its free
 //! bytes, the store counts as full. `Reserve::replenish` then tests whether the quota was raised.
@@ -19,24 +20,24 @@
 //!   On a disk with plenty of space, the reserve may follow the growth of the store a moment later.
 //! - Deletes take space before compaction frees any, so they leave enough for compaction.
 //! - Compaction leaves enough for an open after a crash.
-//!
-//! Another program can take blocks between their release and their use. So the reserve releases few blocks at
-//! first, and takes the rest back at once.
 
 mod budget;
+mod file;
+mod release;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
 
 pub(crate) use self::budget::{SEGMENTS_LEFT, SpaceBudget, half};
 use self::budget::{Usage, whole_pages};
+use self::file::Allocation;
 use super::segment_table::SegmentTable;
-use super::writer::{PAGE_BYTES, WriteFailure, WritePurpose};
-use crate::env::lock::{Mutex, MutexGuard};
-use crate::env::{Access, Disk, FileSystem, uninterrupted};
-use crate::error::{Error, ErrorKind, is_full};
+use super::writer::{PAGE_BYTES, WritePurpose};
+use crate::env::lock::Mutex;
+use crate::env::{Access, Disk, FileSystem};
+use crate::error::{Error, ErrorKind};
 use crate::format::identity::LogKind;
 use crate::format::{align_up, names};
 
@@ -84,32 +85,6 @@ pub(crate) struct Reserve {
     /// changes under the lock. Relaxed: a late `true` admits one write, as if that write had come earlier.
     is_whole: AtomicBool,
     is_kept_small: bool,
-}
-
-/// The state of the reserve file. Its lock is held during every change of that file.
-#[derive(Debug, Default)]
-struct Allocation {
-    /// The length of the reserve file.
-    bytes: u64,
-    /// The greatest length that it has had in this process.
-    peak_bytes: u64,
-    /// Whether this process has allocated its blocks. In a copied store the file may be sparse.
-    is_allocated: bool,
-    /// The length of the last refused put if the disk refused it in spite of its free bytes; otherwise 0.
-    over_quota_bytes: u64,
-    /// The number of open loans, during which the reserve does not grow.
-    loans: u32,
-}
-
-/// Keeps a part of the reserve free for the caller of [`Reserve::lend`].
-#[derive(Debug)]
-pub(crate) struct Loan(Arc<Reserve>);
-
-impl Drop for Loan {
-    fn drop(&mut self) {
-        let mut allocation = self.0.allocation();
-        allocation.loans = allocation.loans.saturating_sub(1);
-    }
 }
 
 impl Reserve {
@@ -160,11 +135,6 @@ impl Reserve {
     /// The size of the reserve in bytes. This never waits for the disk.
     pub(crate) fn bytes(&self) -> u64 {
         self.reported_bytes.load(Ordering::Relaxed)
-    }
-
-    fn set_bytes(&self, allocation: &mut Allocation, bytes: u64) {
-        allocation.bytes = bytes;
-        self.reported_bytes.store(bytes, Ordering::Relaxed);
     }
 
     fn refused_below(&self) -> u64 {
@@ -343,135 +313,6 @@ impl Reserve {
         self.measure().has_space_for(bytes)
     }
 
-    /// Runs `work`, which writes `bytes` into a new segment, with as much of the reserve as its purpose
-    /// allows. Work that fails must leave nothing behind.
-    pub(crate) fn run<T>(
-        &self,
-        purpose: WritePurpose,
-        bytes: u64,
-        mut work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
-    ) -> Result<T, WriteFailure> {
-        match purpose {
-            WritePurpose::Ordinary => {
-                let admitted = self.admit(bytes, bytes).map_err(WriteFailure::Refused);
-                let result = admitted.and_then(|()| work(self.ordinary_beside_catalog()));
-                if is_refused_as_full(&result) {
-                    self.note_refusal(bytes);
-                }
-                result
-            }
-            WritePurpose::Delete => self.run_leaving(bytes, Usage::kept_from_deletes, work),
-            WritePurpose::Maintenance => self.run_with_reserve(work),
-        }
-    }
-
-    /// Runs short `work` that frees space, or opens or closes the store. It may use the whole reserve.
-    pub(crate) fn run_with_reserve<T>(
-        &self,
-        work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
-    ) -> Result<T, WriteFailure> {
-        self.run_leaving(0, |_, _| 0, work)
-    }
-
-    /// Runs `work` that writes the output of a compaction. It must leave [`Usage::kept_from_compaction`].
-    pub(crate) fn run_compaction<T>(
-        &self,
-        work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
-    ) -> Result<T, WriteFailure> {
-        self.run_leaving(0, |usage, _| usage.kept_from_compaction(), work)
-    }
-
-    /// Runs `work`, which writes `bytes` (0 if unknown), and releases more and more of the reserve while the
-    /// disk refuses it. `must_leave` computes the bytes that must stay available, from the usage and the
-    /// greatest length that the reserve has had.
-    fn run_leaving<T>(
-        &self,
-        bytes: u64,
-        must_leave: fn(&Usage, u64) -> u64,
-        mut work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
-    ) -> Result<T, WriteFailure> {
-        // First try without the reserve.
-        if self.measure().has_space_for(bytes) {
-            let result = work(self.ordinary());
-            if !is_refused_as_full(&result) {
-                return result;
-            }
-        }
-        // Locked until the work is done, so that nobody takes the reserve back before it is used.
-        let mut allocation = self.allocation();
-        let usage = self.usage(allocation.bytes);
-        let kept_bytes = must_leave(&usage, allocation.peak_bytes);
-        // Only a delete passes its `bytes`.
-        if bytes > 0 && usage.available_bytes() < kept_bytes + bytes {
-            let text = format!(
-                "the delete needs {} KiB for its keys, and {} KiB are left for deletes; prune and compact the \
-                 store first, or delete fewer keys at once",
-                bytes.div_ceil(1024),
-                usage.available_bytes().saturating_sub(kept_bytes) >> 10
-            );
-            return Err(WriteFailure::Refused(self.no_space(&text)));
-        }
-        let budget = usage.reserved_segment(allocation.peak_bytes);
-        // The creation of a file needs `creation_bytes` only for a moment, so they may be released too.
-        let kept_bytes = kept_bytes.saturating_sub(usage.creation_bytes);
-        let mut release_bytes = RELEASE_BYTES_MIN.max(align_up(bytes, PAGE_BYTES));
-        let result = loop {
-            let new_length = allocation.bytes.saturating_sub(release_bytes).max(kept_bytes);
-            if new_length < allocation.bytes
-                && let Err(e) = self.shrink_to(&mut allocation, new_length)
-            {
-                break Err(WriteFailure::Refused(Error::io("release the reserve", &self.path, &e)));
-            }
-            let result = work(budget);
-            if !is_refused_as_full(&result) || allocation.bytes <= kept_bytes {
-                break result;
-            }
-            release_bytes = release_bytes.saturating_mul(4);
-        };
-        self.refill(&mut allocation);
-        result
-    }
-
-    /// Runs a repeatable `write` to allocated bytes. A file system that copies on write, or has a snapshot or
-    /// a reflink of them, still needs new blocks. Returns whether the reserve had to supply these.
-    #[inline]
-    pub(crate) fn overwrite(&self, mut write: impl FnMut() -> io::Result<()>) -> io::Result<bool> {
-        match write() {
-            Err(e) if is_full(&e) && self.file_system.shares_blocks() => {
-                self.release_for(&mut write, e).map(|()| true)
-            }
-            written => written.map(|()| false),
-        }
-    }
-
-    /// Repeats `write`, which the disk has refused, and releases more of the reserve before each attempt.
-    #[cold]
-    fn release_for(&self, write: &mut dyn FnMut() -> io::Result<()>, refusal: io::Error) -> io::Result<()> {
-        let mut allocation = self.allocation();
-        let mut release_bytes = RELEASE_BYTES_MIN;
-        let mut written = Err(refusal);
-        while allocation.bytes > 0 && written.as_ref().is_err_and(is_full) {
-            let new_length = allocation.bytes.saturating_sub(release_bytes);
-            written = self.shrink_to(&mut allocation, new_length).and_then(|()| write());
-            release_bytes = release_bytes.saturating_mul(4);
-        }
-        self.refill(&mut allocation);
-        written
-    }
-
-    /// Releases some blocks for work outside the store that frees space. The next use of the reserve after
-    /// the loan takes them back.
-    pub(crate) fn lend(self: &Arc<Self>) -> Result<Loan, Error> {
-        let mut allocation = self.allocation();
-        if allocation.bytes > 0 {
-            let new_length = allocation.bytes.saturating_sub(RELEASE_BYTES_MIN);
-            self.shrink_to(&mut allocation, new_length)
-                .map_err(|e| Error::io("release the reserve", &self.path, &e))?;
-        }
-        allocation.loans += 1;
-        Ok(Loan(Arc::clone(self)))
-    }
-
     /// The error for a write that must not use the remaining space.
     pub(crate) fn no_space(&self, why: &str) -> Error {
         let text = format!("cannot write to {}: No space left on device; {why}", self.dir.display());
@@ -497,103 +338,8 @@ impl Reserve {
             allocation.over_quota_bytes = bytes.max(PAGE_BYTES);
         }
     }
-
-    fn allocation(&self) -> MutexGuard<'_, Allocation> {
-        self.allocation.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Frees all blocks but `kept` bytes. Syncs the file, because a journal may keep the blocks until then.
-    fn shrink_to(&self, allocation: &mut Allocation, kept: u64) -> io::Result<()> {
-        self.is_whole.store(false, Ordering::Relaxed);
-        // Btrfs frees only whole extents. So the file may be cut below `kept`, and is then extended again.
-        let length = self.file_system.extent_start(&*self.disk, &self.dir, names::RESERVE, kept);
-        self.set_bytes(allocation, length);
-        let file = self.disk.open(&self.path, Access::Write)?;
-        file.set_length(length)?;
-        file.sync_whole()?;
-        self.update_free_bytes();
-        if length < kept {
-            match self.extend(kept, allocation) {
-                Ok(()) => self.set_bytes(allocation, kept),
-                // Another program or a snapshot has the blocks.
-                Err(e) if is_full(&e) => {}
-                Err(e) => return Err(e),
-            }
-        }
-        Ok(())
-    }
-
-    /// Gives the reserve its wanted size, or as much of it as possible. Returns the usage before, and whether
-    /// the disk is too full for the whole reserve.
-    fn refill(&self, allocation: &mut Allocation) -> (Usage, bool) {
-        let (usage, is_short) = self.resize(allocation);
-        let is_whole = !is_short && allocation.loans == 0 && self.refused_below() == 0;
-        self.is_whole.store(is_whole, Ordering::Relaxed);
-        (usage, is_short)
-    }
-
-    /// Shrinks or grows the file for [`Self::refill`], and returns its result.
-    fn resize(&self, allocation: &mut Allocation) -> (Usage, bool) {
-        self.update_free_bytes();
-        let usage = self.usage(allocation.bytes);
-        self.is_nearly_full.store(!usage.has_space_for(usage.scarce_reserve_bytes()), Ordering::Relaxed);
-        let whole_bytes = usage.wanted_reserve_bytes();
-        if allocation.loans > 0 {
-            return (usage, allocation.bytes < whole_bytes);
-        }
-        if allocation.is_allocated && allocation.bytes >= whole_bytes {
-            // If the shrinking fails, a later refill repeats it.
-            if usage.is_reserve_too_long() && self.shrink_to(allocation, whole_bytes).is_ok() {
-                allocation.peak_bytes = whole_bytes;
-            }
-            return (usage, false);
-        }
-        // Grow the file. While the disk refuses that, lower the target by steps, and at last by halves.
-        let mut target = usage.affordable_reserve_bytes(allocation.peak_bytes).max(allocation.bytes);
-        let step = whole_pages(whole_bytes / 16).max(PAGE_BYTES);
-        while target > 0 && (target > allocation.bytes || !allocation.is_allocated) {
-            match self.extend(target, allocation) {
-                Ok(()) => {
-                    self.set_bytes(allocation, target);
-                    allocation.peak_bytes = allocation.peak_bytes.max(target);
-                    allocation.is_allocated = true;
-                }
-                Err(e) if is_full(&e) => target = if target > step { target - step } else { half(target) },
-                // Any other error is no sign of a full disk. The next write will report a failing one.
-                Err(_) => return (usage, false),
-            }
-        }
-        (usage, !allocation.is_allocated || allocation.bytes < whole_bytes)
-    }
-
-    /// Extends the file to `wanted` bytes. Leaves it unchanged if that fails.
-    fn extend(&self, wanted: u64, allocation: &Allocation) -> io::Result<()> {
-        let file = match self.disk.open(&self.path, Access::Write) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                let new = self.disk.open(&self.path, Access::CreateNew)?;
-                uninterrupted(|| self.disk.sync_dir(&self.dir))?;
-                new
-            }
-            opened => opened?,
-        };
-        let allocated_bytes = if allocation.is_allocated { allocation.bytes } else { 0 };
-        let allocate = || {
-            file.allocate_whole(allocated_bytes, wanted)?;
-            if wanted > allocation.bytes { file.sync_whole() } else { Ok(()) }
-        };
-        let extended = allocate();
-        if extended.is_err() {
-            file.set_length(allocation.bytes)?;
-        }
-        self.update_free_bytes();
-        extended
-    }
 }
 
 fn length_of(disk: &dyn Disk, path: &Path) -> io::Result<u64> {
     disk.open(path, Access::Read)?.length()
-}
-
-fn is_refused_as_full<T>(result: &Result<T, WriteFailure>) -> bool {
-    matches!(result, Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull)
 }

@@ -8,6 +8,8 @@
 //! 3. Write the frames, and sync them if a job asks for that.
 //! 4. Apply the entries to the indexes, publish the commits, and report the results.
 //!
+//! `grouping` splits the jobs, and `writing` has the steps 2 to 4.
+//!
 //! The size bound or a full disk can stop a group. `Committer::commit_group` then evicts or waits, and
 //! retries. A *quick* commit is short and needs no sync. If the queue is idle, its caller runs it at once,
 //! through [`Leader::try_lead`].
@@ -22,31 +24,24 @@
 
 pub(crate) mod buffers;
 mod group;
+mod grouping;
 pub(crate) mod recorded;
+mod writing;
 
-use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::slice;
-use std::sync::Arc;
 
-use self::buffers::{GroupBuffers, emptied};
 use self::group::Group;
-use super::batch::{Batch, Operation, Span};
+use super::batch::Batch;
 use super::committer::Committer;
 use super::committer::size_bound::Shortfall;
 use super::evaluate::Evaluation;
 use super::executor::Executor as _;
 use super::job::{Job, JobResult};
-use super::linking::Linking;
-use super::planted;
 use super::queue::Leader;
 use super::step::Step;
-use super::stream::StreamFile;
-use crate::error::{Error, ErrorKind, Result};
-use crate::likely::likely_ok;
+use crate::error::{Error, ErrorKind};
 use crate::log::feature_flags::Feature;
-use crate::log::segment::Segment;
-use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
+use crate::log::writer::{LogWriter, WritePurpose};
 use crate::options::Durability;
 use crate::state::size::space_wait::SpaceWait;
 
@@ -147,34 +142,6 @@ impl Leader<Job, JobResult> for Committer {
 }
 
 impl Committer {
-    /// How many of the first jobs can share a group; at least one.
-    fn first_group_length(&self, jobs: &[Job]) -> usize {
-        if jobs.len() == 1 {
-            return 1;
-        }
-        let mut request_ids = BTreeSet::new();
-        for (at, job) in jobs.iter().enumerate() {
-            let Job::Commit(batch) = job else { continue };
-            // A repeated request begins a new group, so that it finds the recorded result of its first
-            // attempt.
-            if let Some(id) = batch.request() {
-                let is_first_attempt = request_ids.insert(id);
-                if !is_first_attempt {
-                    return at;
-                }
-            }
-            // A large range delete is a group of its own, because only then may it write a range tombstone.
-            if self.may_delete_large_range(batch, &jobs[..at]) {
-                return at.max(1);
-            }
-            // The queue does not know how many bytes of stream files a commit copies, so it ends its group.
-            if batch.contents.summary.has_stream_file {
-                return at + 1;
-            }
-        }
-        jobs.len()
-    }
-
     /// Evaluates and writes jobs as one group, or as several at the size bound. Appends their results in
     /// order.
     fn commit_group(&self, jobs: &[Job], results: &mut Vec<JobResult>) {
@@ -399,199 +366,6 @@ impl Committer {
                 results.extend(neighbours.iter().map(|_| Err(disk_full.clone())));
             }
         }
-    }
-
-    /// Writes a group and makes it visible. `buffers` lend their memory, and get the position of each commit.
-    #[cfg_attr(optimized, inline(always))]
-    fn write_group(
-        &self,
-        writer: &mut LogWriter,
-        group: &Group<'_>,
-        buffers: &mut GroupBuffers,
-    ) -> Result<(), WriteFailure> {
-        let Group { steps, time, needs_sync, bytes, entries, .. } = *group;
-        // The *fence* check fails if another process has taken the store over. Even a group without a frame
-        // needs it, because it gives answers and updates the head file, which other processes read.
-        let fenced = writer.active.file.check_fence();
-        likely_ok!(fenced.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.state.dir, &e))));
-        let encoded = &mut buffers.encoded;
-        encoded.clear();
-        let mut changes = std::mem::take(&mut buffers.changes);
-        if bytes > 0 {
-            let linking = likely_ok!(self.prepare_write(writer, group));
-            let mut frames = writer.begin();
-            frames.reserve(entries, bytes);
-            self.encode((encoded, &mut changes), writer, &mut frames, steps, time, linking.as_ref());
-            // A lookup of this group may have met a lost part of the index, and taken a key for absent.
-            likely_ok!(self.state.scratch.check().map_err(WriteFailure::Fatal));
-            // This is a deliberate bug for the crash tests. An ordinary build removes the branch.
-            if planted::publishes_too_early() {
-                planted::publish_then_write(
-                    self,
-                    writer,
-                    frames,
-                    steps,
-                    (encoded, &changes),
-                    time,
-                    needs_sync,
-                )?;
-                return Ok(());
-            }
-            // The readers in other processes stay awake from here until `writer.publish`.
-            likely_ok!(writer.announce_group());
-            likely_ok!(writer.write(frames));
-        }
-        if needs_sync {
-            writer.sync()?;
-        }
-        // Other processes see the commits before this process does. So no catalog can depend on a commit that
-        // they cannot see.
-        likely_ok!(writer.publish());
-        self.make_visible(writer, steps, encoded, &changes, time);
-        buffers.changes = emptied(changes);
-        Ok(())
-    }
-
-    /// Does the steps that can refuse a group before its frames are encoded: enables its features, reserves
-    /// its space, and lists its streams. Returns the linked segment, if values may refer to a record log.
-    #[cfg_attr(optimized, inline(always))]
-    fn prepare_write(
-        &self,
-        writer: &mut LogWriter,
-        group: &Group<'_>,
-    ) -> Result<Option<Linking>, WriteFailure> {
-        let Group { steps, streams, needs_sync, purpose, bytes, entries, .. } = *group;
-        likely_ok!(writer.check_group_fits(bytes, entries as u64));
-        writer.wait_for_disk();
-        for feature in self.missing_features(group) {
-            std::hint::cold_path();
-            self.state.log.feature_flags.enable_for(feature, purpose, &writer.context)?;
-        }
-        likely_ok!(self.enable_key_revisions(steps));
-        let linkable = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
-        let linking = if linkable.clone().next().is_some() {
-            self.reserve_and_link(writer, linkable.flat_map(|plan| &plan.items), bytes, purpose)?
-        } else {
-            likely_ok!(writer.reserve(bytes, purpose));
-            None
-        };
-        if !streams.is_empty() {
-            std::hint::cold_path();
-            self.add_streams_to_catalog(writer, streams)?;
-        }
-        if needs_sync {
-            // This part of a sync can be refused on a full disk, so it must precede the frames.
-            writer.seal_full_segments()?;
-        }
-        Ok(linking)
-    }
-
-    /// The feature flags that a group needs, and that the store's identity file does not have yet.
-    #[inline]
-    fn missing_features(&self, group: &Group<'_>) -> impl Iterator<Item = Feature> {
-        group
-            .features
-            .iter()
-            .flatten()
-            .copied()
-            .filter(|feature| !self.state.log.feature_flags.is_enabled(*feature))
-    }
-
-    /// Whether a commit may delete a range that is large enough for a range tombstone. `earlier_jobs` precede
-    /// it in its group. Costs a few searches of the index.
-    fn may_delete_large_range(&self, batch: &Batch, earlier_jobs: &[Job]) -> bool {
-        if !batch.contents.summary.has_ranges {
-            return false;
-        }
-        let threshold = self.state.log.reserve.range_tombstone_keys(self.state.options.range_tombstone_keys);
-        let entries = |job: &Job| job.batch().map_or(0, |batch| batch.contents.entries());
-        let mut earlier_entries: Option<usize> = None;
-        let mut keyspace = batch.keyspace;
-        for operation in &batch.contents.operations {
-            match operation {
-                Operation::Enter(place) => keyspace = place.keyspace,
-                Operation::DeleteRange { lower, upper } => {
-                    let bound = |bound: &Bound<Span>| bound.map(|span| batch.contents.bytes(span).to_vec());
-                    let (lower, upper) = keyspace.bounds((bound(lower), bound(upper)));
-                    let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
-                    let stored = self.state.index.count_about(keyspace.keys(), bounds);
-                    let stored = usize::try_from(stored).unwrap_or(usize::MAX);
-                    // Earlier jobs of the group may add keys to the range.
-                    let added =
-                        *earlier_entries.get_or_insert_with(|| earlier_jobs.iter().map(entries).sum());
-                    if stored.saturating_add(added) >= threshold {
-                        return true;
-                    }
-                }
-                _ => {}
-            }
-        }
-        false
-    }
-
-    /// Enables the feature flag for key revisions, which are the create revision and version in each entry. A
-    /// store of an older format gets the flag with its first commit.
-    #[cfg_attr(optimized, inline(always))]
-    fn enable_key_revisions(&self, steps: &[Step<'_>]) -> Result<(), WriteFailure> {
-        let state = &*self.state;
-        let is_commit = |step: &Step<'_>| step.plan().is_some_and(|plan| plan.sequence.is_some());
-        if state.log.feature_flags.is_enabled(Feature::KeyRevisions) || !steps.iter().any(is_commit) {
-            return Ok(());
-        }
-        match state.log.feature_flags.enable(
-            Feature::KeyRevisions,
-            &*state.environment.disk,
-            &state.dir,
-            &state.log.catalog,
-        ) {
-            // On a full disk, a delete must not fail because the feature flag needs space. The next commit
-            // tries again.
-            Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(()),
-            enabled => enabled,
-        }
-    }
-
-    /// Adds staged streams to the catalog and the segment table before a frame refers to them.
-    fn add_streams_to_catalog(
-        &self,
-        writer: &mut LogWriter,
-        streams: &[Arc<StreamFile>],
-    ) -> Result<(), WriteFailure> {
-        let state = &*self.state;
-        let mut seen_ids = BTreeSet::new();
-        let mut unlisted: Vec<_> = streams.iter().filter(|stream| !stream.is_listed()).collect();
-        // The group may put the same stream more than once.
-        unlisted.retain(|stream| seen_ids.insert(stream.record.id));
-        if unlisted.is_empty() {
-            return Ok(());
-        }
-        // The catalog records the position of the log, which must not include frames that a power cut could
-        // remove.
-        writer.sync()?;
-        let update = state.log.catalog.update(|catalog| {
-            writer.record_state(catalog);
-            for stream in &unlisted {
-                catalog.add(stream.record.clone());
-            }
-        });
-        // Even after a fatal failure, one copy of the catalog may list the files, so they must stay.
-        let may_be_listed = !matches!(update, Err(WriteFailure::Refused(_)));
-        if may_be_listed {
-            // Refer to the streams before the index does, so that compaction never considers them unused.
-            for stream in &unlisted {
-                writer.active.segment.refer(stream.record.id);
-            }
-            for stream in &unlisted {
-                stream.set_listed();
-            }
-        }
-        update?;
-        let segments = unlisted.iter().map(|stream| {
-            let disk = Arc::clone(&state.environment.disk);
-            Arc::new(Segment::stream(&state.dir, &stream.record, disk, stream.lease()))
-        });
-        state.log.segments.change(segments, &[]);
-        Ok(())
     }
 }
 
