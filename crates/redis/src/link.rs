@@ -234,7 +234,7 @@ impl Link {
     }
 }
 
-/// What ends a wait of [`Link::flush`].
+/// The event that ends a wait of [`Link::flush`].
 enum FlushEvent {
     /// All replies are written.
     Done,

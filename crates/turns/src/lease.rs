@@ -74,7 +74,7 @@ pub struct Lease {
     pub(crate) warnings: AtomicU64,
 }
 
-/// What the holder knows from the last answer of a queue in another process.
+/// The last answer that the holder got from a queue in another process.
 #[derive(Debug)]
 struct Confirmation {
     /// The queue does not take the holder for idle before this time.

@@ -346,7 +346,7 @@ pub struct Ticket {
     position: Position,
 }
 
-/// What a ticket stands for. `number` identifies its entry in the rules.
+/// The request behind a ticket. `number` identifies its entry in the rules.
 #[derive(Clone, Copy, Debug)]
 enum Position {
     Turn { number: u64, id: u64 },

@@ -57,7 +57,7 @@ pub(super) struct Losses {
     pub(super) is_set_back: bool,
 }
 
-/// What the leaders have told this node about the entries that it should have.
+/// The reports of the leaders about the entries that this node should have.
 #[derive(Debug)]
 struct LeaderReports {
     /// The highest entry that a leader has named as committed.

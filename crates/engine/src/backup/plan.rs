@@ -39,7 +39,7 @@ use crate::format::{UNIT, names};
 /// The least length of an overlap, unless the file is shorter.
 const COMPARED_BYTES: u64 = 64 << 10;
 
-/// What happens to the bytes of a part.
+/// The way in which the bytes of a part reach the backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Delivery {
     /// They become a new file.

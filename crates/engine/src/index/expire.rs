@@ -33,7 +33,7 @@ use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
 use crate::numbers::{Sequence, Timestamp};
 
-/// What the log says about a slice of reaped keys.
+/// The sizes of a slice of reaped keys, as read from the log.
 struct ReapedVersions {
     /// The size with which each version counted towards a size bound.
     sizes: Vec<(Deadline, u64)>,

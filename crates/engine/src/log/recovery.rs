@@ -97,7 +97,7 @@ struct Files<'a> {
     map_bytes: u64,
 }
 
-/// What the caller knows before recovery: the facts from the checkpoints, and from the other processes.
+/// The facts that the caller has before recovery, from the checkpoints and from the other processes.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpointed {
     /// The highest durable watermark in any valid checkpoint. It is true even if that checkpoint does not

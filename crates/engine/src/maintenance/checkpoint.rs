@@ -107,7 +107,7 @@ struct Frozen {
     tail: LogOffset,
 }
 
-/// What a close of the store does to a checkpoint that is being written.
+/// The effect of a close of the store on a checkpoint that is being written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OnClose {
     /// The close cancels the checkpoint.

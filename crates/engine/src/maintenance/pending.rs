@@ -33,7 +33,7 @@ use crate::format::names;
 use crate::log::reserve::SEGMENTS_LEFT;
 use crate::log::writer::WriteFailure;
 
-/// What became of a checkpoint. A failed checkpoint costs only time at the next open, so some callers ignore
+/// The result of a checkpoint. A failed checkpoint costs only time at the next open, so some callers ignore
 /// it.
 #[derive(Debug)]
 pub(super) enum CheckpointOutcome {

@@ -45,7 +45,7 @@ use crate::state::store_state::StoreState;
 /// The result of the search for checkpoints.
 #[derive(Debug, Default)]
 pub(super) struct FoundCheckpoint {
-    /// What the recovery of the log needs to know: the covered part of the log, and how far the log is
+    /// The facts that the recovery of the log needs: the covered part of the log, and how far the log is
     /// durable.
     checkpointed: Checkpointed,
     /// The checkpoint from which to continue.

@@ -79,7 +79,7 @@ pub(super) enum Role {
     Reader(Option<Box<Observed>>),
 }
 
-/// What an open is going to do with the store. A writer needs stricter checks.
+/// The purpose of an open. A writer needs stricter checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Intent {
     Read,

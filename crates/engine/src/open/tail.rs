@@ -47,7 +47,7 @@ struct TailEntry {
     commit_position: u64,
     /// The length of the entry on the disk.
     bytes: u64,
-    /// What the entry counts towards a size bound.
+    /// The size with which the entry counts towards a size bound.
     size: u64,
     /// Valid only if `has_deadline` is 1.
     deadline: u64,

@@ -425,7 +425,7 @@ pub(super) fn send_greeting(output: &mut impl Write, slot: Option<u64>) -> io::R
 #[derive(Clone, Debug)]
 struct Socket {
     stream: Arc<Uninherited<Stream>>,
-    /// What the watchdog needs: the member's store, and the inode of the socket file, which changes with the
+    /// For the watchdog: the member's store, and the inode of the socket file, which changes with the
     /// leader. `None` at the leader's end, which waits without a limit.
     follower: Option<(Arc<Follower>, Option<u64>)>,
     /// Whether the request writes nothing, so that a signal may end the wait for its answer.

@@ -56,7 +56,7 @@ pub(super) struct ReplayState {
     positions: VecDeque<Address>,
     /// The highest retention watermark so far: the records before it are purged.
     first_retained: u64,
-    /// What each segment holds. The writer needs this to free segments later.
+    /// The contents of each segment. The writer needs them to free segments later.
     written: SegmentContents,
     /// The kind of the frame whose entries are being replayed.
     kind: FrameKind,

@@ -58,7 +58,7 @@ const FRAME_RECORDS: usize = 8192;
 pub(super) struct RecordWriter {
     pub(super) writer: LogWriter,
     pub(super) clock: Arc<dyn Clock>,
-    /// What the segments hold so far. It leaves out the calls that are still queued.
+    /// The contents of the segments so far, without the calls that are still queued.
     pub(super) written: SegmentContents,
     /// `Some` if writes wait for space on a full disk. The close of the log sets the flag to end the wait.
     pub(super) stop_waiting: Option<Arc<AtomicBool>>,

@@ -73,7 +73,7 @@ pub struct Compacted {
     pub bytes_after: u64,
 }
 
-/// What a compaction does with the tables that it has replaced.
+/// How a compaction treats the tables that it has replaced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReplacedTables {
     /// Deletes them at once.

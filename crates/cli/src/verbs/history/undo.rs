@@ -67,7 +67,7 @@ struct DroppedNamespace<'n> {
     after: Option<Arc<dyn View>>,
 }
 
-/// What to do about a namespace that does not exist.
+/// The treatment of a namespace that does not exist.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IfMissing {
     Fail,

@@ -217,7 +217,7 @@ pub(super) struct UploadRecord {
     pub(super) kind: UploadKind,
 }
 
-/// What the pieces of an upload make up. Stored as 1 for a write, and as 0 for a value.
+/// The kind of an upload, whose pieces make up a value or a write. Stored as 1 for a write, and as 0 for a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum UploadKind {
     Value,

@@ -58,7 +58,7 @@ impl Default for Limits {
     }
 }
 
-/// What the table knows about an applied request.
+/// The record of an applied request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     /// The index of the entry that applied the request.

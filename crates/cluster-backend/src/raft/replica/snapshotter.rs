@@ -18,7 +18,7 @@ use super::view::View;
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 
-/// What a request for a snapshot does if the newest snapshot already has the last applied entry.
+/// The effect of a request for a snapshot if the newest snapshot already has the last applied entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IfCurrent {
     /// Returns that snapshot.

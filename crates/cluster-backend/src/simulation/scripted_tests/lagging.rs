@@ -45,7 +45,7 @@ async fn restart(machine: usize) {
     until(has_restarted).await;
 }
 
-/// What the node on `machine` knows about the log of the member `id`. A member *is set back* while it lacks
+/// The progress of the member `id`, as the node on `machine` sees it. A member *is set back* while it lacks
 /// entries that it has acknowledged and lost.
 fn seen_by(machine: usize, id: u32) -> Replication {
     let state = cluster().process(machine).group().unwrap().state();

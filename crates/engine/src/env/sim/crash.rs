@@ -134,7 +134,7 @@ fn surviving_directory(dir: &DirNode, path: &Path, policy: &mut dyn CrashPolicy)
     DirNode::durable(names)
 }
 
-/// What became of the pending writes to a file, by sector number. A sector with several writes can be in both
+/// The outcome of the pending writes to a file, by sector number. A sector with several writes can be in both
 /// sets.
 #[derive(Default)]
 struct WrittenSectors {

@@ -31,7 +31,7 @@ pub(super) struct Split {
     new_page: Plan,
 }
 
-/// What a split does with one entry.
+/// The plan of a split for one entry.
 struct PlannedEntry {
     /// Whether the entry moves to the new page.
     moves: bool,

@@ -57,7 +57,7 @@ pub(super) struct Exclusive {
     is_wanted: bool,
 }
 
-/// What a tick finds out about the holder of an exclusive turn.
+/// The decision of a tick about the holder of an exclusive turn.
 enum Verdict {
     /// The holder keeps its lock.
     Keep,

@@ -164,7 +164,7 @@ fn an_image_is_put_back_as_it_was_taken() {
     assert_eq!(content(&disk.crash(9), "/s/t/b").unwrap(), [2; 5]);
 }
 
-/// `edit` simulates corruption (*rot*) of the medium.
+/// `edit` simulates corruption of the medium.
 #[test]
 fn rot_shows_through_an_open_map() {
     let disk = SimDisk::new(1);
