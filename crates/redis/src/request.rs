@@ -222,6 +222,10 @@ impl RequestParser {
 /// Parses the count after `*`, and checks the limits.
 #[inline(always)]
 fn array_length(digits: &[u8], is_unauthenticated: bool) -> Result<usize, String> {
+    // `*-1` is an empty request, which is ignored; clients send it to keep a connection open.
+    if digits == b"-1" {
+        return Ok(0);
+    }
     let count = parse_number(digits).ok_or("Protocol error: invalid multibulk length")?;
     if is_unauthenticated && count > UNAUTHENTICATED_ARGUMENTS_MAX {
         return Err("Protocol error: unauthenticated multibulk length".to_owned());
@@ -260,9 +264,6 @@ fn parse_number(digits: &[u8]) -> Option<usize> {
         // Numbers of one or two digits take a fast path.
         [ones @ b'0'..=b'9'] => Some(usize::from(ones - b'0')),
         [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => Some(usize::from((tens - b'0') * 10 + (ones - b'0'))),
-        // `*-1` is an empty request, which is ignored; clients send it to keep a connection open. `$-1`
-        // shares this arm, and counts as the length 0.
-        b"-1" => Some(0),
         digits if digits.len() <= DIGITS_MAX => std::str::from_utf8(digits).ok()?.parse().ok(),
         _ => None,
     }
@@ -355,9 +356,9 @@ mod tests {
 
     #[test]
     fn requests_are_found_however_they_arrive() {
-        // An array, an empty line, an empty array, an inline command, and a SET whose key is a line break.
+        // An array, an empty line, two empty arrays, an inline command, and a SET whose key is a line break.
         let bytes =
-            b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n\r\n*0\r\nPING\r\n*3\r\n$3\r\nSET\r\n$2\r\n\r\n\r\n$0\r\n\r\n";
+            b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n\r\n*0\r\n*-1\r\nPING\r\n*3\r\n$3\r\nSET\r\n$2\r\n\r\n\r\n$0\r\n\r\n";
         for step in 1..=bytes.len() {
             let found = parse_all(bytes, step).unwrap();
             assert_eq!(
@@ -394,6 +395,7 @@ mod tests {
             (b"*99999999999999999999\r\n", "multibulk"),
             (b"*2\r\n$67108865\r\n", "bulk length"),
             (b"*1\r\n$-5\r\n", "bulk length"),
+            (b"*1\r\n$-1\r\n", "bulk length"),
             (b"*1\r\n:5\r\n", "expected '$', got ':'"),
             (b"*1\r\n$1\r\nabc\r\n", "longer than its length"),
             (b"SET \"a\r\n", "unbalanced"),
