@@ -59,6 +59,9 @@ impl Health {
         let state = group.state();
         let store = group.view().store();
         let leader = state.leader_hint();
+        // The removal of a node ends the alarm about its replica.
+        let mut differing = self.differences.nodes();
+        differing.retain(|id| state.member(*id).is_some());
         wire::StatusResponse {
             role: state.role.into(),
             term: state.term,
@@ -78,7 +81,7 @@ impl Health {
             disk_free_bytes: Some(group.space().free_bytes()),
             // This is the random id of the engine's store, and not the incarnation in the node's identity.
             replica: store.incarnation().to_vec().into(),
-            differing: self.differences.nodes(),
+            differing,
             health: self.member_health(&state),
             why_no_commits: self.why_no_commits(&state).unwrap_or_default(),
             former_cluster_ids: group.former_clusters(),

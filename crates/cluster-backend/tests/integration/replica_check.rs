@@ -26,4 +26,11 @@ async fn the_leader_finds_the_replica_that_was_changed() {
     })
     .await;
     assert!(trio.all().all(|node| differing(node).is_empty() || differing(node) == [3]));
+
+    // The message tells the operator to remove the node, which must end the alarm.
+    trio.node(0).remove(3).await.unwrap();
+    eventually("the status no longer names the removed node", async || {
+        differing(trio.node(0)).is_empty() && differing(trio.node(1)).is_empty()
+    })
+    .await;
 }
