@@ -10,4 +10,4 @@ mod run;
 
 pub(crate) use entries::{content, copy_entries};
 pub(crate) use key_types::{copy_key_types, forget_empty_tables, record_table, tables_of};
-pub(crate) use run::{Copied, copy_store, leased_keys_of, names_of, run};
+pub(crate) use run::{Copied, copy_store, leased_keys_of, names_of, run, warn_of_leased_keys};

@@ -173,7 +173,8 @@ fn copy_and_count(
     Ok(copied)
 }
 
-fn warn_of_leased_keys(leased: &HashSet<Bytes>) {
+/// Tells the user that the `leased` keys were not copied, if there are any.
+pub(crate) fn warn_of_leased_keys(leased: &HashSet<Bytes>) {
     if let Some(example) = leased.iter().min() {
         warn(&format!(
             "left out {} with a lease of etcd, such as {}; a lease cannot be copied, so write them again",

@@ -37,7 +37,9 @@ use crate::progress::Progress;
 use crate::real_path::real_path;
 use crate::session::{Access, Session};
 use crate::text::human;
-use crate::verbs::copy::{copy_entries, copy_key_types, forget_empty_tables};
+use crate::verbs::copy::{
+    copy_entries, copy_key_types, forget_empty_tables, leased_keys_of, warn_of_leased_keys,
+};
 use crate::verbs::import::feed::{Skipped, feed_rows, feed_tree, row_failure, stored_row};
 use crate::verbs::import::file::RowFile;
 use crate::verbs::import::plan::{Plan, RowOptions, START_BYTES};
@@ -156,7 +158,8 @@ fn has_format_options(arguments: &ImportArgs) -> bool {
     )
 }
 
-/// Copies the key types of the typed tables in `from`, and then all its entries.
+/// Copies the key types of the typed tables in `from`, and then its entries. Keys with a lease of etcd are
+/// left out, because their copies would never expire.
 fn copy_main_keyspace(
     global: &Global,
     arguments: &ImportArgs,
@@ -164,18 +167,22 @@ fn copy_main_keyspace(
     into: &Place,
     examples: &mut Examples,
 ) -> Result<Loaded> {
+    let leased = leased_keys_of(from, from.held()?, usize::MAX)?;
     // The empty list selects no namespaces beside the main keyspace.
     copy_key_types(from, into, &[])?;
     let acknowledgements = global.json.then(Output::new);
     let mut loader = Loader::new(into, arguments.batch, acknowledgements);
     let progress = Progress::new("copying", None);
-    // The callback selects every row.
     let copied = copy_entries(from, &mut loader, &progress, &mut |row| {
+        if leased.contains(&row.key) {
+            return false;
+        }
         examples.offer(&row.key);
         true
     });
     progress.clear();
     let (loaded, _prehashed_entries) = loader.finish(copied)?;
+    warn_of_leased_keys(&leased);
     Ok(loaded)
 }
 

@@ -99,6 +99,32 @@ fn f37_an_older_commit_leaves_renewed_and_leased_keys_alone() {
 }
 
 #[test]
+fn an_import_from_a_server_leaves_out_leased_keys() {
+    let sandbox = Sandbox::new();
+    {
+        let keys = Directory::new(pentad_engine::Store::open(sandbox.path("served")).unwrap());
+        wait(keys.namespace(pentad_etcd::LEASES, true)).unwrap();
+        let mut batch = Batch::new();
+        batch.put("lock", "held").put("order", "tea");
+        batch.in_namespace(pentad_etcd::LEASES).put("klock", [7; 8]);
+        wait(keys.commit(batch)).unwrap();
+    }
+    let command = |line: &str| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_pentad"));
+        command.current_dir(sandbox.path("")).args(line.split(' '));
+        command
+    };
+    let address = free_address();
+    let mut serve = command(&format!("serve --store served --listen {address} --insecure"));
+    let _server = Process::serve(serve.stderr(Stdio::null())).0;
+
+    let imported = Ran::from(command(&format!("--store new import pentad://{address}")).output().unwrap());
+    let warning = r#"left out 1 key with a lease of etcd, such as "lock""#;
+    assert!(imported.errors.contains(warning), "{imported:?}");
+    assert_eq!(Ran::from(command("--store new scan").output().unwrap()).text(), "order\ttea\n");
+}
+
+#[test]
 fn f37_an_older_prefix_and_namespace_return_into_a_restarted_server_and_node() {
     for kind in ["--standalone", "--new-cluster"] {
         let (sandbox, address) = (Sandbox::new(), free_address());
