@@ -87,6 +87,7 @@ impl Location {
     }
 
     /// The location that the URL `text` names, without the encrypting layer.
+    #[cfg_attr(not(feature = "cloud"), expect(unused_variables, reason = "only a cloud service has options"))]
     fn without_key(text: &str, options: &ObjectOptions, create: bool) -> Result<Self> {
         // Do not show the text before it is known to contain no secret.
         let url = Url::parse(text)

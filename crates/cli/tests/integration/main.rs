@@ -18,7 +18,7 @@ mod config;
 mod endpoints;
 mod endpoints_namespaces;
 mod entries;
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 mod follow;
 #[cfg(unix)]
 mod golden;

@@ -1,5 +1,6 @@
 //! The command that a range delete names really undoes it, when a shell runs it.
 
+#[cfg(target_os = "linux")]
 use std::time::Duration;
 
 use pentad_engine::{Options, Retention};
