@@ -124,7 +124,7 @@ const QUICK: Suite = Suite {
         &[BUILD],
         &[
             Step { name: "test", remedy: TESTS, check: |workspace| test::check(workspace, Scope::Quick) },
-            LOOM,
+            Step { name: "loom-quick", check: loom::check_quickly, ..LOOM },
         ],
     ],
     duration: "10 to 15 minutes",

@@ -10,11 +10,12 @@ use std::env;
 use clap::Args;
 
 use crate::error::{Error, Result};
-use crate::run::{Task, Tests};
 use crate::workspace::Workspace;
 
 /// Two or three preemptions find nearly all bugs, and each further one multiplies the time.
 const MAX_PREEMPTIONS: &str = "3";
+/// The bound in the quick checks.
+const QUICK_PREEMPTIONS: &str = "2";
 
 /// The selection of models.
 #[derive(Debug, Args)]
@@ -24,11 +25,11 @@ pub(crate) struct Arguments {
     test: Option<String>,
 }
 
-/// The models that `arguments` select, and the bound of the search.
-fn task(workspace: &Workspace, arguments: &Arguments) -> Result<(Task, String)> {
+/// Runs the models that `arguments` select. `bound` limits the preemptions, unless the environment does.
+fn run(workspace: &Workspace, arguments: &Arguments, bound: &str) -> Result<String> {
     let target = workspace.target().join("loom");
     let target = target.to_str().ok_or(Error::MissingMetadata("target directory that is UTF-8"))?;
-    let bound = env::var("LOOM_MAX_PREEMPTIONS").unwrap_or_else(|_| MAX_PREEMPTIONS.to_owned());
+    let bound = env::var("LOOM_MAX_PREEMPTIONS").unwrap_or_else(|_| bound.to_owned());
     let mut line = vec![
         "test",
         "--package",
@@ -50,13 +51,12 @@ fn task(workspace: &Workspace, arguments: &Arguments) -> Result<(Task, String)> 
     }
     let task =
         workspace.cargo(&line).variable("LOOM_MAX_PREEMPTIONS", &bound).variable("RUSTFLAGS", "--cfg loom");
-    Ok((task, bound))
+    Ok(format!("{}, at most {bound} preemptions", task.run_tests()?.note()))
 }
 
 /// Checks the models and forwards the output.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
-    let (task, bound) = task(workspace, arguments)?;
-    Ok(note(&task.run_tests()?, &bound))
+    run(workspace, arguments, MAX_PREEMPTIONS)
 }
 
 /// Checks all models.
@@ -64,6 +64,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     perform(workspace, &Arguments { test: None })
 }
 
-fn note(tests: &Tests, bound: &str) -> String {
-    format!("{}, at most {bound} preemptions", tests.note())
+/// Checks all models with fewer preemptions.
+pub(crate) fn check_quickly(workspace: &Workspace) -> Result<String> {
+    run(workspace, &Arguments { test: None }, QUICK_PREEMPTIONS)
 }

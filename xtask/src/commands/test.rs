@@ -25,7 +25,8 @@ const SLOW: &[(&str, &str)] = &[
          sort::tests:: segment_table:: api::by_hash:: api::concurrency:: api::key_revisions:: api::listing:: \
          api::ranges::f12 an_ordered_map with_a_model more_keys_than three_hundred_idle \
          api::dictionaries:: api::undo:: twenty_times backup_faults:: continuous_backup:: linked_segments:: \
-         rewrite::tests:: api::system_entries:: f35_a_served_watch golden::backups:: the_first_commit_raises",
+         rewrite::tests:: api::system_entries:: f35_a_served_watch golden::backups:: the_first_commit_raises \
+         api::overlapping_ranges::",
     ),
     ("local-backend", "conforms_ collisions:: more_operations"),
     (
