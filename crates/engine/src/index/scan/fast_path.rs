@@ -30,14 +30,14 @@ use crate::likely::likely_some;
 const FILL_MAX: usize = 32;
 /// How many keys ahead the log is prefetched: about the time of a cache miss.
 const AHEAD: usize = 8;
-/// A scan is long after this many keys. It then reads further ahead, because little of its work can be
+/// A scan is long after this many keys. It then works in larger steps, because little of its work can be
 /// wasted.
 const LONG_SCAN_KEYS: usize = 512;
-/// A long scan uses these three in place of `FILL_MAX`, `AHEAD` and `BURST`, the number of entries that are
-/// prefetched together.
+/// A long scan uses this in place of `FILL_MAX`.
 const LONG_FILL: usize = 128;
-const LONG_AHEAD: usize = 32;
-const LONG_BURST: usize = 4 * BURST;
+/// The number of entries that a long scan prefetches together, in place of `BURST`. With 16, an AMD EPYC drops
+/// prefetches, and the scan takes a tenth longer.
+const LONG_BURST: usize = 6;
 
 /// An iterator over the addresses of the newest versions in a range.
 #[derive(Debug)]
@@ -136,12 +136,10 @@ impl NewestVersions {
     /// Prefetches the entries of the next keys, and sets the point at which this is due again.
     #[inline(never)]
     fn look_ahead<E: Entries>(&mut self, index: &Index<E>, fetch: impl Fn(Address)) {
-        let is_long = self.before >= LONG_SCAN_KEYS;
-        let ahead = if is_long { LONG_AHEAD } else { AHEAD };
-        let burst = if is_long { LONG_BURST } else { BURST };
+        let burst = if self.before >= LONG_SCAN_KEYS { LONG_BURST } else { BURST };
         // The number of keys that are prefetched and not yet returned when this call ends, if the range has
         // that many.
-        let window = (ahead + burst).min(self.expected_rest().unwrap_or(usize::MAX));
+        let window = (AHEAD + burst).min(self.expected_rest().unwrap_or(usize::MAX));
         if self.filled == Filled::More && self.addresses.len() < self.given + window {
             self.fill(index);
         }
