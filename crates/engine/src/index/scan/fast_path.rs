@@ -162,7 +162,12 @@ impl NewestVersions {
             // The caller reads more rows than it expected. The refills then grow with the returned keys.
             None => self.before,
         };
-        let count_max = if self.before >= LONG_SCAN_KEYS { LONG_FILL } else { FILL_MAX };
+        let count_max = match self.before {
+            // The caller may want only the first row, so this takes just the keys that are prefetched at once.
+            0 => AHEAD + BURST,
+            1..LONG_SCAN_KEYS => FILL_MAX,
+            _ => LONG_FILL,
+        };
         let count = wanted.min(count_max);
         // The number of the first new key within the whole scan.
         let first = self.before + self.addresses.len();
