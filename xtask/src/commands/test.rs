@@ -26,12 +26,13 @@ const SLOW: &[(&str, &str)] = &[
          api::ranges::f12 an_ordered_map with_a_model more_keys_than three_hundred_idle \
          api::dictionaries:: api::undo:: twenty_times backup_faults:: continuous_backup:: linked_segments:: \
          rewrite::tests:: api::system_entries:: f35_a_served_watch golden::backups:: the_first_commit_raises \
-         api::overlapping_ranges::",
+         api::overlapping_ranges:: f09_an_evicting_store counted_overhead_evicts a_later_backup_of_a_small",
     ),
     ("local-backend", "conforms_ collisions:: more_operations"),
     (
         "cli",
-        "cluster:: endpoints_namespaces:: follow:: a_released_node f22_ process:: spreadsheets:: a_million",
+        "cluster:: endpoints_namespaces:: follow:: a_released_node f22_ process:: spreadsheets:: a_million \
+         restorable:: undo:: transfer::evictions::",
     ),
 ];
 /// Test programs that [`Scope::Quick`] leaves out.
