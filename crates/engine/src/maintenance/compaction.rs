@@ -45,4 +45,5 @@ mod verify;
 
 pub(crate) use picker::{CompactionState, GarbageLimit};
 pub use rewrite::CompactReport;
+pub(super) use streams::Listed;
 pub(crate) use streams::StreamEntries;

@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 use super::sort::SortState;
 use super::stepwise::garbage_bytes;
+use super::streams::Listed;
 use crate::error::Result;
 use crate::format::segment_header;
 use crate::format::segment_header::SegmentKind;
@@ -214,7 +215,9 @@ impl Maintenance {
     pub(super) fn release_old_versions(&self) {
         let state = &self.state;
         state.apply_retention(state.published.tail());
-        state.background_errors.record("releasing old streams", self.release_old_streams());
+        state
+            .background_errors
+            .record("releasing old streams", self.release_old_streams(Listed::MostlyStreams));
         state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
     }
 

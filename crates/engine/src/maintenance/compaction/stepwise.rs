@@ -32,6 +32,7 @@ use super::picker::count_fitting;
 use super::rewrite::CompactReport;
 use super::savings::Savings;
 use super::scan::TombstoneRule;
+use super::streams::Listed;
 use crate::compression::Compression;
 use crate::error::{ErrorKind, Result};
 use crate::format::frame;
@@ -96,6 +97,8 @@ impl Maintenance {
         let context = self.committer.context.as_ref().ok_or_else(|| self.state.lifecycle.closed_error())?;
         // Earlier compactions may have left their inputs on the disk for a checkpoint. Space comes first.
         self.commit_without_checkpoint()?;
+        // The steps skip a segment without garbage, so even its shortest dead stream must count.
+        self.state.background_errors.record("releasing old streams", self.release_old_streams(Listed::All));
         let mut pass = Pass {
             maintenance: self,
             limiter,

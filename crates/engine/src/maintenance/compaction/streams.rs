@@ -5,7 +5,7 @@
 //! `Maintenance::release_old_streams` closes this gap, whenever the store checks its garbage:
 //!
 //! 1. It lists the entries of streams in each segment that is shorter than its streams. The streams of other
-//!    segments are small enough to wait for ordinary compactions.
+//!    segments are small enough to wait for ordinary compactions, unless the disk is short of space.
 //! 2. It finds the *old* streams, whose entries have all been replaced or deleted, or have expired. A live
 //!    stream counts against no limit, because it stays anyway.
 //! 3. It shortens the *batch log*, the retained commits, if their old streams exceed the retention in bytes.
@@ -61,6 +61,15 @@ struct StreamEntry {
     /// The monotonic time at which the entry was first found replaced, deleted or expired; `None` while it is
     /// live.
     replaced_ns: Option<u64>,
+}
+
+/// The choice of the segments whose entries of streams are listed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::maintenance) enum Listed {
+    /// The segments whose streams are at least as long as the segment itself, and not negligible.
+    MostlyStreams,
+    /// Every segment with a stream.
+    All,
 }
 
 /// The segments with frames, divided by whether this module lists the entries of their streams.
@@ -143,13 +152,12 @@ impl Listing {
 }
 
 impl Maintenance {
-    /// Selects the segments to list: those whose streams are at least as long as the segment itself, and not
-    /// negligible. A store whose writes wait for space on a full disk must know all its garbage, so it lists
-    /// every segment with a stream.
-    pub(in crate::maintenance) fn split_by_streams(&self) -> StreamSplit {
+    /// Selects the segments to list. A store whose writes wait for space on a full disk must know all its
+    /// garbage, so it always lists every segment with a stream.
+    pub(in crate::maintenance) fn split_by_streams(&self, choice: Listed) -> StreamSplit {
         let table = self.state.log.segments.held();
         let framed = table.all().filter(|segment| segment.kind.has_frames()).cloned();
-        let lists_all = self.state.waits_for_space();
+        let lists_all = choice == Listed::All || self.state.waits_for_space();
         let (listed, unlisted) = framed.partition(|segment| {
             let stream_bytes_min = if lists_all { 1 } else { segment.end().max(STREAM_BYTES_MIN) };
             table.stream_bytes(segment) >= stream_bytes_min
@@ -159,9 +167,9 @@ impl Maintenance {
 
     /// Applies the limits to old streams, and records the dead ones in their segments. The caller must hold
     /// the compaction lock.
-    pub(super) fn release_old_streams(&self) -> Result<()> {
+    pub(super) fn release_old_streams(&self, choice: Listed) -> Result<()> {
         let state = &*self.state;
-        let split = self.split_by_streams();
+        let split = self.split_by_streams(choice);
         let listed = &split.listed;
         let StreamEntries(listings) =
             &mut *self.stream_entries.lock().unwrap_or_else(PoisonError::into_inner);
