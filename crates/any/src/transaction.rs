@@ -475,7 +475,8 @@ impl Transaction {
     /// Commits all writes, or none.
     ///
     /// A durable commit also makes all earlier commits durable. A transaction without writes does that only
-    /// after [`Store::begin_write`], or if you have set [`Durability::Durable`]. Otherwise it is only a read.
+    /// after [`Store::begin_write`], or if you have set [`Durability::Durable`](crate::Durability::Durable).
+    /// Otherwise it is only a read.
     ///
     /// # Errors
     ///
