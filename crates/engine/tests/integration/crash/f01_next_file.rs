@@ -38,6 +38,11 @@ fn has_next_file(disk: &SimDisk) -> bool {
 fn half_full() -> (Store, SimDisk) {
     let disk = SimDisk::new(1);
     let store = open(&disk);
+    if !disk.truncates_mapped_files() {
+        // Under the rules of Windows, segments grow with the store. This gives them their full length.
+        store.put("filler", vec![0; SEGMENT_BYTES.try_into().unwrap()]).unwrap();
+        store.delete("filler").unwrap();
+    }
     put(&store, 0);
     assert!(!has_next_file(&disk));
     store.maintain().unwrap();
