@@ -112,7 +112,12 @@ impl WriteBuffer {
 
     /// The position of the first record that does not lie before `target`.
     fn seek(&self, target: Target<'_>) -> usize {
-        self.order.partition_point(|number| target.follows(self.key(*number)))
+        let is_before = |number: &u16| target.follows(self.key(*number));
+        // The next key of a queue or a log lies after all records, and so does the end of its range.
+        if self.order.last().is_some_and(is_before) {
+            return self.order.len();
+        }
+        self.order.partition_point(is_before)
     }
 
     /// The positions of the records between two bounds.
