@@ -45,5 +45,4 @@ mod verify;
 
 pub(crate) use picker::{CompactionState, GarbageLimit};
 pub use rewrite::CompactReport;
-pub(super) use streams::Listed;
 pub(crate) use streams::StreamEntries;

@@ -25,7 +25,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use super::compaction::{GarbageLimit, Listed};
+use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
 use super::threads::Threads;
 use crate::env::MEMORY_DIRECTORY;
@@ -130,7 +130,7 @@ impl Maintenance {
     /// Whether a segment refers to streams that are longer than the segment itself. In a store whose writes
     /// wait for free space, every stream counts.
     fn has_long_streams(&self) -> bool {
-        !self.split_by_streams(Listed::MostlyStreams).listed.is_empty()
+        !self.split_by_streams().listed.is_empty()
     }
 
     /// Runs up to `parts` partial compactions, if the store needs any; `parts` must not be 0. If `threads` is

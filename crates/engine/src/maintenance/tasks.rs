@@ -10,7 +10,7 @@
 //! Invariant: a task that fails leaves the store unchanged or poisons it. A *poisoned* store refuses all
 //! writes until it is opened again.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -50,6 +50,9 @@ pub(crate) struct Maintenance {
     compaction_state: Mutex<CompactionState>,
     /// The entries of long streams, which compaction lists to find the streams that are garbage.
     pub(super) stream_entries: Mutex<StreamEntries>,
+    /// Whether a compaction since the open has had to work in steps, for lack of space. From then on,
+    /// `stream_entries` has short streams too.
+    pub(super) has_lacked_space: AtomicBool,
 }
 
 impl Maintenance {
@@ -67,6 +70,7 @@ impl Maintenance {
             last_eviction: Mutex::default(),
             compaction_state: Mutex::default(),
             stream_entries: Mutex::default(),
+            has_lacked_space: AtomicBool::new(false),
         }
     }
 

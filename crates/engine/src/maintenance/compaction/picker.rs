@@ -26,7 +26,6 @@ use std::sync::Arc;
 
 use super::sort::SortState;
 use super::stepwise::garbage_bytes;
-use super::streams::Listed;
 use crate::error::Result;
 use crate::format::segment_header;
 use crate::format::segment_header::SegmentKind;
@@ -215,9 +214,7 @@ impl Maintenance {
     pub(super) fn release_old_versions(&self) {
         let state = &self.state;
         state.apply_retention(state.published.tail());
-        state
-            .background_errors
-            .record("releasing old streams", self.release_old_streams(Listed::MostlyStreams));
+        state.background_errors.record("releasing old streams", self.release_old_streams());
         state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
     }
 

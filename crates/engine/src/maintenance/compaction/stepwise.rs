@@ -32,7 +32,6 @@ use super::picker::count_fitting;
 use super::rewrite::CompactReport;
 use super::savings::Savings;
 use super::scan::TombstoneRule;
-use super::streams::Listed;
 use crate::compression::Compression;
 use crate::error::{ErrorKind, Result};
 use crate::format::frame;
@@ -98,7 +97,8 @@ impl Maintenance {
         // Earlier compactions may have left their inputs on the disk for a checkpoint. Space comes first.
         self.commit_without_checkpoint()?;
         // The steps skip a segment without garbage, so even its shortest dead stream must count.
-        self.state.background_errors.record("releasing old streams", self.release_old_streams(Listed::All));
+        self.has_lacked_space.store(true, Ordering::Relaxed);
+        self.release_old_versions();
         let mut pass = Pass {
             maintenance: self,
             limiter,

@@ -63,19 +63,11 @@ struct StreamEntry {
     replaced_ns: Option<u64>,
 }
 
-/// The choice of the segments whose entries of streams are listed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::maintenance) enum Listed {
-    /// The segments whose streams are at least as long as the segment itself, and not negligible.
-    MostlyStreams,
-    /// Every segment with a stream.
-    All,
-}
-
 /// The segments with frames, divided by whether this module lists the entries of their streams.
 pub(in crate::maintenance) struct StreamSplit {
     /// The segments whose entries of streams are listed, ascending by id.
     pub(in crate::maintenance) listed: Vec<Arc<Segment>>,
+    /// The segments that may have entries which no listing has.
     unlisted: Vec<Arc<Segment>>,
 }
 
@@ -152,12 +144,13 @@ impl Listing {
 }
 
 impl Maintenance {
-    /// Selects the segments to list. A store whose writes wait for space on a full disk must know all its
-    /// garbage, so it always lists every segment with a stream.
-    pub(in crate::maintenance) fn split_by_streams(&self, choice: Listed) -> StreamSplit {
+    /// Selects the segments to list: those whose streams are at least as long as the segment itself, and not
+    /// negligible. A store must know all its garbage if its writes wait for space on a full disk, or if a
+    /// compaction has lacked space. Such a store lists every segment with a stream.
+    pub(in crate::maintenance) fn split_by_streams(&self) -> StreamSplit {
         let table = self.state.log.segments.held();
         let framed = table.all().filter(|segment| segment.kind.has_frames()).cloned();
-        let lists_all = choice == Listed::All || self.state.waits_for_space();
+        let lists_all = self.state.waits_for_space() || self.has_lacked_space.load(Ordering::Relaxed);
         let (listed, unlisted) = framed.partition(|segment| {
             let stream_bytes_min = if lists_all { 1 } else { segment.end().max(STREAM_BYTES_MIN) };
             table.stream_bytes(segment) >= stream_bytes_min
@@ -167,9 +160,13 @@ impl Maintenance {
 
     /// Applies the limits to old streams, and records the dead ones in their segments. The caller must hold
     /// the compaction lock.
-    pub(super) fn release_old_streams(&self, choice: Listed) -> Result<()> {
+    ///
+    /// # Errors
+    ///
+    /// If a segment is unreadable. Its streams then count as live, and all others are handled as usual.
+    pub(super) fn release_old_streams(&self) -> Result<()> {
         let state = &*self.state;
-        let split = self.split_by_streams(choice);
+        let mut split = self.split_by_streams();
         let listed = &split.listed;
         let StreamEntries(listings) =
             &mut *self.stream_entries.lock().unwrap_or_else(PoisonError::into_inner);
@@ -180,9 +177,13 @@ impl Maintenance {
         }
 
         let now_ns = state.environment.clock.monotonic_ns();
+        let mut read_result = Ok(());
         for segment in listed {
             let listing = listings.entry(segment.id).or_default();
-            listing.extend(state, segment)?;
+            if let Err(error) = listing.extend(state, segment) {
+                split.unlisted.push(Arc::clone(segment));
+                read_result = Err(error);
+            }
             for entry in &mut listing.entries {
                 let is_live = is_needed_from(state, segment, entry, state.view());
                 entry.replaced_ns = if is_live { None } else { entry.replaced_ns.or(Some(now_ns)) };
@@ -195,7 +196,7 @@ impl Maintenance {
         old.retain(|stream| stream.last_commit() < state.batches.oldest_or_next());
         limit_history(state, &old)?;
         record_dead_bytes(state, &old, listed);
-        Ok(())
+        read_result
     }
 }
 

@@ -3,6 +3,7 @@
 mod every_call;
 mod f07_failed_sync;
 mod f08_failed_write;
+mod f09_deleted_streams;
 mod f09_full_disk;
 mod f10_compaction;
 // Windows neither truncates nor replaces a mapped file.

@@ -1,12 +1,11 @@
 //! F09: the disk fills up. Commits are refused with a clear error before anything is visible, and the store
 //! is not poisoned. Deletes and compaction still work, and then there is space again without a restart.
 
-use std::io::{self, Write as _};
-use std::sync::Arc;
+use std::io;
 
-use pentad_engine::env::sim::{Fault, Op, SimDisk, Traced};
-use pentad_engine::env::{Disk, Environment};
-use pentad_engine::{Batch, Durability, ErrorKind, Options, Retention, Store};
+use pentad_engine::env::Disk;
+use pentad_engine::env::sim::{Fault, Op, Traced};
+use pentad_engine::{Batch, Durability, ErrorKind, Store};
 
 use crate::harness::request::{Change, Request};
 use crate::harness::stop::Stop;
@@ -94,32 +93,6 @@ fn f09_full_disk_refuses_a_stream_and_keeps_nothing_of_it() {
     assert_eq!(stop.kind, Some(ErrorKind::DiskFull), "{stop}");
     assert!(world.disk.used_bytes() <= used + 8192, "the blocks of the refused stream are free again");
     world.check();
-}
-
-/// A compaction in steps skipped segments of live rows, and so kept the files of the deleted streams that were
-/// shorter than these segments.
-#[test]
-fn f09_a_compaction_in_steps_frees_deleted_streams_between_live_rows() {
-    let disk = SimDisk::new(1);
-    let environment = Environment { disk: Arc::new(disk.clone()), background: false, ..Environment::real() };
-    let options = Options::new().environment(environment).segment_bytes(256 << 10);
-    let store = options.retention(Retention::Commits(0)).open("/store").unwrap();
-    for number in 0..20 {
-        store.put(format!("row {number}"), vec![1; 100_000]).unwrap();
-        store.put(format!("another row {number}"), vec![2; 100_000]).unwrap();
-        let mut stream = store.stream().unwrap();
-        stream.write_all(&vec![3; 150_000]).unwrap();
-        store.put(format!("stream {number}"), stream.finish().unwrap()).unwrap();
-    }
-    store.delete_prefix("stream").unwrap();
-    store.put("later", "commit").unwrap();
-    assert!(store.stats().stream_bytes >= 3_000_000);
-
-    // The rest of the disk is too small for a copy of all rows.
-    disk.set_capacity(Some(disk.used_bytes() + (2 << 20)));
-    store.compact().unwrap();
-    assert_eq!(store.stats().stream_bytes, 0);
-    assert_eq!(store.len(), 41);
 }
 
 /// While some callers delete, others keep trying to put. They must not use up the space for the deletes.
