@@ -287,6 +287,21 @@ impl Maintenance {
         }
 
         let active = self.compactable_active(&available);
+        self.choose_by_dead_share(limit, available, active)
+    }
+
+    /// Chooses among the sealed segments alone, for a compaction that has just begun a new active segment.
+    pub(super) fn choose_sealed(&self, limit: GarbageLimit, damaged: &BTreeSet<SegmentId>) -> Choice {
+        self.choose_by_dead_share(limit, self.inputs(damaged), None)
+    }
+
+    /// Chooses one part among the `available` segments and the `active` one.
+    fn choose_by_dead_share(
+        &self,
+        limit: GarbageLimit,
+        available: Vec<Arc<Segment>>,
+        active: Option<Arc<Segment>>,
+    ) -> Choice {
         let (mut logs, compacted): (Vec<_>, Vec<_>) =
             available.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
         let sealed_logs = logs.len();

@@ -240,7 +240,12 @@ impl Maintenance {
         // Whether the log has begun a new segment since the last part, so that the old one could be an input.
         let mut has_rolled = false;
         loop {
-            let choice = self.choose(limit, &damaged);
+            let mut choice = self.choose(limit, &damaged);
+            // A sync marker or a commit may have reached the new active segment already. The sealed segments
+            // must not wait for that one, because an idle store would never try them again.
+            if has_rolled && matches!(choice, Choice::Roll) && !self.state.log.reserve.disk_space().is_full {
+                choice = self.choose_sealed(limit, &damaged);
+            }
             limiter.set_skips_pauses(self.garbage().is_urgent(limit));
             let inputs = match choice {
                 Choice::Nothing => break,
@@ -254,13 +259,10 @@ impl Maintenance {
                     has_rolled = true;
                     continue;
                 }
-                // The roll has not helped. Usually a new retained commit keeps the active segment from being
-                // compacted. But on a full disk a short active segment is not rolled at all, and it must not
-                // hold back the other segments.
+                // On a full disk a short active segment is not rolled at all, and it must not hold back the
+                // other segments.
                 Choice::Roll => {
-                    if self.state.log.reserve.disk_space().is_full {
-                        report.add(&self.compact_whole(limiter)?);
-                    }
+                    report.add(&self.compact_whole(limiter)?);
                     break;
                 }
             };
