@@ -132,10 +132,14 @@ impl CompactionState {
         }
     }
 
-    /// Records the garbage that remains after a compaction under `limit`. A requested compaction has no
-    /// limit. Its result counts for both a busy and an idle store, as does the result under `Scarce`.
-    pub(super) fn record_unfreed(&mut self, garbage: Garbage, limit: Option<GarbageLimit>) {
-        let unfreed = |tolerated| if garbage.exceeds(tolerated) { garbage.bytes() } else { 0 };
+    /// Records the garbage that a compaction under `limit` could not free, from the garbage `before` and
+    /// `after` it. A requested compaction has no limit. Its result counts for both a busy and an idle store,
+    /// as does the result under `Scarce`.
+    pub(super) fn record_unfreed(&mut self, before: Garbage, after: Garbage, limit: Option<GarbageLimit>) {
+        // Entries that have died during the compaction are new garbage, which the next one can free.
+        let new_bytes = before.live_bytes.saturating_sub(after.live_bytes);
+        let old_bytes = after.bytes().saturating_sub(new_bytes);
+        let unfreed = |tolerated| if after.exceeds(tolerated) { old_bytes } else { 0 };
         if limit != Some(GarbageLimit::Idle) {
             self.unfreed_busy = unfreed(GarbageLimit::Busy);
         }
@@ -290,9 +294,17 @@ impl Maintenance {
         self.choose_by_dead_share(limit, available, active)
     }
 
-    /// Chooses among the sealed segments alone, for a compaction that has just begun a new active segment.
-    pub(super) fn choose_sealed(&self, limit: GarbageLimit, damaged: &BTreeSet<SegmentId>) -> Choice {
-        self.choose_by_dead_share(limit, self.inputs(damaged), None)
+    /// Chooses like [`Self::choose`], for a compaction that has just begun a new active segment. Only on a
+    /// full disk does it ask for another roll.
+    pub(super) fn choose_after_roll(&self, limit: GarbageLimit, damaged: &BTreeSet<SegmentId>) -> Choice {
+        match self.choose(limit, damaged) {
+            // A sync marker or a commit may have reached the new active segment already. The sealed segments
+            // must not wait for that one, because an idle store would never try them again.
+            Choice::Roll if !self.state.log.reserve.disk_space().is_full => {
+                self.choose_by_dead_share(limit, self.inputs(damaged), None)
+            }
+            choice => choice,
+        }
     }
 
     /// Chooses one part among the `available` segments and the `active` one.

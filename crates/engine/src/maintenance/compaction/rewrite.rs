@@ -139,6 +139,7 @@ impl Maintenance {
         self.sweep_namespaces();
         self.sweep_ranges();
 
+        let garbage_before = self.garbage();
         let result = work();
 
         // A deleted key may be a secret, so a requested compaction erases it from the index too. Otherwise
@@ -163,7 +164,7 @@ impl Maintenance {
             context.reserve.replenish();
         }
         if result.is_ok() {
-            compaction_state.record_unfreed(self.garbage(), limit);
+            compaction_state.record_unfreed(garbage_before, self.garbage(), limit);
             // A failure here is harmless: a remaining range tombstone costs a lookup at open, and a later
             // compaction tries again.
             state.background_errors.record("removing range tombstones", self.retire_ranges());
@@ -240,12 +241,11 @@ impl Maintenance {
         // Whether the log has begun a new segment since the last part, so that the old one could be an input.
         let mut has_rolled = false;
         loop {
-            let mut choice = self.choose(limit, &damaged);
-            // A sync marker or a commit may have reached the new active segment already. The sealed segments
-            // must not wait for that one, because an idle store would never try them again.
-            if has_rolled && matches!(choice, Choice::Roll) && !self.state.log.reserve.disk_space().is_full {
-                choice = self.choose_sealed(limit, &damaged);
-            }
+            let choice = if has_rolled {
+                self.choose_after_roll(limit, &damaged)
+            } else {
+                self.choose(limit, &damaged)
+            };
             limiter.set_skips_pauses(self.garbage().is_urgent(limit));
             let inputs = match choice {
                 Choice::Nothing => break,

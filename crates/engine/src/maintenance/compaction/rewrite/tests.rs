@@ -4,12 +4,12 @@
 //! segments. They then write more, and call `compact_parts` for the partial compactions that an idle store
 //! would run in the background. The stores retain no commits, so every sealed segment can be compacted.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::api::store::Store;
 use crate::env::Environment;
-use crate::env::sim::{SimClock, SimDisk, SimRandom};
+use crate::env::sim::{HookedDisk, SimClock, SimDisk, SimRandom};
 use crate::format::segment_header::SegmentKind;
 use crate::maintenance::compaction::picker::{Choice, GarbageLimit};
 use crate::options::{Durability, Options, Retention};
@@ -391,4 +391,48 @@ fn f11_f12_a_full_compaction_with_helpers_moves_each_needed_version_once() {
     for number in 50..600 {
         assert_eq!(snapshot.get(key(number)).unwrap().unwrap(), [1; 400]);
     }
+}
+
+#[test]
+fn a_commit_right_after_the_roll_does_not_hold_back_the_sealed_segments() {
+    let Fixture { options, .. } = fixture();
+    let store = options.open(STORE).unwrap();
+    fill(&store, 0..50, 1);
+    fill(&store, 0..50, 2);
+    let maintenance = &store.locked().maintenance;
+    maintenance.roll_if_compactable().unwrap();
+
+    // The new active segment now has only garbage, so the best prefix of the log includes it.
+    fill(&store, 50..60, 1);
+    delete(&store, 50..60);
+    maintenance.release_old_versions();
+    let damaged = Default::default();
+    assert!(matches!(maintenance.choose(GarbageLimit::Idle, &damaged), Choice::Roll));
+    let choice = maintenance.choose_after_roll(GarbageLimit::Idle, &damaged);
+    assert!(matches!(choice, Choice::Part(_)), "{choice:?}");
+}
+
+/// A compaction remembers the garbage that it has left, so that the next one does not try the same again.
+#[test]
+fn keys_that_are_deleted_during_a_compaction_make_the_next_one_due() {
+    // The hook takes the store from here, and deletes its keys when the compaction creates its output.
+    let target: Arc<Mutex<Option<Store>>> = Arc::default();
+    let hook_target = Arc::clone(&target);
+    let disk = HookedDisk::new(SimDisk::new(1), move |_, path| {
+        let is_output = path.to_string_lossy().contains("compacted");
+        let store = if is_output { hook_target.lock().unwrap().take() } else { None };
+        if let Some(store) = store {
+            delete(&store, 0..90);
+        }
+    });
+    let environment = Environment { disk: Arc::new(disk), background: false, ..Environment::real() };
+    let store = fixture().options.environment(environment).open(STORE).unwrap();
+    fill(&store, 0..100, 1);
+    let maintenance = &store.locked().maintenance;
+    maintenance.roll_if_compactable().unwrap();
+
+    *target.lock().unwrap() = Some(store.clone());
+    store.compact().unwrap();
+    assert_eq!(store.len(), 10);
+    assert!(maintenance.compaction_is_due(GarbageLimit::Idle));
 }
