@@ -59,7 +59,8 @@ impl Caveats {
         Recorder { start: &mut self.start, out }
     }
 
-    /// Examines the key and value that were just written. `is_marked` says that they got apostrophes.
+    /// Examines the key and value that were just written. `is_marked` says that they got apostrophes. They come
+    /// without those, because an import removes the apostrophes before it looks for quotes.
     pub(super) fn see(&mut self, key: &[u8], value: &[u8], is_marked: bool) {
         // As long as `start` is not full, it ends with the row that was just written.
         if self.start.len() < START_BYTES {
@@ -69,7 +70,8 @@ impl Caveats {
         self.exact_entries += u64::from(self.needs_exact(key, value));
         self.marked_entries += u64::from(is_marked);
         let formulas = Formulas::of(self.format, self.dialect.escaped);
-        if formulas.is_some_and(|formulas| formulas.are_in(key) || formulas.are_in(value)) {
+        let has_formula = formulas.is_some_and(|formulas| formulas.are_in(key) || formulas.are_in(value));
+        if has_formula && !is_marked {
             self.formula_entries += 1;
             self.first_formula.get_or_insert_with(|| shown(key));
         }
@@ -148,8 +150,13 @@ impl Caveats {
         if !self.format.can_be_escaped() {
             return false;
         }
-        let import_dialect = Dialect { header, ..self.dialect };
-        !reads_as_written(self.format, self.dialect, import_dialect, &self.start, self.rows_bytes)
+        let is_misread = |escaped| {
+            let import_dialect = Dialect { header, escaped, ..self.dialect };
+            !reads_as_written(self.format, self.dialect, import_dialect, &self.start, self.rows_bytes)
+        };
+        // If no entry needs `--escaped`, the import may run without it, and then makes other guesses.
+        let may_omit_escaped = self.dialect.escaped && self.escaped_entries == 0;
+        is_misread(self.dialect.escaped) || (may_omit_escaped && is_misread(false))
     }
 
     fn formula_warning(&self) -> Option<String> {
@@ -319,6 +326,26 @@ mod tests {
         for format in [Format::Tsv, Format::Csv, Format::Jsonl, Format::Json] {
             assert_eq!(advice_for(format, &pairs), "", "{format:?}");
         }
+    }
+
+    /// An import removes the apostrophe before it looks for the quotes of a spreadsheet.
+    #[test]
+    fn a_quote_behind_the_mark_of_a_formula_needs_exact() {
+        let pairs: Pairs =
+            [("\rkey", ""), ("\"=1", "")].map(|(key, value)| (key.into(), value.into())).into();
+        let dialect = Dialect { marked_formulas: Formulas::of(Format::Tsv, false), ..Dialect::EXACT };
+        let (bytes, advice) = export(Format::Tsv, dialect, &pairs).unwrap();
+        assert_eq!(import(Format::Tsv, &bytes, &advice), Ok(pairs), "{advice}");
+    }
+
+    /// Only an import without `--escaped` takes the first of these rows for a header.
+    #[test]
+    fn an_escaped_export_without_escapes_is_judged_for_a_plain_import() {
+        let pairs: Pairs =
+            [("key", "value"), ("tea", "3")].map(|(key, value)| (key.into(), value.into())).into();
+        let dialect = Dialect { escaped: true, ..Dialect::EXACT };
+        let (bytes, advice) = export(Format::Tsv, dialect, &pairs).unwrap();
+        assert_eq!(import(Format::Tsv, &bytes, &advice), Ok(pairs), "{advice}");
     }
 
     #[test]

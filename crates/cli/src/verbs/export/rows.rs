@@ -237,6 +237,6 @@ pub(super) fn write_entry(
     writer.write_row(Entry { key: &key, value: &value, ..entry }, &mut caveats.record(out))?;
     // Marking only adds bytes.
     let is_marked = key.len() + value.len() > entry.key.len() + entry.value.len();
-    caveats.see(&key, &value, is_marked);
+    caveats.see(entry.key, entry.value, is_marked);
     Ok(())
 }
