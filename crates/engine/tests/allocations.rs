@@ -1,4 +1,5 @@
-//! Counts the commits that allocate. The allocator belongs to the process, so this test has a program of its own.
+//! Counts what commits allocate. The allocator belongs to the process, so this is a program of its own with one
+//! test.
 
 use std::alloc::System;
 use std::pin::pin;
@@ -6,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use cap::Cap;
 use pentad_engine::env::Environment;
-use pentad_engine::{Durability, Options, Store};
+use pentad_engine::{Batch, Durability, Options, Store};
 
 #[global_allocator]
 static HEAP: Cap<System> = Cap::new(System, usize::MAX);
@@ -24,8 +25,13 @@ fn future_put(store: &Store, key: [u8; 4]) {
     assert!(matches!(commit.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_))));
 }
 
-/// Only the growth of the indexes allocates.
 #[test]
+fn commits_allocate_little() {
+    a_steady_stream_of_puts_seldom_allocates();
+    a_short_batch_allocates_few_bytes();
+}
+
+/// Only the growth of the indexes allocates.
 fn a_steady_stream_of_puts_seldom_allocates() {
     for durability in [Durability::Os, Durability::Disk] {
         for put in [blocking_put, future_put] {
@@ -45,4 +51,23 @@ fn a_steady_stream_of_puts_seldom_allocates() {
             assert!(allocating < 100, "{allocating} of {ROUNDS} puts allocate at the level {durability:?}");
         }
     }
+}
+
+/// The buffers of a commit follow the length of its batch.
+fn a_short_batch_allocates_few_bytes() {
+    let directory = tempfile::tempdir().unwrap();
+    let environment = Environment { background: false, ..Environment::real() };
+    let options = Options::new().durability(Durability::Os).environment(environment);
+    let store = options.open(directory.path()).unwrap();
+    let bytes_of_commit = |_| {
+        let mut batch = Batch::new();
+        batch.put("from", &VALUE);
+        batch.put("to", &VALUE);
+        let before = HEAP.total_allocated();
+        store.commit(batch).unwrap();
+        HEAP.total_allocated() - before
+    };
+    // The indexes grow in some of the commits.
+    let bytes = (0..100).map(bytes_of_commit).min().unwrap();
+    assert!(bytes < 1_000, "a commit of two keys allocates {bytes} bytes");
 }

@@ -57,7 +57,7 @@ const RING_LEN: usize = 4 * CHUNK_KEYS;
 pub(crate) struct Resolver<'i, E, L, H> {
     index: &'i Index<E>,
     reader: L,
-    /// The lookup of key `n` is at `n % RING_LEN`. Empty for a single key.
+    /// The lookup of key `n` is at `n % RING_LEN`. A short series allocates only what it needs.
     ring: Vec<PendingLookup<'i>>,
     /// The number of the key that the caller asks for next, from 0.
     next_key: usize,
@@ -67,8 +67,8 @@ pub(crate) struct Resolver<'i, E, L, H> {
     entries_prefetched: usize,
     /// The hashes of the keys whose slots were not prefetched yet.
     hashes: H,
-    /// Whether the series has only one key. Its lookup bypasses the ring, so it allocates nothing.
-    is_single: bool,
+    /// The number of keys in the series. The lookup of a single key bypasses the ring, so it allocates nothing.
+    key_count: usize,
 }
 
 impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H> {
@@ -77,7 +77,7 @@ impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn previous(&mut self, index_key: &IndexKey<'_>) -> Option<PreviousVersion> {
         let single;
-        let lookup = if self.is_single {
+        let lookup = if self.key_count == 1 {
             single = self.index.look_up_key(index_key.hash, &mut self.reader);
             &single
         } else {
@@ -117,7 +117,7 @@ impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H
         if !reader.is_current() {
             reader.renew();
         }
-        ring.reserve_exact(RING_LEN - ring.len());
+        ring.reserve_exact(self.key_count.min(RING_LEN) - ring.len());
         let slots_end = *next_key + 3 * CHUNK_KEYS;
         for hash in hashes.take(slots_end - *slots_prefetched) {
             let lookup = index.begin_for_write(hash);
@@ -153,7 +153,7 @@ impl<E: Entries> Index<E> {
             slots_prefetched: 0,
             entries_prefetched: 0,
             hashes,
-            is_single: count == 1,
+            key_count: count,
         }
     }
 
