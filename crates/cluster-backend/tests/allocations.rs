@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use pentad_cluster_backend::Node;
 use pentad_keyspace::Interfaces;
 use pentad_local_backend::LocalBackend;
-use pentad_testkit::PATIENCE;
+use pentad_testkit::{PATIENCE, eventually};
 use pentad_traits::{AsyncDataStoreWriter, ClientApi, StoreEngine};
 
 #[global_allocator]
@@ -64,9 +64,18 @@ async fn a_put_of_a_node_has_small_futures() {
     let node = Node::builder(directory.path().join("node")).threads(2).start().unwrap();
     node.ready(PATIENCE).await.unwrap();
     let puts = || try_join_all((0..ROWS).map(|row| node.put(row.to_be_bytes(), VALUE)));
+    // A moment after its first concurrent writes, the node begins to let them share log entries. Until then, each
+    // put also pays for an entry of its own.
+    let entries = || node.status().committed_index.unwrap();
+    eventually("the puts share entries", async || {
+        let before = entries();
+        puts().await.unwrap();
+        entries() - before < 30
+    })
+    .await;
     let bytes = bytes_per_row(async || _ = puts().await.unwrap()).await;
     println!("bytes for a put: {bytes}");
-    assert!(bytes < 12_000);
+    assert!(bytes < 12_000, "a put allocates {bytes} bytes");
     a_scan_costs_as_much_as_its_rows(&node).await;
     node.shutdown().await;
 }
