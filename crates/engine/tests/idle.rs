@@ -10,6 +10,13 @@ use std::time::Duration;
 use pentad_engine::{Options, Retention, WatchFilter};
 use pentad_testkit::{until, until_within};
 
+/// After its last commit, the tasks of a store run about this often before they sleep: the marker task 20
+/// times, the compactor and the merger a dozen times each, and the other tasks once or twice.
+const LAST_RUNS: u64 = 50;
+/// A run wakes the timer thread and a worker, and both may then wait for locks. A busy machine needs far fewer
+/// switches than an idle one, because its threads find several runs due when they wake.
+const SWITCHES_PER_RUN_MAX: u64 = 8;
+
 /// The context switches of each background thread.
 fn switches() -> BTreeMap<PathBuf, u64> {
     let of_thread = |thread: PathBuf| {
@@ -36,9 +43,8 @@ fn three_hundred_idle_stores_have_two_threads_that_sleep() {
         readers.push((watched.watch(WatchFilter::All, None).unwrap(), watched.snapshot().unwrap()));
         watched.put("key", "new").unwrap();
     }
-    // Each store has a few tasks left after its last commit. Their number does not depend on the machine.
     let wakeups = || switches().values().sum::<u64>();
-    let wakeups_max = wakeups() + 20 * stores.len() as u64;
+    let wakeups_max = wakeups() + LAST_RUNS * SWITCHES_PER_RUN_MAX * stores.len() as u64;
     until("the threads sleep", || {
         let before = switches();
         std::thread::sleep(Duration::from_millis(1500));
