@@ -93,22 +93,26 @@ pub(crate) fn perform(workspace: &Workspace, Arguments { all, names }: &Argument
     run(doc.into_iter().chain(built.iter().map(task)).chain(power_cuts).collect())
 }
 
-/// Runs all test programs, even after a failure, so that one run shows all failures.
+/// Runs all test programs, even after a failure, so that one run shows all failures. Repeats their reports at
+/// the end, where the output of later programs cannot bury them.
 pub(super) fn run(tasks: Vec<Task>) -> Result<String> {
     let outcomes = side_by_side(PROGRAMS_AT_ONCE, tasks, |task| {
         let (output, tests) = task.run_tests_apart();
         println!("{output}");
-        tests
+        (output, tests)
     });
     let mut all = Tests::default();
     let mut failed = Vec::new();
-    for outcome in outcomes {
+    for (output, outcome) in outcomes {
         match outcome {
             Ok(tests) => all.add(tests),
             // A program without tests, such as that of a binary with all its code in a library, is not an
             // error.
             Err(Error::NoTest { .. }) => {}
-            Err(error) => failed.push(error),
+            Err(error) => {
+                println!("{}", report_of_failures(&output));
+                failed.push(error);
+            }
         }
     }
     if let Some(first) = failed.pop() {
@@ -121,4 +125,22 @@ pub(super) fn run(tasks: Vec<Task>) -> Result<String> {
         return Err(Error::NoTest { command: "cargo xtask test".to_owned() });
     }
     Ok(all.note())
+}
+
+/// The part of a test program's output that explains its failed tests. It is empty if the program has crashed.
+fn report_of_failures(output: &str) -> &str {
+    output.find("\nfailures:\n").map_or("", |start| &output[start..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::report_of_failures;
+
+    #[test]
+    fn the_report_of_failures_leaves_out_the_list_of_all_tests() {
+        let list = "running 2 tests\ntest good ... ok\ntest bad ... FAILED\n";
+        let report = "\nfailures:\n\n---- bad stdout ----\nno disk\n\nfailures:\n    bad\n";
+        assert_eq!(report_of_failures(&format!("{list}{report}")), report);
+        assert_eq!(report_of_failures(list), "");
+    }
 }
