@@ -96,32 +96,22 @@ impl Membership {
         let others = state.members.iter().map(|member| &member.info).filter(|member| member.id != me);
         let member_addresses = others.map(|member| group.addresses().now(member.id, &member.address));
         let greeted: BTreeSet<String> = member_addresses.chain(seeds.iter().cloned()).collect();
-        let responding = self.greet_all(group, state, greeted.iter()).await;
+        let responding = self.greet_all(&greeted).await;
 
         // Other members may have moved too, and a responding node may know their new addresses.
         let address_lists = join_all(responding.iter().map(|address| self.members_of(address))).await;
         let learned: BTreeSet<String> =
             address_lists.into_iter().flatten().filter(|address| !greeted.contains(address)).collect();
-        self.greet_all(group, state, learned.iter()).await;
+        self.greet_all(&learned).await;
     }
 
-    /// Greets the nodes at `addresses` at the same time. If one of them is a member, records the address at
-    /// which it has answered. Unlike `check_claims`, this method does not ask whether that member also still
-    /// answers at its old address. Returns the addresses that responded.
-    async fn greet_all(
-        &self,
-        group: &Group,
-        state: &State,
-        addresses: impl Iterator<Item = &String>,
-    ) -> Vec<String> {
-        let greetings = addresses.map(async |address| {
+    /// Greets the nodes at `addresses` at the same time, and returns the addresses that responded. The answer
+    /// of a member that has moved too is a claim of its new address.
+    async fn greet_all(&self, addresses: &BTreeSet<String>) -> Vec<String> {
+        let greetings = addresses.iter().map(async |address| {
             // A node that does not respond is greeted again in the next round.
             let node = env::timeout(ANSWER_MAX, self.greet(address)).await.ok()?.ok()?;
-            let member =
-                state.members.iter().map(|member| &member.info).find(|member| is_member(&node, member));
-            if let Some(member) = member {
-                group.addresses().note(member.id, &member.address, address);
-            }
+            self.note_greeting(&node);
             Some(address.clone())
         });
         join_all(greetings).await.into_iter().flatten().collect()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use pentad_client::{Client, ClientApi as _, WatchEvent, WatchFilter, WatchFrom};
 use pentad_cluster_backend::{ErrorKind, Node};
-use pentad_testkit::{PATIENCE, eventually};
+use pentad_testkit::{PATIENCE, eventually, free_address};
 
 use crate::support::{log, set, three};
 
@@ -55,6 +55,25 @@ async fn f19_f23_a_node_that_waits_is_passed_over() {
     assert_eq!(serves.store().unwrap().len(), 20);
     waits.shutdown().await;
     serves.shutdown().await;
+}
+
+/// Regression: a node that had moved took the address in its `join` for a move of the member that answered
+/// there. It then refused the messages of that member, because they came from another address.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f23_another_name_for_the_address_of_a_member_is_no_move() {
+    let mut trio = three().await;
+    trio.stop(2).await;
+    let other_name = trio.address(1).replace("127.0.0.1", "localhost");
+    // The fault needed the answer under the other name to come last, so the node moves several times.
+    for _ in 0..6 {
+        let builder = Node::builder(trio.path(2)).listen(free_address()).threads(2).moved().join(&other_name);
+        let moved = eventually("its files are free", async || builder.clone().start()).await;
+        eventually("the leader reaches it", async || moved.get_linearizable("key").await).await;
+
+        let members = moved.members().await.unwrap().members;
+        assert_eq!(members[1].address, trio.address(1));
+        moved.shutdown().await;
+    }
 }
 
 /// Regression: a removed leader forwarded writes until they reached their deadline, and watches on it
