@@ -433,6 +433,7 @@ impl<'t> Writer<'t> {
         self.insert(commit, &target, old, entry.value, entry.checksum, entry.deadline_ns).await?;
         if had_key {
             commit.log.delete(commit.space, from);
+            self.state.tail += OPERATION_BYTES + from.len() as u64;
         }
         Ok(())
     }

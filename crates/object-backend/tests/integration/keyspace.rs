@@ -80,6 +80,21 @@ fn retention_keeps_a_window_of_the_log() {
     assert!((9..=11).contains(&kept), "{kept} commits of 1 KB are kept within 10 KB");
 }
 
+/// The batch log has a put and a delete for a rename, so the retention by bytes must count both.
+#[test]
+fn a_rename_lengthens_the_log_as_much_as_a_put_and_a_delete() {
+    let backend = ObjectBackend::open("memory:///").unwrap();
+    let tail_after = |fill: fn(&mut Batch) -> &mut Batch| {
+        let mut batch = Batch::new();
+        fill(&mut batch);
+        backend.store().commit(batch).unwrap().tail
+    };
+    let start = tail_after(|batch| batch.put("one", "value"));
+    let after_put_and_delete = tail_after(|batch| batch.put("two", "value").delete("one"));
+    let after_rename = tail_after(|batch| batch.rename("two", "one"));
+    assert_eq!(after_rename - after_put_and_delete, after_put_and_delete - start);
+}
+
 /// The retention once held for one open only, so a put by the command pruned the batch log of a program.
 #[test]
 fn a_writer_without_a_retention_keeps_the_recorded_one() {
