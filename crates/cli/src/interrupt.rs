@@ -6,9 +6,12 @@
 //!
 //! A server does not poll the flag. It awaits [`next`].
 
+use std::future::poll_fn;
 use std::ops::ControlFlow;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
+use std::task::Poll;
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -54,6 +57,22 @@ pub(crate) fn check() -> Result<()> {
     if requested() { Err(Failure::Interrupted) } else { Ok(()) }
 }
 
+/// Blocks until `future` is ready. After a signal, it fails the next time that the future is woken. This is for
+/// a future that makes many requests, and is safe to abandon.
+pub(crate) fn wait<F: Future>(future: F) -> Result<F::Output> {
+    wait_unless(&REQUESTED, future)
+}
+
+fn wait_unless<F: Future>(is_requested: &AtomicBool, future: F) -> Result<F::Output> {
+    let mut future = pin!(future);
+    pentad_keyspace::wait(poll_fn(|context| {
+        if is_requested.load(Ordering::Relaxed) {
+            return Poll::Ready(Err(Failure::Interrupted));
+        }
+        future.as_mut().poll(context).map(Ok)
+    }))
+}
+
 /// For servers: watches the signals from now on, and completes at the first one.
 pub(crate) fn next() -> std::io::Result<impl Future<Output = ()>> {
     cfg_select! {
@@ -91,4 +110,26 @@ fn hangup_is_ignored() -> bool {
     };
     let Some(digits) = status.lines().find_map(|line| line.strip_prefix("SigIgn:")) else { return false };
     u64::from_str_radix(digits.trim(), 16).is_ok_and(|mask| mask & SIGHUP_BIT != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AtomicBool, Failure, Ordering, Poll, poll_fn, wait_unless};
+
+    #[test]
+    fn a_signal_ends_a_wait_between_two_requests() {
+        let is_requested = AtomicBool::new(false);
+        assert!(matches!(wait_unless(&is_requested, async { 7 }), Ok(7)));
+
+        let mut answers = 0;
+        let ten_requests = poll_fn(|context| {
+            answers += 1;
+            // The signal comes during the third request.
+            is_requested.store(answers >= 3, Ordering::Relaxed);
+            context.waker().wake_by_ref();
+            if answers == 10 { Poll::Ready(()) } else { Poll::Pending }
+        });
+        assert!(matches!(wait_unless(&is_requested, ten_requests), Err(Failure::Interrupted)));
+        assert_eq!(answers, 3);
+    }
 }

@@ -290,7 +290,8 @@ pub(crate) fn leased_keys_of(from: &Place, view: &dyn View, limit: usize) -> Res
     if !from.name().is_empty() {
         return Ok(HashSet::new());
     }
-    let leased = wait(leased_keys(view, &from.range, limit));
+    // In a cluster, each leased key costs two requests.
+    let leased = interrupt::wait(leased_keys(view, &from.range, limit))?;
     key_types::or_warn(leased, "if a key has a lease of etcd, it loses that lease and never expires")
 }
 
