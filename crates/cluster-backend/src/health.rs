@@ -5,8 +5,10 @@
 //! | `status` | the status of this node, and the list of members |
 //! | `members` | the version, the lag and the problem of each member |
 //! | `writability` | decides whether the cluster accepts writes |
+//! | `differences` | the replicas that differ |
 //! | `metrics` | the metrics of Raft and of the disk |
 
+mod differences;
 mod members;
 mod metrics;
 mod status;

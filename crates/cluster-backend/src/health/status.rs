@@ -10,15 +10,15 @@
 //! Invariant: a member counts as reachable only if it responds in time with the store id from the membership.
 //! Another node that has taken over its address does not count.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::join_all;
 use pentad_protocol::wire::complete as wire;
 use pentad_server::backend::{Members, empty_status};
 use pentad_server::peers::STATUS_MAX;
 
+use super::differences::Differences;
 use super::members::combine_health;
 use super::writability::writability_of;
 use crate::error::Result;
@@ -60,8 +60,7 @@ impl Health {
         let store = group.view().store();
         let leader = state.leader_hint();
         // The removal of a node ends the alarm about its replica.
-        let mut differing = self.differences.nodes();
-        differing.retain(|id| state.member(*id).is_some());
+        let differing = self.differences.nodes(|id| state.member(id).is_some());
         wire::StatusResponse {
             role: state.role.into(),
             term: state.term,
@@ -167,31 +166,5 @@ fn voting_status_of(member: &MemberState) -> wire::MemberStatus {
         wire::MemberStatus::Promotable
     } else {
         wire::MemberStatus::ReadOnly
-    }
-}
-
-/// The replicas that differ, by node id, each with the place of the difference. Only a leader compares
-/// replicas, in `maintenance/replica_check.rs`. Nothing removes an entry, so it stays until this node
-/// restarts.
-#[derive(Debug, Default)]
-pub(crate) struct Differences(Mutex<BTreeMap<u32, String>>);
-
-impl Differences {
-    /// The nodes whose replicas differ from the majority.
-    pub(crate) fn nodes(&self) -> Vec<u32> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
-    }
-
-    /// Records that the replica of `node` differs, and logs that the first time. `place` says where, as words
-    /// that continue the message.
-    pub(crate) fn note(&self, node: u32, place: &str) {
-        let earlier = self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, place.to_owned());
-        if earlier.is_none() {
-            tracing::error!(
-                node,
-                "the replica of this node differs from the others {place}. Remove the node with `pentad \
-                 cluster remove {node}`, and add an empty directory"
-            );
-        }
     }
 }

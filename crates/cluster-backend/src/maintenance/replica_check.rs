@@ -102,6 +102,8 @@ struct Position {
 struct Comparison {
     /// The nodes that differ from the majority of the responses; all nodes if there is no majority.
     differing: Vec<u32>,
+    /// Whether most of the responses agree.
+    has_majority: bool,
     /// The beginning of the next part; `None` after the last part.
     next: Option<Position>,
 }
@@ -135,7 +137,7 @@ pub(crate) async fn run(health: Arc<Health>, pause: Duration) {
                 // Compare this part again.
                 continue;
             }
-            report_difference(&health, &comparison.differing, &position);
+            report_difference(&health, &comparison, &position);
         }
 
         differences_in_a_row = 0;
@@ -147,15 +149,17 @@ pub(crate) async fn run(health: Arc<Health>, pause: Duration) {
     }
 }
 
-/// Records for the log and the status that the replicas of `nodes` differ in the part at `position`.
-fn report_difference(health: &Health, nodes: &[u32], position: &Position) {
+/// Records for the log and the status that `comparison` has found a difference in the part at `position`.
+fn report_difference(health: &Health, comparison: &Comparison, position: &Position) {
     let location = if position.namespace.is_empty() {
         format!("from the key {} on", pentad_engine::escape_key(&position.start))
     } else {
         format!("in the namespace {}", position.namespace)
     };
-    for node in nodes {
-        health.differences.note(*node, &location);
+    if comparison.has_majority {
+        health.differences.note_outvoted(&comparison.differing, &location);
+    } else {
+        health.differences.note_suspects(&comparison.differing, &location);
     }
 }
 
@@ -199,7 +203,9 @@ impl Health {
                 namespace.map(|namespace| Position { namespace, start: Bytes::new() })
             }
         };
-        Ok(Comparison { differing: differing(&digests), next })
+        let differing = differing(&digests);
+        let has_majority = differing.len() < digests.len();
+        Ok(Comparison { differing, has_majority, next })
     }
 
     /// Answers the leader: waits for the commit that `request` names, and computes the digest of its part.

@@ -105,7 +105,7 @@ pub(in crate::simulation) fn observe_store(node: &RaftBackend) {
         count("final stores from snapshots");
     }
     // The leader compares the replicas too, and must not have found a difference.
-    if let Some(differing) = node.health.differences.nodes().first() {
+    if let Some(differing) = node.health.differences.nodes(|_| true).first() {
         fail("equal digests", format!("the comparison of replicas reports node {differing}"));
     }
 }
