@@ -117,6 +117,7 @@ pub(crate) async fn run(health: Arc<Health>, pause: Duration) {
         env::sleep(pause).await;
         let Ok(group) = health.node.group() else { continue };
         if !group.is_leader() || group.is_alone() {
+            health.differences.forget_suspects();
             position = Position::default();
             differences_in_a_row = 0;
             continue;
@@ -144,6 +145,7 @@ pub(crate) async fn run(health: Arc<Health>, pause: Duration) {
         let is_last_part = comparison.next.is_none();
         position = comparison.next.unwrap_or_default();
         if is_last_part {
+            health.differences.end_round();
             env::sleep(pause * ROUND_PAUSE_FACTOR).await;
         }
     }

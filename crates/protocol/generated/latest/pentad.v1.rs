@@ -101,6 +101,7 @@ pub struct StatusResponse {
     #[prost(bytes = "bytes", tag = "30")]
     pub replica: ::prost::bytes::Bytes,
     /// The members whose replicas differ from the majority, as this node has found while it was the leader.
+    /// If no majority agrees, a leader lists all replicas that it has compared.
     #[prost(uint32, repeated, tag = "31")]
     pub differing: ::prost::alloc::vec::Vec<u32>,
 }

@@ -216,7 +216,9 @@ fn print_status_lines(output: &mut Output, answer: &StatusResponse, health: &[Me
         output.line(&format!("{name:<15} {value}"))?;
     }
     for diverged_id in &answer.differing {
-        let text = format!("node {diverged_id} has diverged from other replicas: see the log of the leader");
+        let text = format!(
+            "node {diverged_id} has diverged from other replicas: see the log of the node that answered"
+        );
         output.line(&format!("{:<15} {text}", "differing"))?;
     }
     Ok(())
