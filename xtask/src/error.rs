@@ -17,6 +17,9 @@ pub(crate) enum Error {
     /// A program ran and failed. Its own output is shown above.
     #[error("`{command}` ended with {status}")]
     Failed { command: String, status: ExitStatus },
+    /// A program that ran beside others has failed. `last_lines` is the end of its output, which theirs may bury.
+    #[error("`{command}` ended with {status}")]
+    FailedApart { command: String, status: ExitStatus, last_lines: String },
     /// A program whose output was needed has failed.
     #[error("`{command}` ended with {status}: {output}")]
     Answer { command: String, status: ExitStatus, output: String },

@@ -18,6 +18,8 @@ use crate::workspace;
 
 /// Begins the line of a skipped test; see `testing/testkit/src/skip.rs`.
 const SKIPPED: &str = "skipped: ";
+/// So many lines at the end of a failed program's output usually include the cause.
+const LAST_LINES: usize = 30;
 
 /// A program with its arguments, ready to run.
 #[derive(Debug)]
@@ -204,7 +206,10 @@ impl Task {
         };
         let (status, output) = run().map_err(|source| self.cannot_start(source))?;
         print!("\n+ {}\n{output}", self.shown);
-        if status.success() { Ok(output) } else { Err(Error::Failed { command: self.shown, status }) }
+        if status.success() {
+            return Ok(output);
+        }
+        Err(Error::FailedApart { command: self.shown, status, last_lines: last_lines(&output) })
     }
 
     /// Runs the command and forwards its output. Stops it after `limit`.
@@ -292,6 +297,12 @@ fn pass_on(from: impl Read, to: &mut impl Write, watch: &mut dyn FnMut(&str)) ->
             tests.passed += count_before(&text, " passed");
         }
     }
+}
+
+/// The last [`LAST_LINES`] lines of `output` that are not empty.
+fn last_lines(output: &str) -> String {
+    let lines = Vec::from_iter(output.lines().filter(|line| !line.trim().is_empty()));
+    lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
 }
 
 /// The number right before `word`; 0 if there is none.

@@ -171,7 +171,7 @@ const OWN_PROGRAMS: &[Step] = &[
     },
     Step {
         name: "soak",
-        remedy: "the table above marks the growth; `cargo xtask stress soak --place P` repeats one place",
+        remedy: "the output names each measure that grew; `cargo xtask stress soak --place P` repeats one place",
         check: soak::check,
     },
     Step {
@@ -307,18 +307,37 @@ fn walk(
                 }
             };
             println!("{}", line.trim_end());
-            (line, outcome.is_err().then_some(step.name))
+            Checked { name: step.name, line, failure: outcome.err() }
         };
         let results = side_by_side(STEPS_AT_ONCE, stage.iter().collect(), check);
-        summary.extend(results.iter().flat_map(|(line, _)| [line.trim_end(), "\n"]));
+        summary.extend(results.iter().flat_map(|result| [result.line.trim_end(), "\n"]));
         done += stage.len();
-        if let Some(step) = results.iter().find_map(|(_, failed)| *failed) {
-            println!("\n{summary}");
-            return Err(Error::Step { step, left: count - done });
+        if let Some(failed) = results.iter().find(|result| result.failure.is_some()) {
+            println!("\n{summary}{}", ends_of_failures(&results));
+            return Err(Error::Step { step: failed.name, left: count - done });
         }
     }
     summary.push_str(&format!("All {count} checks passed in {}.", duration(begun.elapsed())));
     Ok(summary)
+}
+
+/// The outcome of one check.
+struct Checked {
+    name: &'static str,
+    /// Its row in the summary.
+    line: String,
+    failure: Option<Error>,
+}
+
+/// Repeats the last lines of the checks that failed beside others, so that the end of a log shows the cause.
+fn ends_of_failures(results: &[Checked]) -> String {
+    let mut text = String::new();
+    for result in results {
+        if let Some(Error::FailedApart { last_lines, .. }) = &result.failure {
+            text += &format!("\nThe output of `{}` ends with:\n{last_lines}\n", result.name);
+        }
+    }
+    text
 }
 
 /// Formats a duration for people.

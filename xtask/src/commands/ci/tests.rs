@@ -47,6 +47,22 @@ fn the_first_failure_ends_the_run() {
     assert_eq!(error.to_string(), "the check `bad` failed, 1 check(s) after it were not run");
 }
 
+#[cfg(unix)]
+#[test]
+fn the_end_of_a_failed_check_is_repeated() {
+    use super::{Checked, ends_of_failures};
+    use crate::run::Task;
+
+    let check = |name, script| {
+        let failure = Task::program("sh", &["-c", script]).run_apart().err();
+        Checked { name, line: String::new(), failure }
+    };
+    let results = [check("soak", "seq 100; echo 'threads grew' >&2; exit 1"), check("compat", "echo fine")];
+    let ends = ends_of_failures(&results);
+    assert!(ends.starts_with("\nThe output of `soak` ends with:\n72\n73\n"), "{ends}");
+    assert!(ends.ends_with("\n100\nthreads grew\n"), "{ends}");
+}
+
 /// `.ci/run` accepted changes on machines that skipped the comparisons with Redis and etcd.
 #[test]
 fn a_skipped_test_fails_a_run_of_all_checks() {

@@ -39,7 +39,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     let task = |place| {
         let path = workspace.target().join(format!("soak-clock-{place}"));
         let task = tests
-            .test(&["--nocapture", &format!("f33_a_{place}_")])
+            .test(&["--show-output", &format!("f33_a_{place}_")])
             .variable("PENTAD_SOAK_MINUTES", &arguments.minutes.unwrap_or(0).to_string())
             .variable("LD_PRELOAD", library.trim())
             .variable("FAKETIME_TIMESTAMP_FILE", &path.to_string_lossy())
@@ -51,7 +51,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     let places = PLACES.into_iter().filter(|place| arguments.place.as_ref().is_none_or(|it| it == place));
     let mut tasks = Vec::new();
     for place in places {
-        let growth = tests.test(&["--nocapture", &format!("f44_a_{place}_")]);
+        let growth = tests.test(&["--show-output", &format!("f44_a_{place}_")]);
         if let Some(count) = arguments.pile {
             tasks.push(growth.variable("PENTAD_PILE", &count.to_string()));
         } else {
