@@ -19,6 +19,9 @@ use crate::workload::{self, WINDOW_BYTES};
 
 /// Every sixteenth writer collects garbage, so each cycle has one collection.
 const WRITERS_PER_ROUND: u64 = 4;
+/// The oldest sorted run keeps its deleted rows until the newer runs have reached its size. That takes longer than a
+/// short soak, and the timing of the merges decides which rows it has. So the size of a healthy bucket varies this much.
+const UNMERGED_GROWTH_MAX: f64 = 2.0;
 
 #[test]
 fn f33_a_bucket_does_not_age() {
@@ -45,10 +48,24 @@ fn f33_a_bucket_does_not_age() {
         // The heap includes the objects.
         measures.process();
         store.close().unwrap();
-        let objects: Vec<ObjectMeta> = wait(service.objects.list(None).try_collect()).unwrap();
-        measures.record("bytes in the bucket", objects.iter().map(|object| object.size).sum());
+        measures.record_with_limit("bytes in the bucket", bytes(&service), UNMERGED_GROWTH_MAX);
         // Each writer leaves one empty object for ever, which shuts out a paused predecessor.
         let fences = 1 + WRITERS_PER_ROUND * u64::from(round + 1);
-        measures.record("objects besides fences", objects.len() as u64 - fences);
+        measures.record("objects besides fences", objects(&service).len() as u64 - fences);
+
+        // Leaked rows survive a compaction. It runs on a copy, so that the bucket goes on ageing.
+        let copy = service.fork();
+        let backend = options.open_on(copy.clone(), "s").unwrap();
+        backend.store().compact().unwrap();
+        backend.store().close().unwrap();
+        measures.record("bytes in a compacted copy", bytes(&copy));
     });
+}
+
+fn objects(service: &Service) -> Vec<ObjectMeta> {
+    wait(service.objects.list(None).try_collect()).unwrap()
+}
+
+fn bytes(service: &Service) -> u64 {
+    objects(service).iter().map(|object| object.size).sum()
 }

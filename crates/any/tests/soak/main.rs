@@ -19,8 +19,8 @@
 //! for it. A bucket also counts requests. The number of rounds is fixed, and no measure is a time.
 //!
 //! After the warm-up, the soak compares each round of the last tenth with the same round of the first. A
-//! measure fails if more than three quarters of those pairs grew beyond 1.3 times. The table shows that
-//! growth, and the median of each tenth.
+//! measure fails if more than three quarters of those pairs grew beyond 1.3 times. Only the bytes in a bucket
+//! may double, if those in a compacted copy stay level. The table shows the growth, and the median of each tenth.
 //!
 //! The soak does not see work that allocates nothing, a leak that stays small beside the store, or the ageing
 //! of a bucket's long-lived writer. It does not count the empty object that each writer leaves.

@@ -11,6 +11,7 @@ use std::{env, fs, thread};
 
 use crate::work::{HEAP, Meter};
 
+/// The limit of a measure that has none of its own.
 const GROWTH_MAX: f64 = 1.3;
 /// The work repeats after this many rounds. A tenth consists of whole cycles.
 pub(crate) const CYCLE: u32 = 4;
@@ -18,8 +19,13 @@ const WARM_UP_TENTHS: u32 = 3;
 
 /// One value per round for each measure.
 pub(crate) struct Measures {
-    series: BTreeMap<String, Vec<u64>>,
+    series: BTreeMap<String, Series>,
     rounds: usize,
+}
+
+struct Series {
+    values: Vec<u64>,
+    growth_max: f64,
 }
 
 /// Calls `round` with rising numbers, prints the comparison, and panics if a measure has grown.
@@ -35,15 +41,15 @@ pub(crate) fn soak(place: &str, mut round: impl FnMut(u32, &mut Measures)) {
     }
     println!("\n{:<36}{:>12}{:>12} growth", format!("{place}, {rounds} rounds"), "first tenth", "last tenth");
     let mut grown = String::new();
-    for (name, values) in &measures.series {
+    for (name, Series { values, growth_max }) in &measures.series {
         let tenths = Vec::from_iter(values.chunks(tenth as usize).skip(WARM_UP_TENTHS as usize));
         let (first, last, ratio) = (median(tenths[0]), median(tenths[9]), growth(tenths[0], tenths[9]));
         println!("{name:<36}{first:>12}{last:>12}{ratio:>7.2}");
-        if ratio > GROWTH_MAX {
-            grown += &format!("\n{name}, by round: {values:?}");
+        if ratio > *growth_max {
+            grown += &format!("\n{name}, more than {growth_max} times; by round: {values:?}");
         }
     }
-    assert!(grown.is_empty(), "{place}: these measures grew more than {GROWTH_MAX} times:{grown}");
+    assert!(grown.is_empty(), "{place}: these measures grew:{grown}");
 }
 
 fn median(values: &[u64]) -> u64 {
@@ -60,8 +66,14 @@ fn growth(first: &[u64], last: &[u64]) -> f64 {
 
 impl Measures {
     pub(crate) fn record(&mut self, name: &str, value: u64) {
+        self.record_with_limit(name, value, GROWTH_MAX);
+    }
+
+    /// Records a measure that may grow `growth_max` times.
+    pub(crate) fn record_with_limit(&mut self, name: &str, value: u64, growth_max: f64) {
         // With its full capacity a series does not look like a leak.
-        self.series.entry(name.to_owned()).or_insert_with(|| Vec::with_capacity(self.rounds)).push(value);
+        let new = || Series { values: Vec::with_capacity(self.rounds), growth_max };
+        self.series.entry(name.to_owned()).or_insert_with(new).values.push(value);
     }
 
     /// Records the bytes that all threads allocate during a call. Background work only adds to them, so the
