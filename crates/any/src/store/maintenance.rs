@@ -47,7 +47,8 @@ with_blocking!(
 /// other, and needs a token with the scope `admin`. An embedded node refuses them, so open its address.
 impl Store {
     /// Frees the space of overwritten and deleted entries now. The store also does that by itself. Retained
-    /// commits stay, so call `prune(u64::MAX)` first to free everything.
+    /// commits stay, so call `prune(u64::MAX)` first to free everything. A bucket keeps its replaced tables for
+    /// at least 15 minutes, so that running reads can finish.
     ///
     /// It waits up to half a minute for a continuous backup that still needs the pruned commits. If the
     /// backup is slower, it compacts the rest, and [warns](crate::on_warning).
