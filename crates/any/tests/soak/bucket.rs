@@ -45,8 +45,7 @@ fn f33_a_bucket_does_not_age() {
             service.requests().len() as u64
         });
         measures.record("requests of an increment", requests.min().unwrap());
-        // The heap includes the objects.
-        measures.process();
+        measures.process(|| bytes(&service));
         store.close().unwrap();
         measures.record_with_limit("bytes in the bucket", bytes(&service), UNMERGED_GROWTH_MAX);
         // Each writer leaves one empty object for ever, which shuts out a paused predecessor.

@@ -84,10 +84,11 @@ impl Measures {
         self.record(&format!("bytes allocated by {name}"), costs.min().unwrap());
     }
 
-    /// Records the resources of this process.
-    pub(crate) fn process(&mut self) {
+    /// Records the resources of this process. `stored_bytes` returns the part of the heap that stands in for a disk.
+    pub(crate) fn process(&mut self, stored_bytes: impl FnOnce() -> u64) {
         Meter::new().settle();
-        self.record("bytes on the heap", HEAP.allocated() as u64);
+        let heap_bytes = HEAP.allocated() as u64;
+        self.record("bytes on the heap", heap_bytes.saturating_sub(stored_bytes()));
         for (name, list) in [("threads", "/proc/self/task"), ("file descriptors", "/proc/self/fd")] {
             self.record(name, fs::read_dir(list).unwrap().count() as u64);
         }

@@ -37,7 +37,7 @@ fn age(
         extra(round, measures);
         workload::measure_calls(&store, &mut news, measures);
         measures.disk("the store", directories);
-        measures.process();
+        measures.process(|| 0);
     });
 }
 
