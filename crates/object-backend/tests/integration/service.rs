@@ -42,7 +42,7 @@ pub(crate) struct Service {
     /// Gets wait while this is set.
     pub(crate) pauses_gets: AtomicBool,
     pub(crate) long_read_delay_ms: AtomicU64,
-    /// Long reads take a minute once `read_bytes` has passed this number.
+    /// A long read waits while this number is below the value to which that read has raised `read_bytes`.
     pub(crate) stalls_after_bytes: Mutex<Option<u64>>,
     pub(crate) has_stalled: AtomicBool,
     conflicts: Mutex<(&'static str, Range<usize>)>,
@@ -134,12 +134,12 @@ impl Service {
     }
 
     async fn delay_long_read(&self) {
-        let mut delay_ms = self.long_read_delay_ms.load(SeqCst);
-        let limit = *self.stalls_after_bytes.lock().unwrap();
-        if limit.is_some_and(|limit| self.read_bytes.load(SeqCst) > limit) {
+        let read_bytes = self.read_bytes.load(SeqCst);
+        while self.stalls_after_bytes.lock().unwrap().is_some_and(|limit| read_bytes > limit) {
             self.has_stalled.store(true, SeqCst);
-            delay_ms = 60_000;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
+        let delay_ms = self.long_read_delay_ms.load(SeqCst);
         if delay_ms > 0 {
             tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         }

@@ -6,6 +6,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use pentad_testkit::until;
+
 use crate::service::{Service, noise, put};
 use crate::stores::get;
 
@@ -44,6 +46,16 @@ fn merge_until(service: &Arc<Service>, is_done: impl Fn() -> bool) {
     writer.close().unwrap();
 }
 
+/// Lets a stalled merge read a few more rows, once the service has `tables` tables. SlateDB notices that it has
+/// uploaded a table only at the next row.
+fn release_stalled_reads_once(service: &Service, tables: usize) {
+    until("the merge stalls", || service.has_stalled.load(SeqCst));
+    until("the merge uploads a table", || service.paths("s/compacted").len() >= tables);
+    // The task of the upload ends a moment after its last request.
+    thread::sleep(Duration::from_secs(2));
+    *service.stalls_after_bytes.lock().unwrap() = Some(service.read_bytes.load(SeqCst));
+}
+
 /// A close gave up before SlateDB had recorded the finished tables of the merge.
 #[test]
 fn the_next_writer_continues_a_merge_of_several_tables() {
@@ -55,8 +67,12 @@ fn the_next_writer_continues_a_merge_of_several_tables() {
     }
     // This suffices for the fourth run and for one table of the long merge.
     *service.stalls_after_bytes.lock().unwrap() = Some(18 * LENGTH as u64);
-    put_and_close(&service, 12..16, LENGTH);
-    merge_until(&service, || service.has_stalled.load(SeqCst));
+    thread::scope(|scope| {
+        // Each of the four runs comes from four tables, and the long merge adds one.
+        scope.spawn(|| release_stalled_reads_once(&service, 4 * 5 + 1));
+        put_and_close(&service, 12..16, LENGTH);
+        merge_until(&service, || service.has_stalled.load(SeqCst));
+    });
     *service.stalls_after_bytes.lock().unwrap() = None;
 
     let values = put_and_close(&service, 16..24, 1) / LENGTH as u64;
