@@ -1,5 +1,6 @@
 //! Opens the stores, nodes and backups that released commands have written; see `tests/golden/write`.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use pentad_testkit::{Process, free_address, until};
@@ -7,18 +8,19 @@ use pentad_testkit::{Process, free_address, until};
 use crate::run::Ran;
 use crate::support::Sandbox;
 
-const RELEASES: [&str; 4] = ["2ee27d15", "c8317cd5", "cfeec004", "e80ee0e2"];
+const RELEASES: [&str; 5] = ["2ee27d15", "c8317cd5", "cfeec004", "e80ee0e2", "58d8e488"];
+/// The releases whose archives have a dictionary.
+const WITH_DICTIONARY: &[&str] = RELEASES.split_at(2).1;
+/// The releases whose archives have encrypted files, and a delete that can be undone.
+const WITH_ENCRYPTION_AND_UNDO: &[&str] = RELEASES.split_at(3).1;
 
 fn unpack(release: &str) -> Sandbox {
     let sandbox = Sandbox::new();
-    let archive = format!("{}/tests/golden/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    let mut archives = ["gz", "xz"].into_iter().map(|suffix| golden.join(format!("{release}.tar.{suffix}")));
+    let archive = archives.find(|archive| archive.exists()).unwrap();
     assert!(
-        Command::new("tar")
-            .args(["-xzf", &archive])
-            .current_dir(sandbox.path(""))
-            .status()
-            .unwrap()
-            .success()
+        Command::new("tar").arg("-xf").arg(archive).current_dir(sandbox.path("")).status().unwrap().success()
     );
     sandbox
 }
@@ -64,7 +66,7 @@ fn released_stores_and_backups_open_whole() {
 
 #[test]
 fn a_released_dictionary_opens_whole() {
-    for sandbox in ["cfeec004", "e80ee0e2"].map(unpack) {
+    for sandbox in WITH_DICTIONARY.iter().copied().map(unpack) {
         done(&sandbox, "restored", &["restore", "records-backups"]);
         for store in ["records", "restored"] {
             check(&sandbox, store, "records.jsonl");
@@ -77,23 +79,25 @@ fn a_released_dictionary_opens_whole() {
 #[cfg(all(unix, feature = "object"))]
 #[test]
 fn a_released_encrypted_backup_and_bucket_open_whole() {
-    let sandbox = unpack("e80ee0e2");
-    let key = "--encryption-key-file=golden.key";
-    done(&sandbox, "restored", &["restore", "encrypted-backups", key]);
-    check(&sandbox, "restored", "records.jsonl");
+    for sandbox in WITH_ENCRYPTION_AND_UNDO.iter().copied().map(unpack) {
+        let key = "--encryption-key-file=golden.key";
+        done(&sandbox, "restored", &["restore", "encrypted-backups", key]);
+        check(&sandbox, "restored", "records.jsonl");
 
-    let bucket = format!("file://{}", sandbox.path("encrypted-bucket").display());
-    let export = done(&sandbox, &bucket, &["export", "--format", "jsonl", "-", key]);
-    assert!(export.as_bytes() == sandbox.read("records.jsonl"));
-    assert_eq!(done(&sandbox, &bucket, &["incr", "counter", key]), "1\n");
-    done(&sandbox, &bucket, &["verify", key]);
+        let bucket = format!("file://{}", sandbox.path("encrypted-bucket").display());
+        let export = done(&sandbox, &bucket, &["export", "--format", "jsonl", "-", key]);
+        assert!(export.as_bytes() == sandbox.read("records.jsonl"));
+        assert_eq!(done(&sandbox, &bucket, &["incr", "counter", key]), "1\n");
+        done(&sandbox, &bucket, &["verify", key]);
+    }
 }
 
 #[test]
 fn a_released_range_delete_can_be_undone() {
-    let sandbox = unpack("e80ee0e2");
-    done(&sandbox, "deleted", &["undo", "2"]);
-    check(&sandbox, "deleted", "records.jsonl");
+    for sandbox in WITH_ENCRYPTION_AND_UNDO.iter().copied().map(unpack) {
+        done(&sandbox, "deleted", &["undo", "2"]);
+        check(&sandbox, "deleted", "records.jsonl");
+    }
 }
 
 #[test]
