@@ -243,15 +243,15 @@ impl SimDisk {
     }
 
     /// Performs the operation that `traced` describes under the lock, and adds it to the trace. `act` does
-    /// the work, unless a fault fails the operation first. The second argument of `act` is true if a fault
-    /// asks for a short read or write.
+    /// the work, unless a fault fails the operation first. The second argument of `act` names the effect of
+    /// any other fault.
     pub(super) fn perform<T>(
         &self,
         traced: Traced,
-        act: impl FnOnce(&mut State, bool) -> io::Result<T>,
+        act: impl FnOnce(&mut State, Entered) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut state = self.state();
-        let result = state.begin(traced.op).and_then(|is_short| act(&mut state, is_short));
+        let result = state.begin(traced.op).and_then(|entered| act(&mut state, entered));
         record(&mut state, traced, &result);
         result
     }
@@ -313,16 +313,17 @@ impl Disk for SimDisk {
 
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
         let op = if access == Access::CreateNew { Op::Create } else { Op::Open };
-        let node = self.on_path(op, path, |state| {
+        let (node, earlier_failures) = self.on_path(op, path, |state| {
             let node = match access {
                 Access::CreateNew => state.create(path, Node::File(FileNode::default()))?,
                 Access::Read | Access::Write => state.resolve(path)?,
             };
-            state.file(node, path)?.handles += 1;
-            Ok(node)
+            let file = state.file(node, path)?;
+            file.handles += 1;
+            Ok((node, file.failed_writebacks.len()))
         })?;
         let writable = access != Access::Read;
-        Ok(Box::new(SimFile::new(self.clone(), node, path, writable)))
+        Ok(Box::new(SimFile::new(self.clone(), node, path, writable, earlier_failures)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -404,7 +405,7 @@ fn sync_names(state: &mut State, path: &Path) -> io::Result<()> {
     let mut rng = state.rng.clone();
     let dir = state.dir(node, path)?;
     match entered {
-        Entered::Whole | Entered::Short => dir.sync(),
+        Entered::Whole | Entered::Short | Entered::FailedWriteback(_) => dir.sync(),
         Entered::Failed(error) => {
             dir.fail_sync(&mut rng);
             state.rng = rng;

@@ -56,6 +56,10 @@ pub enum Effect {
     Short,
     /// Fails with `Interrupted` and changes nothing. Pending changes of a sync stay pending.
     Interrupted,
+    /// A write succeeds, and then the writeback of its file fails with this error. The pending changes fare as
+    /// in a failed sync. Only the handles that are open now learn of it, each at its next sync. No effect on
+    /// other operations.
+    FailedWriteback(io::ErrorKind),
 }
 
 /// How often a fault occurs.

@@ -4,18 +4,20 @@
 //! A sync applies the queue to the *durable* contents, which stand for the medium. A power cut applies only
 //! parts of the queue. The file also keeps track of its maps, handles and locks.
 //!
-//! Invariant: `live` is `durable` plus all pending changes, plus those that a failed sync has dropped.
+//! Invariant: `live` is `durable` plus all pending changes, plus those that a failed writeback has dropped.
 //! Dropped changes exist only in `live`, and no later sync writes them, as in a kernel that marks a page as
 //! clean after a failed write. Only the length is an exception: each successful sync makes the live length
 //! durable.
+
+use std::io;
 
 use crate::env::{LockMode, Region};
 
 use super::content::{Content, PAGE, SECTOR, pieces, size};
 use super::random::Rng;
 
-/// A failed sync draws one of these chances per mille, and so keeps none, about half or all of the changes.
-const FAILED_SYNC_CHANCES: [u64; 3] = [0, 500, 1000];
+/// A failed writeback draws one of these chances per mille, and so keeps none, about half or all of the changes.
+const FAILED_WRITEBACK_CHANCES: [u64; 3] = [0, 500, 1000];
 
 /// A change that may not be durable.
 #[derive(Clone, Debug)]
@@ -59,6 +61,8 @@ pub(super) struct FileNode {
     /// The number of open handles and held locks. They keep a removed file alive.
     pub(super) handles: u32,
     pub(super) holders: Holders,
+    /// The errors of the failed writebacks, oldest first. Each handle remembers how many of them it knows.
+    pub(super) failed_writebacks: Vec<io::ErrorKind>,
 }
 
 impl FileNode {
@@ -122,10 +126,11 @@ impl FileNode {
         self.durable.set_length(self.live.length());
     }
 
-    /// Simulates a failed sync: a random part of the pending sectors and lengths becomes durable, and the
-    /// others are dropped.
-    pub(super) fn fail_sync(&mut self, rng: &mut Rng) {
-        let kept_per_mille = FAILED_SYNC_CHANCES[rng.index(FAILED_SYNC_CHANCES.len())];
+    /// Simulates a failed writeback, in a sync or in the background: a random part of the pending sectors and
+    /// lengths becomes durable, and the others are dropped.
+    pub(super) fn fail_writeback(&mut self, kind: io::ErrorKind, rng: &mut Rng) {
+        self.failed_writebacks.push(kind);
+        let kept_per_mille = FAILED_WRITEBACK_CHANCES[rng.index(FAILED_WRITEBACK_CHANCES.len())];
         for pending in self.pending.drain(..) {
             match pending.change {
                 Change::Write { offset, bytes } => {
@@ -146,7 +151,7 @@ impl FileNode {
     }
 
     /// Memory that shows the first `length` bytes from now on.
-    pub(super) fn map(&mut self, length: u64) -> std::io::Result<Region> {
+    pub(super) fn map(&mut self, length: u64) -> io::Result<Region> {
         if let Some(region) = self.maps.iter().find(|region| region.length() == length) {
             return Ok(region.clone());
         }

@@ -6,9 +6,13 @@
 //! Most operations run inside [`SimDisk::perform`], which locks that state, counts the operation, applies any
 //! injected fault, and records the operation in the trace. This file adds the refusals of a real file system:
 //! a read-only handle, a full disk, a map beyond the end, and the rules of Windows.
+//!
+//! As in Linux, each handle reports a failed writeback once, at its next sync. A handle that is opened after the
+//! failure never reports it, and reads still show the dropped bytes.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::env::{File, Lock, Map, PrivateMap, uninterrupted};
 
@@ -28,12 +32,21 @@ pub(super) struct SimFile {
     /// The path by which the file was opened, for errors and the trace.
     path: PathBuf,
     writable: bool,
+    /// The number of failed writebacks that came before the open, or that this handle has reported. Relaxed,
+    /// because it is used under the lock of the disk.
+    known_failures: AtomicUsize,
 }
 
 impl SimFile {
     /// The caller has already added this handle to the `handles` of the file. The drop subtracts it.
-    pub(super) fn new(disk: SimDisk, node: NodeId, path: &Path, writable: bool) -> Self {
-        Self { disk, node, path: path.to_owned(), writable }
+    pub(super) fn new(
+        disk: SimDisk,
+        node: NodeId,
+        path: &Path,
+        writable: bool,
+        earlier_failures: usize,
+    ) -> Self {
+        Self { disk, node, path: path.to_owned(), writable, known_failures: earlier_failures.into() }
     }
 
     /// Performs an operation that no fault cuts short. `length` is for the trace.
@@ -57,20 +70,20 @@ impl SimFile {
     /// Syncs the file. This cannot use [`Self::perform`], because even a failed sync has an effect: it makes
     /// some pending changes durable, and drops the others.
     fn sync_in(&self, state: &mut State) -> io::Result<()> {
-        let entered = state.enter(Op::Sync)?;
-        // `file` borrows the whole state, so a failed sync draws from a copy of the generator and stores it
-        // back.
-        let mut rng = state.rng.clone();
-        let file = state.file(self.node, &self.path)?;
-        match entered {
-            Entered::Whole | Entered::Short => file.sync(),
-            Entered::Failed(error) => {
-                file.fail_sync(&mut rng);
-                state.rng = rng;
-                return Err(error);
-            }
+        let mut result = Ok(());
+        if let Entered::Failed(error) = state.enter(Op::Sync)? {
+            state.fail_writeback(self.node, error.kind());
+            result = Err(error);
+        } else {
+            state.file(self.node, &self.path)?.sync();
         }
-        Ok(())
+        let failures = &state.file(self.node, &self.path)?.failed_writebacks;
+        let known = self.known_failures.swap(failures.len(), Ordering::Relaxed);
+        result?;
+        match failures.get(known) {
+            Some(&kind) => Err(io::Error::new(kind, format!("injected {kind:?} fault (writeback)"))),
+            None => Ok(()),
+        }
     }
 
     /// How many of `bytes` the free space of the disk accepts at `offset`. A nearly full file system accepts
@@ -92,9 +105,9 @@ impl SimFile {
     }
 }
 
-/// The length of a short read or write: half of `length`, but at least 1 unless `length` is 0.
-fn short_length(length: usize) -> usize {
-    (length / 2).max(1).min(length)
+/// How many of `length` bytes a read or write attempts. A short one takes half, but at least 1 unless `length` is 0.
+fn attempted_length(length: usize, entered: &Entered) -> usize {
+    if matches!(entered, Entered::Short) { (length / 2).max(1).min(length) } else { length }
 }
 
 fn disk_full(path: &Path) -> io::Error {
@@ -121,8 +134,8 @@ fn space_for_allocation(file: &FileNode, length: u64) -> u64 {
 impl File for SimFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let traced = Traced { offset, length: buffer.len() as u64, ..Traced::of(Op::Read, &self.path) };
-        self.disk.perform(traced, |state, is_short| {
-            let length = if is_short { short_length(buffer.len()) } else { buffer.len() };
+        self.disk.perform(traced, |state, entered| {
+            let length = attempted_length(buffer.len(), &entered);
             let file = state.file(self.node, &self.path)?;
             Ok(file.live.read(&mut buffer[..length], offset))
         })
@@ -132,12 +145,15 @@ impl File for SimFile {
         let check = xxhash_rust::xxh3::xxh3_64(buffer);
         let traced =
             Traced { offset, length: buffer.len() as u64, check, ..Traced::of(Op::Write, &self.path) };
-        self.disk.perform(traced, |state, is_short| {
+        self.disk.perform(traced, |state, entered| {
             self.check_writable()?;
-            let attempted = if is_short { short_length(buffer.len()) } else { buffer.len() };
+            let attempted = attempted_length(buffer.len(), &entered);
             let length = self.length_that_fits(state, &buffer[..attempted], offset)?;
             let operation = state.operations;
             state.file(self.node, &self.path)?.write(operation, &buffer[..length], offset);
+            if let Entered::FailedWriteback(kind) = entered {
+                state.fail_writeback(self.node, kind);
+            }
             Ok(length)
         })
     }

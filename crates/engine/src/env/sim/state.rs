@@ -44,6 +44,8 @@ pub(super) enum Entered {
     Short,
     /// The operation must return this injected error. A sync first makes a part of its changes durable.
     Failed(io::Error),
+    /// A write succeeds, and then the writeback of its file fails. Other operations ignore this.
+    FailedWriteback(io::ErrorKind),
 }
 
 #[derive(Debug)]
@@ -105,6 +107,7 @@ impl State {
         Ok(match self.faults.next_effect(op) {
             None => Entered::Whole,
             Some(Effect::Short) => Entered::Short,
+            Some(Effect::FailedWriteback(kind)) => Entered::FailedWriteback(kind),
             Some(Effect::Interrupted) => return Err(io::ErrorKind::Interrupted.into()),
             Some(Effect::Error(kind)) => {
                 Entered::Failed(io::Error::new(kind, format!("injected {kind:?} fault ({op:?})")))
@@ -113,12 +116,18 @@ impl State {
     }
 
     /// Calls [`Self::enter`] for an operation that changes nothing when it fails, so every failure is an
-    /// `Err`. Returns whether the operation is short.
-    pub(super) fn begin(&mut self, op: Op) -> io::Result<bool> {
+    /// `Err`.
+    pub(super) fn begin(&mut self, op: Op) -> io::Result<Entered> {
         match self.enter(op)? {
-            Entered::Whole => Ok(false),
-            Entered::Short => Ok(true),
             Entered::Failed(error) => Err(error),
+            entered => Ok(entered),
+        }
+    }
+
+    /// Fails the writeback of a file with `kind`; see [`FileNode::fail_writeback`].
+    pub(super) fn fail_writeback(&mut self, node: NodeId, kind: io::ErrorKind) {
+        if let Some(Node::File(file)) = self.nodes.get_mut(&node) {
+            file.fail_writeback(kind, &mut self.rng);
         }
     }
 

@@ -65,6 +65,29 @@ fn an_interrupted_sync_can_be_repeated() {
 }
 
 #[test]
+fn f46_a_failed_writeback_is_reported_once_to_each_handle_that_was_open() {
+    let mut losses = 0;
+    for seed in 0..10 {
+        let disk = SimDisk::new(seed);
+        let writer = settle(&disk, "/a", b"old");
+        let reader = disk.open(Path::new("/a"), Access::Read).unwrap();
+        let effect = Effect::FailedWriteback(io::ErrorKind::StorageFull);
+        disk.inject(Fault { on: Op::Write, nth: 1, effect, repeat: Repeat::Once });
+        writer.write_all_at(b"new", 0).unwrap();
+
+        disk.open(Path::new("/a"), Access::Write).unwrap().sync().expect("a later handle learns nothing");
+        for handle in [writer, reader] {
+            assert_eq!(handle.sync().unwrap_err().kind(), io::ErrorKind::StorageFull);
+            handle.sync().unwrap();
+        }
+        assert_eq!(content(&disk, "/a").unwrap(), b"new", "the page cache has the right bytes");
+        let durable = content(&disk.crash_exact(512, &mut |_| true), "/a").unwrap();
+        losses += u32::from(durable == b"old");
+    }
+    assert!(losses > 0);
+}
+
+#[test]
 fn after_the_machine_is_off_everything_fails() {
     let disk = SimDisk::new(1);
     let file = settle(&disk, "/a", b"x");
