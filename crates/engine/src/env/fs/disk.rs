@@ -10,10 +10,16 @@
 //! The engine expects the guarantees of a POSIX file system, as listed in `docs/format.md`: a write is
 //! durable only after [`File::sync`], and a name only after [`Disk::sync_dir`]. Anything that is not synced
 //! may reach the medium in any order, partially, or not at all.
+//!
+//! A sync proves only the writes that went through the same [`File`], and only if no earlier sync of it has
+//! failed. Linux reports a failed writeback once, to the descriptors that are open at that moment. It never
+//! writes those pages again, and still shows them in the page cache. So code that takes over the unsynced
+//! bytes of another descriptor, or of another process, must call [`File::write_again`] before its sync.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Debug;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 #[cfg(unix)]
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
@@ -207,7 +213,7 @@ pub trait File: Debug + Send + Sync {
     /// Announces that short writes, each with a sync, will go to these bytes, which are reserved but were
     /// never written. The file may write zeros there, if that makes those syncs faster. The default does
     /// nothing.
-    fn fill_with_zeros(&self, _bytes: std::ops::Range<u64>) -> io::Result<()> {
+    fn fill_with_zeros(&self, _bytes: Range<u64>) -> io::Result<()> {
         Ok(())
     }
     /// Sets the length. Removes the bytes after it; new bytes are zero. May refuse to shorten a mapped file
@@ -217,9 +223,29 @@ pub trait File: Debug + Send + Sync {
     fn length(&self) -> io::Result<u64>;
     /// Makes contents and length durable (`fdatasync`).
     fn sync(&self) -> io::Result<()>;
+    /// Writes these bytes of the file once more, unchanged, so that the next [`File::sync`] covers them even if
+    /// their writeback has failed before. The page cache may have lost such bytes, so the caller must verify
+    /// them afterwards.
+    fn write_again(&self, bytes: Range<u64>) -> io::Result<()> {
+        const PIECE_BYTES: u64 = 1 << 20;
+        let mut piece = Vec::new();
+        let mut at = bytes.start;
+        while at < bytes.end {
+            piece.resize(usize::try_from(PIECE_BYTES.min(bytes.end - at)).map_err(io::Error::other)?, 0);
+            let length = uninterrupted(|| self.read_at(&mut piece, at))?;
+            if length == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            match uninterrupted(|| self.write_at(&piece[..length], at))? {
+                0 => return Err(io::ErrorKind::WriteZero.into()),
+                written => at += written as u64,
+            }
+        }
+        Ok(())
+    }
     /// Begins a sync on another thread, so that the next [`File::sync`] has less to wait for. Only
-    /// [`File::sync`] guarantees durability, and it also returns any error of the early sync. The default
-    /// does nothing.
+    /// [`File::sync`] guarantees durability, and it also returns any error of the early sync, as do later
+    /// writes. The default does nothing.
     fn begin_sync(&self) {}
     /// Fails if another process has taken the store over, which can happen where locks do not work. Only the
     /// wrapper in `fence.rs` makes such a check, so the default succeeds.

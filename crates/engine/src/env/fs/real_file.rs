@@ -1,7 +1,8 @@
 //! An open file of the operating system: the [`File`] that the real disk returns, on Unix and on Windows.
 //!
 //! Most methods are one system call. Writes and syncs also go through a [`Writeback`], which sends appended
-//! bytes to the disk early, so that a sync has little to wait for.
+//! bytes to the disk early, so that a sync has little to wait for. After a failed writeback or sync, all further
+//! writes and syncs fail.
 
 use std::fs;
 use std::io;
@@ -60,6 +61,7 @@ impl File for RealFile {
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
+        self.writeback.check()?;
         let count = self.file.write_at(buffer, offset)?;
         self.writeback.after_write(&self.file, offset..offset + count as u64);
         Ok(count)
@@ -67,6 +69,7 @@ impl File for RealFile {
 
     #[cfg(target_os = "linux")]
     fn write_vectored_at(&self, pieces: &[io::IoSlice<'_>], offset: u64) -> io::Result<usize> {
+        self.writeback.check()?;
         // If the system allows fewer pieces in one call, the write is merely short.
         let count = rustix::io::pwritev(&*self.file, pieces, offset)?;
         self.writeback.after_write(&self.file, offset..offset + count as u64);
@@ -140,5 +143,41 @@ impl File for RealFile {
             found => return Ok(found?.stx_nlink == 0),
         }
         Ok(rustix::fs::fstat(&self.file)?.st_nlink == 0)
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::fs::OpenOptions;
+    use std::io::{ErrorKind, IoSlice};
+
+    use pentad_testkit::until;
+
+    use super::RealFile;
+    use crate::env::File;
+
+    /// Linux accepts writes to this device, and refuses to sync it.
+    fn file_that_cannot_be_synced() -> RealFile {
+        RealFile::new(OpenOptions::new().write(true).open("/dev/null").unwrap())
+    }
+
+    /// The helper kept its error for the next sync. A store with only `Deferred` commits went on acknowledging them.
+    #[test]
+    fn f46_a_failed_background_sync_fails_all_later_writes_and_syncs() {
+        let file = file_that_cannot_be_synced();
+        file.write_at(b"first", 0).unwrap();
+        file.begin_sync();
+        until("the helper's sync has failed", || file.write_at(b"later", 0).is_err());
+        assert!(file.write_vectored_at(&[IoSlice::new(b"later")], 0).is_err());
+        assert_eq!(file.sync().unwrap_err().kind(), ErrorKind::InvalidInput);
+        let error = file.write_at(b"last", 0).unwrap_err();
+        assert!(error.to_string().contains("an earlier sync of the file has failed: Invalid"), "{error}");
+    }
+
+    #[test]
+    fn f46_a_failed_sync_fails_all_later_writes() {
+        let file = file_that_cannot_be_synced();
+        file.sync().unwrap_err();
+        assert!(file.write_at(b"later", 0).is_err());
     }
 }

@@ -17,7 +17,8 @@
 //! Only Linux has a call for step 2. On other systems, the helper only syncs.
 //!
 //! Invariant: no guarantee of durability depends on this module, and it hides no error. The system reports a
-//! failed writeback only once, so a sync first waits for the helper's call and returns its error.
+//! failed writeback only once, so the first error is kept: every later write and sync of the file fails with
+//! it. A sync first waits for the helper's call.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +28,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{fs, io};
 
-use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::memory::page_cache::start_writeback;
 
 /// The unit of writeback. It is a multiple of every page size, so no later append meets a page in flight.
@@ -74,19 +75,26 @@ impl Request {
     }
 }
 
-/// The state that the owner shares with the helper. Its lock is held during each writeback and each sync.
+/// The state that the owner shares with the helper.
 #[derive(Debug, Default)]
-struct Progress(Mutex<State>);
-
-#[derive(Debug, Default)]
-struct State {
-    /// The bytes that the helper has written back since the last sync.
-    unsynced_bytes: u64,
-    /// The error of the helper, until a sync returns it.
-    failure: Option<io::Error>,
+struct Progress {
+    /// The bytes that the helper has written back since the last sync. The lock is held during each writeback
+    /// and each sync.
+    unsynced_bytes: Mutex<u64>,
+    /// The first failed writeback or sync. It is set under the lock, and writes read it without.
+    failure: OnceLock<io::Error>,
 }
 
 impl Writeback {
+    /// Fails if a writeback or a sync of the file has failed.
+    #[inline]
+    pub(super) fn check(&self) -> io::Result<()> {
+        match self.progress.failure.get() {
+            None => Ok(()),
+            Some(failure) => Err(earlier_failure(failure)),
+        }
+    }
+
     /// Asks for the writeback of the steps that a write to `written` has completed.
     #[inline]
     pub(super) fn after_write(&self, file: &Arc<fs::File>, written: Range<u64>) {
@@ -133,22 +141,32 @@ impl Writeback {
         *helper = thread.map(|thread| Helper { requests: sender, thread });
     }
 
-    /// Waits until the helper is between two calls, and then calls `sync`. If a call of the helper has
-    /// failed, this returns that error instead.
+    /// Waits until the helper is between two calls, and then calls `sync`. After an earlier failure, this
+    /// returns that error instead.
     pub(super) fn sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.is_synced.store(true, Ordering::Relaxed);
-        let mut state = self.progress.state();
-        state.unsynced_bytes = 0;
-        match state.failure.take() {
-            Some(failure) => Err(failure),
-            None => sync(),
-        }
+        let mut unsynced_bytes = self.progress.unsynced_bytes();
+        *unsynced_bytes = 0;
+        self.check()?;
+        sync().inspect_err(|error| self.progress.note_failure(error))
     }
 }
 
+#[cold]
+fn earlier_failure(failure: &io::Error) -> io::Error {
+    io::Error::new(failure.kind(), format!("an earlier sync of the file has failed: {failure}"))
+}
+
 impl Progress {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unsynced_bytes(&self) -> MutexGuard<'_, u64> {
+        self.unsynced_bytes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_failure(&self, error: &io::Error) {
+        // An interrupted call has dropped no page.
+        if error.kind() != io::ErrorKind::Interrupted {
+            self.failure.get_or_init(|| io::Error::new(error.kind(), error.to_string()));
+        }
     }
 
     /// The thread of the helper. Serves `first`, and then the `later` requests until they stop coming.
@@ -174,15 +192,15 @@ impl Progress {
         write_back: impl FnOnce() -> io::Result<()>,
         sync: impl FnOnce() -> io::Result<()>,
     ) {
-        let mut state = self.state();
-        state.unsynced_bytes += bytes;
+        let mut unsynced_bytes = self.unsynced_bytes();
+        *unsynced_bytes += bytes;
         let mut result = write_back();
-        if state.unsynced_bytes >= SYNC_BYTES {
-            state.unsynced_bytes = 0;
+        if *unsynced_bytes >= SYNC_BYTES {
+            *unsynced_bytes = 0;
             result = result.and_then(|()| sync());
         }
         if let Err(error) = result {
-            state.failure.get_or_insert(error);
+            self.note_failure(&error);
         }
     }
 }
@@ -198,8 +216,8 @@ impl Helper {
 
 impl Drop for Writeback {
     fn drop(&mut self) {
-        // The helper holds the file open, so it must end here. Its error is dropped, because nobody relies on
-        // bytes that were never synced.
+        // The helper holds the file open, so it must end here. Its error is dropped, because the next user
+        // of unsynced bytes writes them again.
         if let Some(helper) = self.helper.lock().unwrap_or_else(PoisonError::into_inner).take() {
             helper.stop();
         }
@@ -234,7 +252,9 @@ mod tests {
             for _ in 0..later_successes {
                 writeback.progress.advance(SYNC_BYTES, || Ok(()), || Ok(()));
             }
-            assert_eq!(writeback.sync(|| Ok(())).unwrap_err().to_string(), "lost pages");
+            for _ in 0..2 {
+                assert!(writeback.sync(|| Ok(())).unwrap_err().to_string().ends_with("lost pages"));
+            }
         }
     }
 
