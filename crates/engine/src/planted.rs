@@ -166,6 +166,8 @@ bugs! {
     UnlistedSegmentIgnored,
     /// Lists the unlisted segments after a crash without writing and syncing them again.
     UnlistedSegmentNotSettled,
+    /// Syncs the closed file of a stream through a new descriptor, without writing it again.
+    StreamNotWrittenAgain,
 }
 
 #[cfg(feature = "sim")]

@@ -19,7 +19,7 @@ use pentad_engine::planted::{Bug, names, with, with_named};
 type Scenario = fn(u64);
 
 /// Every scenario, by name.
-const SCENARIOS: [(&str, Scenario); 26] = [
+const SCENARIOS: [(&str, Scenario); 27] = [
     ("power_cuts", scenarios::power_cuts),
     ("kills_and_power_cuts", scenarios::kills_and_power_cuts),
     ("failing_disk", scenarios::failing_disk),
@@ -46,6 +46,7 @@ const SCENARIOS: [(&str, Scenario); 26] = [
     ("busy", busy::cuts),
     ("busy_deleted_range", busy::deleted_range),
     ("full_segments", full_segments::cuts),
+    ("failed_writeback_of_streams", scenarios::failed_writeback_of_streams),
 ];
 
 /// How many seeds to try with each scenario before a bug counts as missed. `PENTAD_SIM_SEEDS` overrides it.
@@ -82,6 +83,7 @@ const MET_LATER: &[(&str, &str, u64)] = &[
     ("SmallLeftOut", "record_log_cuts", 79),
     ("SortLosesTombstones", "sorting", 0),
     ("StaleCheckpointBelieved", "ranges", 2),
+    ("StreamNotWrittenAgain", "failed_writeback_of_streams", 32),
     ("SystemEntriesApart", "ranges", 1),
     ("TruncationNotLogged", "record_log_cuts", 0),
     ("UnlistedSegmentNotSettled", "full_segments", 0),

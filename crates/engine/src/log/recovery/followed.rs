@@ -163,14 +163,12 @@ pub(crate) fn durable_prefix(segment: &Segment, identity: &Identity, state: &Log
 /// bytes are written again first.
 pub(super) fn write_again(context: &LogContext, segment: &Segment, bytes: Range<u64>) -> Result<()> {
     const PIECE_BYTES: usize = 1 << 20;
-    let map = segment.map()?;
     let write = || {
         let file = context.environment.disk.open(&segment.path, Access::Write)?;
-        for at in bytes.clone().step_by(PIECE_BYTES) {
-            let piece = map.slice(at, (bytes.end - at).min(PIECE_BYTES as u64));
-            // The map shows the very pages that the write changes, so the write needs a copy as its source.
-            let copy = piece.ok_or(std::io::ErrorKind::UnexpectedEof)?.to_vec();
-            context.reserve.overwrite(|| file.write_all_at(&copy, at))?;
+        // On a full disk that copies on write, each piece takes only its own blocks from the reserve.
+        for start in bytes.clone().step_by(PIECE_BYTES) {
+            let end = bytes.end.min(start + PIECE_BYTES as u64);
+            context.reserve.overwrite(|| file.write_again(start..end))?;
         }
         if planted(Bug::NoSyncAfterRecovery) { Ok(()) } else { file.sync_whole() }
     };

@@ -18,7 +18,7 @@
 //! - A drop removes a file that the catalog does not list. A crash leaves an orphan that the next open
 //!   removes.
 //! - The bytes of an unsynced file are verified before their use, because the system may have failed to write
-//!   them.
+//!   them. For the same reason, a later sync of such a file first writes them again.
 
 use std::io;
 use std::path::PathBuf;
@@ -38,7 +38,7 @@ use crate::log::create::{discard, new_nonce};
 use crate::log::leadership::Permit;
 use crate::log::reserve::Reserve;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId};
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, NewerBug, planted};
 use crate::state::size::space_wait::StreamWait;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
@@ -66,6 +66,8 @@ pub(crate) struct FileWriter {
     checksum_table: Vec<u8>,
     /// The checksum of all finished chunks together.
     value_hasher: crc32fast::Hasher,
+    /// The checksum of the bytes around the value: the header, the padding and the table.
+    envelope_hasher: crc32fast::Hasher,
     /// In a store that evicts, lets a write wait for a compaction if the disk is full.
     space_wait: StreamWait,
 }
@@ -151,7 +153,9 @@ impl FileWriter {
             _permit: permit,
         });
         writer.space_wait = space_wait;
-        writer.write_with_retry(|file, _| file.write_all_at(&header.encode(), 0))?;
+        let header = header.encode();
+        writer.envelope_hasher.update(&header);
+        writer.write_with_retry(|file, _| file.write_all_at(&header, 0))?;
         Ok(writer)
     }
 
@@ -181,6 +185,7 @@ impl FileWriter {
             output: AlignedWriter::buffered(segment_header::LENGTH),
             checksum_table: Vec::new(),
             value_hasher: crc32fast::Hasher::new(),
+            envelope_hasher: crc32fast::Hasher::new(),
             space_wait: StreamWait::default(),
         })
     }
@@ -239,6 +244,7 @@ impl FileWriter {
         let padding_bytes = usize::try_from(align_up(value_end, UNIT) - value_end).expect("padding is short");
         let mut trailer = vec![0; padding_bytes];
         trailer.extend_from_slice(&self.checksum_table);
+        self.envelope_hasher.update(&trailer);
         self.write_with_retry(|file, _| file.write_all_at(&trailer, value_end))
     }
 
@@ -268,6 +274,7 @@ impl FileWriter {
         };
         Ok(StreamFile {
             record,
+            envelope_checksum: self.envelope_hasher.finalize(),
             is_moved_value: false,
             spool: self.owner.is_none().then_some(self.file),
             name: self.name,
@@ -283,6 +290,8 @@ impl FileWriter {
 pub(crate) struct StreamFile {
     /// The record with which the catalog would list the file.
     pub(crate) record: SegmentRecord,
+    /// The checksum of the bytes around the value.
+    envelope_checksum: u32,
     /// Whether a commit has made the file for a value that it renames, or gives a new deadline. Later
     /// operations of its group may read such a value, but not a stream that the group itself puts.
     pub(crate) is_moved_value: bool,
@@ -326,12 +335,28 @@ impl StreamFile {
         }
         let TemporaryName { disk, path, .. } = &self.name;
         let file = disk.open(path, Access::Write).map_err(|e| Error::io("open", path, &e))?;
+        // The descriptor that wrote the file is closed, and only it would report a failed writeback.
+        if !planted(NewerBug::StreamNotWrittenAgain) {
+            file.write_again(0..stream_file_length(self.length()))
+                .map_err(|e| Error::io("write to", path, &e))?;
+        }
         self.name.sync(&*file)?;
-        // The sync of a new descriptor may not report an earlier failure to write the file. So the value is
-        // verified against its checksum.
-        self.read_back(|_| Ok(())).map_err(|e| Error::io("read", path, &e))?;
+        self.verify_file(&*file).map_err(|e| Error::io("read", path, &e))?;
         self.is_durable.store(true, Ordering::Release);
         Ok(())
+    }
+
+    /// Fails unless every byte of `file` is as it was written.
+    fn verify_file(&self, file: &dyn File) -> io::Result<()> {
+        let value_end = segment_header::LENGTH + self.length();
+        let trailer_bytes =
+            usize::try_from(stream_file_length(self.length()) - value_end).map_err(io::Error::other)?;
+        let mut envelope = vec![0; segment_header::BYTES + trailer_bytes];
+        let (header, trailer) = envelope.split_at_mut(segment_header::BYTES);
+        file.read_full_at(header, 0)?;
+        file.read_full_at(trailer, value_end)?;
+        verify_checksum(crc32fast::hash(&envelope), self.envelope_checksum)?;
+        self.read_back(|_| Ok(()))
     }
 
     /// The verified value, in a map of the file.
@@ -346,7 +371,7 @@ impl StreamFile {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let value = Value::new(&file.map_for_store(value_end)?, segment_header::LENGTH, self.length());
-        self.verify_checksum(checksum::plain(&value))?;
+        verify_checksum(checksum::plain(&value), self.record.payload_checksum)?;
         Ok(value)
     }
 
@@ -365,15 +390,7 @@ impl StreamFile {
             hasher.update(piece);
             visit(piece)?;
         }
-        self.verify_checksum(hasher.finalize())
-    }
-
-    fn verify_checksum(&self, found: u32) -> io::Result<()> {
-        if found == self.record.payload_checksum {
-            Ok(())
-        } else {
-            Err(io::Error::other("a staged stream fails its checksum"))
-        }
+        verify_checksum(hasher.finalize(), self.record.payload_checksum)
     }
 
     /// A handle that upgrades as long as a commit may still refer to the value.
@@ -390,4 +407,8 @@ impl StreamFile {
     pub(crate) fn set_listed(&self) {
         self.name.is_listed.store(true, Ordering::Release);
     }
+}
+
+fn verify_checksum(found: u32, expected: u32) -> io::Result<()> {
+    if found == expected { Ok(()) } else { Err(io::Error::other("a staged stream fails its checksum")) }
 }

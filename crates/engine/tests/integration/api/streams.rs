@@ -151,6 +151,26 @@ fn f34_a_stream_that_goes_bad_before_its_commit_is_refused() {
     assert!(store.is_empty());
 }
 
+/// After a failed writeback, the system may drop any page of the file. Only the value was verified.
+#[test]
+fn f46_a_stream_whose_file_has_lost_a_page_is_not_listed() {
+    for end in [<[u8]>::first_mut, <[u8]>::last_mut] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = options().open(dir.path()).unwrap();
+        // A commit copies two such streams, and lists the file of the third.
+        let mut batch = Batch::new();
+        for key in ["a", "b", "c"] {
+            batch.put(key, staged(&store, &value(COPIED)));
+        }
+        let file = stream_files(dir.path()).into_iter().max().unwrap();
+        let mut bytes = std::fs::read(&file).unwrap();
+        *end(&mut bytes).unwrap() ^= 1;
+        std::fs::write(file, bytes).unwrap();
+        assert!(store.commit(batch).unwrap_err().to_string().contains("fails its checksum"));
+        assert!(store.is_empty());
+    }
+}
+
 #[test]
 fn a_stream_makes_no_file_in_a_closed_store() {
     let dir = tempfile::tempdir().unwrap();

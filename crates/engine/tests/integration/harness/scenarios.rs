@@ -171,6 +171,20 @@ pub(crate) fn work_on_a_failing_disk(world: &mut World, mix: Mix) {
     finish(world);
 }
 
+/// A writeback fails at one of the writes of a program with several streams in one commit, and then the power does.
+pub(crate) fn failed_writeback_of_streams(seed: u64) {
+    let mut world = World::new(seed);
+    let effect = Effect::FailedWriteback(std::io::ErrorKind::Other);
+    let fault = Fault { on: Op::Write, nth: seed, effect, repeat: Repeat::Once };
+    world.disk.inject(fault);
+    if let Err(stop) = super::small_programs::streams_in_the_log(&mut world) {
+        accept_fault(&world, &fault, &stop);
+    }
+    world.disk.take_faults();
+    world.cut(Cut::Power);
+    world.open().unwrap_or_else(|stop| panic!("{}: {stop}", world.context()));
+}
+
 pub(crate) fn random_fault(rng: &mut Rng) -> Fault {
     const KINDS: [std::io::ErrorKind; 3] =
         [std::io::ErrorKind::Other, std::io::ErrorKind::StorageFull, std::io::ErrorKind::PermissionDenied];
@@ -192,6 +206,7 @@ pub(crate) fn random_fault(rng: &mut Rng) -> Fault {
     let effect = match (on, rng.below(4)) {
         (Op::Write, 0) => Effect::Short,
         (Op::Write, 1) => Effect::Interrupted,
+        (Op::Write, 2) => Effect::FailedWriteback(KINDS[rng.index(KINDS.len())]),
         _ => Effect::Error(KINDS[rng.index(KINDS.len())]),
     };
     // An interrupted call is retried, so a permanent interruption would never end.

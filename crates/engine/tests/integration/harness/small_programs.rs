@@ -82,7 +82,7 @@ fn streams(world: &mut World) -> Result<(), Stop> {
 }
 
 /// A short stream with a file, which a compaction packs. One commit has more streams than it may copy.
-fn streams_in_the_log(world: &mut World) -> Result<(), Stop> {
+pub(crate) fn streams_in_the_log(world: &mut World) -> Result<(), Stop> {
     world.open()?;
     world.commit(&Request::of(Os, vec![stream("packed", &[b'p'; 600])]))?;
     world.close()?;

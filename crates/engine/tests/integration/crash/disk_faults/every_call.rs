@@ -1,6 +1,7 @@
-//! F01, F07, F08, F09: runs small programs with every possible fault: a power cut at every operation, with
-//! every sector lost or kept; a recovery that is interrupted at every operation; an error, and a short or
-//! interrupted call, at every call of every kind; and a disk that is full from every page on.
+//! F01, F07, F08, F09, F46: runs small programs with every possible fault: a power cut at every operation,
+//! with every sector lost or kept; a recovery that is interrupted at every operation; an error, and a short or
+//! interrupted call, at every call of every kind; a failed writeback after every write; and a disk that is full
+//! from every page on.
 
 use std::io;
 
@@ -150,6 +151,13 @@ const FULL: Effect = Effect::Error(io::ErrorKind::StorageFull);
 fn f07_an_error_at_every_sync_of_every_program() {
     at_every_call(Op::Sync, &[FAILED], 100);
     at_every_call(Op::SyncDir, &[FAILED], 50);
+}
+
+/// A commit with more streams than it may copy synced the others through new descriptors, which do not report an
+/// earlier failure. It was acknowledged, and a power cut then damaged a value.
+#[test]
+fn f46_a_failed_writeback_after_every_write_of_every_program() {
+    at_every_call(Op::Write, &[Effect::FailedWriteback(io::ErrorKind::Other)], 100);
 }
 
 #[test]

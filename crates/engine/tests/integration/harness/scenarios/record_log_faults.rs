@@ -33,8 +33,13 @@ pub(crate) fn failing_disk(seed: u64) {
             _ => Effect::Error(io::ErrorKind::Other),
         };
         let repeat = if world.rng.chance(200) { Repeat::Always } else { Repeat::Once };
-        let fault =
+        let mut fault =
             Fault { on: OPS[world.rng.index(OPS.len())], nth: 1 + world.rng.below(30), effect, repeat };
+        if let (Op::Write, Effect::Error(kind)) = (fault.on, effect)
+            && fault.nth.is_multiple_of(2)
+        {
+            fault.effect = Effect::FailedWriteback(kind);
+        }
         world.disk.inject(fault);
         let mut failed = world.open().err();
         for _ in 0..world.rng.below(40) {
