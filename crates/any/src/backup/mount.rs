@@ -379,6 +379,11 @@ impl File for MountedFile {
         Ok(self.file().append_at(buffer, offset).map_err(classify)?)
     }
 
+    /// The chunks of a file are complete objects, so none of its bytes waits in a cache.
+    fn write_again(&self, _: std::ops::Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
+
     fn allocate(&self, _: u64) -> io::Result<()> {
         Err(ErrorKind::Unsupported.into())
     }

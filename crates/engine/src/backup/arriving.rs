@@ -13,8 +13,8 @@
 //!    record.
 //!
 //! The `Delivery` of a part says which file it uses. `Whole` begins a partial file, and `Resumption`
-//! completes the partial file of a failed backup. `Extension` appends to the file of an earlier backup, and
-//! `Comparison` only reads such a file.
+//! completes the partial file of a failed backup, whose bytes it writes again because they were never synced.
+//! `Extension` appends to the file of an earlier backup, and `Comparison` only reads such a file.
 //!
 //! Two kinds of parts wait for step 4. A resumed copy may begin in the middle of a frame, where no check can
 //! begin. A *linked* segment, a file of a record log with values of the store, has its checksums in the
@@ -235,7 +235,11 @@ impl ArrivingBackup {
             Delivery::Resumption | Delivery::Extension => Access::Write,
             Delivery::Comparison => Access::Read,
         };
-        let file = disk.open(&part.path, access).map_err(|e| Error::io("write", &part.path, &e))?;
+        let writing = |e| Error::io("write", &part.path, &e);
+        let file = disk.open(&part.path, access).map_err(writing)?;
+        if part.delivery == Delivery::Resumption {
+            file.write_again(0..part.known).map_err(writing)?;
+        }
         let segment = &part.segment;
         // A check can begin only at the start of the segment or of a frame, and a failed copy may have
         // stopped anywhere. A linked segment cannot be checked alone, because the checksums of its values are
@@ -377,6 +381,7 @@ impl ArrivingBackup {
             self.start_at_former_end(former_end)?;
         }
         // The names of the segments must be durable before a record refers to them.
+        self.backups.renew_unrecorded_names(std::mem::take(&mut self.plan.reused_names))?;
         if !planted(Bug::BackupRecordFirst) {
             self.backups.sync_dir(&self.backups.segments_dir())?;
         }

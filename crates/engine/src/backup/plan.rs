@@ -73,6 +73,9 @@ pub(super) struct Plan {
     pub(super) parts: Vec<Part>,
     /// The segments with old bytes that must be read again before a record names them.
     pub(super) reread: Vec<SegmentRecord>,
+    /// The file names of the reused segments that the previous round did not have. A failed backup may have left
+    /// them.
+    pub(super) reused_names: BTreeSet<String>,
     /// The number of segments that need no new byte.
     pub(super) reused: u64,
 }
@@ -95,6 +98,7 @@ impl Plan {
                     last_reused_log = Some(segment);
                 }
                 if length_in_previous_round != Some(length_of(segment)) {
+                    plan.reused_names.insert(names::backed_up(segment));
                     plan.reread.push(segment.clone());
                 }
                 continue;

@@ -24,9 +24,9 @@ use super::file_check::FileCheck;
 use super::markers::{Marker, Markers};
 use super::repository::{Backups, info};
 use super::segment_check::{damage_in, error_of};
-use super::transfer::remove_if_present;
+use super::transfer::{remove_if_present, unfinished};
 use crate::env::LockMode;
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::BackupRecord;
 use crate::format::catalog::{Catalog, SegmentRecord};
 use crate::format::names;
@@ -158,6 +158,37 @@ impl Backups {
             }
             result => result,
         }
+    }
+
+    /// Gives each of these segment files its name once more, unless a record lists it. A failed sync of the
+    /// directory may have dropped the name of such a leftover, and the next sync covers only new names. The caller
+    /// must hold the lock.
+    pub(super) fn renew_unrecorded_names(&self, mut file_names: BTreeSet<String>) -> Result<()> {
+        if file_names.is_empty() {
+            return Ok(());
+        }
+        // The newest record usually lists them all.
+        for number in self.numbers()?.into_iter().rev() {
+            let record = match self.record(number) {
+                Err(error) if error.kind() == ErrorKind::Damaged => continue,
+                // The record of a newer version may list any file, and a listed file must never lack its name.
+                Err(error) if error.kind() == ErrorKind::NotAStore => return Ok(()),
+                record => record?,
+            };
+            for segment in &record.catalog.segments {
+                file_names.remove(&names::backed_up(segment));
+            }
+            if file_names.is_empty() {
+                break;
+            }
+        }
+        for name in file_names {
+            let path = self.segments_dir().join(name);
+            let aside = unfinished(&path);
+            let renamed = self.disk().rename(&path, &aside).and_then(|()| self.disk().rename(&aside, &path));
+            renamed.map_err(|e| Error::io("rename", &path, &e))?;
+        }
+        Ok(())
     }
 
     /// Verifies the newest remaining backup of each history that is about to lose backups. Fails if one is

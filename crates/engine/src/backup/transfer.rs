@@ -88,7 +88,7 @@ pub(super) fn remove_if_present(disk: &dyn Disk, path: &Path) -> Result<()> {
 }
 
 /// The name of a file while it is written.
-fn unfinished(path: &Path) -> PathBuf {
+pub(super) fn unfinished(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(names::UNFINISHED);
     PathBuf::from(name)

@@ -178,7 +178,14 @@ fn f37_a_round_that_is_cut_at_any_operation_leaves_the_backup_whole() {
         assert!(last == Sequence(12) || (last == Sequence(0) && !is_done), "{operations}: {last}");
         let state = &states[usize::try_from(last.0).unwrap()];
         check(&options, Path::new("/backups"), RestorePoint::Sequence(last), last, state);
-        assert_eq!(served_round(&store, &options, DAY).unwrap(), None);
+        // The cut may have torn the one partial file. A round removes that file, and its caller tries again.
+        let next_round = match served_round(&store, &options, DAY) {
+            Err(error) if error.to_string().contains(".new is damaged") => {
+                served_round(&store, &options, DAY)
+            }
+            result => result,
+        };
+        assert_eq!(next_round.unwrap(), None);
         check(&options, Path::new("/backups"), RestorePoint::Sequence(Sequence(7)), Sequence(7), &states[7]);
         if is_done {
             break;

@@ -23,6 +23,7 @@ pub(super) struct Fixture {
     pub(super) clock: SimClock,
     pub(super) options: Options,
     pub(super) store: Store,
+    segment_bytes: u64,
 }
 
 impl Fixture {
@@ -33,7 +34,7 @@ impl Fixture {
         let clock = SimClock::new(1_700_000_000 * SECOND_NS);
         let options = simulated(&disk, &clock, 1).segment_bytes(segment_bytes);
         let store = options.open("/store").unwrap();
-        Self { way, disk, clock, options, store }
+        Self { way, disk, clock, options, store, segment_bytes }
     }
 
     /// One fixture for each way.
@@ -104,18 +105,38 @@ impl Fixture {
         damage
     }
 
+    /// The next process, after this one was killed.
+    pub(super) fn after_kill(self) -> Self {
+        let disk = self.disk.kill();
+        // The old disk may be off, and a drop would then warn.
+        drop(self.store.close());
+        let options = simulated(&disk, &self.clock, 2).segment_bytes(self.segment_bytes);
+        let store = options.open("/store").unwrap();
+        Self { disk, options, store, ..self }
+    }
+
     /// Restores a backup on a copy of the disk.
     pub(super) fn restore(&self, number: u64) -> Result<Store> {
-        let options = simulated(&self.disk.kill(), &self.clock, 9);
+        self.restore_on(&self.disk.kill(), number)
+    }
+
+    fn restore_on(&self, disk: &SimDisk, number: u64) -> Result<Store> {
+        let options = simulated(disk, &self.clock, 9);
         options.open_backups(BACKUPS)?.restore(Some(number), "/restored", &mut |_| ())?;
         options.open("/restored")
     }
 
-    /// Checks that a backup has the present state of the store.
+    /// Whether a backup has the present state of the store, after a power cut that takes all unsynced changes.
+    pub(super) fn is_durable(&self, number: u64) -> Result<bool> {
+        let restored = self.restore_on(&self.disk.crash_exact(512, &mut |_| false), number)?;
+        Ok(state_of(&restored) == state_of(&self.store))
+    }
+
+    /// Checks that a backup has the present state of the store, durably.
     #[track_caller]
     pub(super) fn check(&self, report: BackupReport) {
-        let restored = self.restore(report.backup.number).map_err(|error| (self.way, error)).unwrap();
-        assert!(state_of(&restored) == state_of(&self.store), "{:?} restores another state", self.way);
+        let is_durable = self.is_durable(report.backup.number).map_err(|error| (self.way, error)).unwrap();
+        assert!(is_durable, "{:?} restores another state", self.way);
     }
 
     pub(super) fn files(&self, dir: &str) -> Vec<PathBuf> {
