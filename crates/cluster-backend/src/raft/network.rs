@@ -7,6 +7,7 @@
 //! | `pacing` | delays commit notices, and entries for spare followers |
 //! | `snapshot_sender`, `snapshot_receiver` | transfer snapshots |
 //! | `snapshot_reuse` | starts a transfer with the files that the receiver has |
+//! | `partial_file` | a file of a snapshot until it is received and synced |
 //! | `followers` | the leader's record of the answers of the other members |
 //! | `addresses` | the new addresses of members that have moved |
 //! | `vote_channels` | lets the requests of one election share a connection |
@@ -16,6 +17,7 @@ pub(super) mod followers;
 pub(super) mod inbound;
 pub(super) mod outbound;
 pub(super) mod pacing;
+mod partial_file;
 pub(super) mod snapshot_receiver;
 mod snapshot_reuse;
 pub(super) mod snapshot_sender;

@@ -245,12 +245,17 @@ async fn fill_disk(victim: &Process, duration_ns: u64) {
     victim.storage.leave_free(TOTAL_BYTES);
 }
 
-/// Lets one of the next eight syncs or writes fail, if it happens within the duration.
+/// Lets one of the next eight syncs or writes fail, or the writeback after such a write, if it happens within the
+/// duration.
 async fn inject_disk_error(storage: &Storage, duration_ns: u64) {
     storage.is_faulty.set(true);
     let operation = pick(&[Op::Sync, Op::Write]);
     let nth = 1 + below(8);
-    storage.disk.inject(sim::Fault::error(operation, nth, io::ErrorKind::Other));
+    let mut fault = sim::Fault::error(operation, nth, io::ErrorKind::Other);
+    if operation == Op::Write && nth.is_multiple_of(2) {
+        fault.effect = sim::Effect::FailedWriteback(io::ErrorKind::Other);
+    }
+    storage.disk.inject(fault);
     pass(duration_ns).await;
     storage.disk.take_faults();
 }

@@ -4,8 +4,8 @@
 //!
 //! 1. `open` checks the list of files, and starts the directory with the segments that this node already has.
 //! 2. `state` tells the leader how many bytes of each file are present, so that it sends only the rest.
-//! 3. `write` appends each chunk to its file.
-//! 4. `finish` verifies the checksum of all files, syncs them, and restores a store from them.
+//! 3. `write` appends each chunk to its file, and syncs the file at its end.
+//! 4. `finish` verifies the checksum of all files, syncs their names, and restores a store from them.
 //!
 //! Invariants: the data of the sender is not trusted. File names must have an allowed form, lengths must stay
 //! within the announced ones, and each chunk must follow the previous one. If the transfer is interrupted,
@@ -13,9 +13,9 @@
 
 use std::sync::Arc;
 
-use pentad_engine::env::File;
 use pentad_protocol::wire;
 
+use super::partial_file::{PartialFile, partial_path};
 use super::snapshot_reuse::reuse;
 use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};
@@ -32,37 +32,15 @@ const NAME_BYTES_MAX: usize = 200;
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// A snapshot in transfer.
-pub(super) struct Incoming {
+pub(in crate::raft) struct Incoming {
     group: Arc<GroupDirectory>,
     /// The directory `incoming/NAME`.
     dir: DiskPath,
     name: String,
     meta: SnapshotMeta,
     files: Vec<wire::SnapshotFile>,
-    open: Option<OpenFile>,
-}
-
-/// The file that got the last chunk.
-struct OpenFile {
-    /// The position of the file in the list of the snapshot.
-    number: usize,
-    file: Box<dyn File>,
-    /// The bytes that the file has so far, and so the offset of the next chunk.
-    length: u64,
-}
-
-impl OpenFile {
-    /// Opens or creates the file at `path`, so that chunks can be appended. A file that is longer than
-    /// announced does not belong to this snapshot, and is emptied.
-    fn open(path: &DiskPath, number: usize, announced_bytes: u64) -> Result<Self> {
-        let failed = |error: std::io::Error| Error::io(format!("write {}", path.display()), &error);
-        path.parent().create_dir_all()?;
-        let file = path.open_or_create().map_err(failed)?;
-        let found_bytes = file.length().map_err(failed)?;
-        let length = if found_bytes > announced_bytes { 0 } else { found_bytes };
-        file.set_length(length).map_err(failed)?;
-        Ok(Self { number, file, length })
-    }
+    /// The incomplete file that got the last chunk, after its position in `files`.
+    open: Option<(usize, PartialFile)>,
 }
 
 impl Incoming {
@@ -97,7 +75,10 @@ impl Incoming {
     /// The number of bytes present of each file.
     pub(in crate::raft) fn state(&self) -> Vec<u64> {
         let length = |file: &wire::SnapshotFile| {
-            let found = self.path(file).length().unwrap_or(0);
+            if self.is_complete(file) {
+                return file.bytes;
+            }
+            let found = partial_path(&self.path(file)).length().unwrap_or(0);
             // A file that is longer than announced does not belong to this snapshot, so it is written again.
             if found > file.bytes { 0 } else { found }
         };
@@ -106,6 +87,10 @@ impl Incoming {
 
     fn path(&self, file: &wire::SnapshotFile) -> DiskPath {
         self.dir.join("files").join(&file.name)
+    }
+
+    fn is_complete(&self, file: &wire::SnapshotFile) -> bool {
+        self.path(file).length().is_ok_and(|length| length == file.bytes)
     }
 
     /// Writes one chunk.
@@ -125,19 +110,18 @@ impl Incoming {
             return Err(refused("a chunk extends beyond the end of its file"));
         }
 
-        let path = self.path(file);
-        if self.open.as_ref().is_none_or(|open| open.number != number) {
-            self.open = Some(OpenFile::open(&path, number, file.bytes)?);
-        }
-        let Some(open) = &mut self.open else {
-            return Err(refused("no file is open"));
+        let mut open = match self.open.take() {
+            Some((open_number, open)) if open_number == number => open,
+            _ => PartialFile::open(self.path(file), file.bytes)?,
         };
         if chunk.offset != open.length {
             return Err(refused("a chunk does not follow the one before it"));
         }
-        let failed = |error: std::io::Error| Error::io(format!("write {}", path.display()), &error);
-        open.file.write_all_at(&chunk.bytes, open.length).map_err(failed)?;
-        open.length += chunk.bytes.len() as u64;
+        open.append(&chunk.bytes)?;
+        if open.length == file.bytes {
+            return open.complete();
+        }
+        self.open = Some((number, open));
         Ok(())
     }
 
@@ -145,7 +129,7 @@ impl Incoming {
     /// An invalid snapshot is removed, so that the next attempt starts from the beginning.
     pub(in crate::raft) fn finish(mut self, checksum: u32) -> Result<SnapshotData> {
         self.open = None;
-        let checked = self.check(checksum);
+        let checked = self.complete_files().and_then(|()| self.check(checksum));
         // A segment that this node has reused may be the cause of a failed check. The next attempt then
         // reuses no segment of the node's own snapshot.
         self.group.set_trusts_own_segments(checked.is_ok());
@@ -159,6 +143,24 @@ impl Incoming {
         prepared
     }
 
+    /// Completes the files for which no chunk has arrived: empty ones, and those whose bytes were all present.
+    fn complete_files(&self) -> Result<()> {
+        for file in &self.files {
+            let path = self.path(file);
+            if self.is_complete(file) {
+                // The last chunk of an abandoned transfer may have come late, and begun the file again.
+                partial_path(&path).discard();
+                continue;
+            }
+            let partial = PartialFile::open(path, file.bytes)?;
+            if partial.length != file.bytes {
+                return Err(refused("a file of the snapshot is incomplete"));
+            }
+            partial.complete()?;
+        }
+        Ok(())
+    }
+
     /// Checks that every file has its announced length, and that `checksum` is the CRC-32 of all files in the
     /// order of the list.
     fn check(&self, checksum: u32) -> Result<()> {
@@ -167,11 +169,6 @@ impl Incoming {
         for file in &self.files {
             let path = self.path(file);
             let failed = |error: std::io::Error| Error::io(format!("read {}", path.display()), &error);
-            if file.bytes == 0 {
-                // No chunk arrives for an empty file.
-                path.parent().create_dir_all()?;
-                path.create().map_err(failed)?;
-            }
             let reader = path.open().map_err(failed)?;
             let mut offset = 0;
             loop {

@@ -12,6 +12,7 @@
 //! Invariants:
 //! - A file of the node's own snapshot may belong to its store too, so it is linked only if nothing will be
 //!   appended.
+//! - Only a link to a whole, synced file gets the announced name. All others are partial files.
 //! - A wrong reuse cannot corrupt the replica, because the sender's checksum covers the reused bytes too.
 
 use std::collections::HashMap;
@@ -19,6 +20,7 @@ use std::io;
 
 use pentad_protocol::wire;
 
+use super::partial_file::{self, partial_path};
 use crate::env::DiskPath;
 use crate::error::Result;
 use crate::raft::replica::GroupDirectory;
@@ -56,6 +58,8 @@ struct Source {
     /// be more if the segment has grown since.
     file_bytes: u64,
     origin: Origin,
+    /// Whether it is a partial file, whose bytes may not be durable.
+    is_partial: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -99,9 +103,11 @@ pub(super) fn reuse(group: &GroupDirectory, files: &[wire::SnapshotFile], target
         let Some(source) = sources.get(&name.identity) else { continue };
         let path = target.join(&file.name);
         path.parent().create_dir_all()?;
+        let partial = partial_path(&path);
         if source.can_be_linked(name.length, file.bytes) {
+            let is_complete = !source.is_partial && source.file_bytes == file.bytes;
             // If the link fails, for example on a file system without hard links, the file is copied below.
-            let linked = source.path.link(&path);
+            let linked = source.path.link(if is_complete { &path } else { &partial });
             if linked.is_ok() {
                 continue;
             }
@@ -109,7 +115,7 @@ pub(super) fn reuse(group: &GroupDirectory, files: &[wire::SnapshotFile], target
         let bytes = source.usable_bytes().min(name.length).min(file.bytes);
         if copied_bytes + bytes <= COPIED_BYTES_MAX {
             copied_bytes += bytes;
-            copy_beginning(&source.path, &path, bytes).map_err(|error| path.failed("write", &error))?;
+            copy_beginning(&source.path, &partial, bytes).map_err(|error| path.failed("write", &error))?;
         }
     }
     Ok(())
@@ -122,10 +128,12 @@ fn add_sources(parent: &DiskPath, origin: Origin, sources: &mut HashMap<String, 
         let segments = parent.join(snapshot).join("files").join(SEGMENTS);
         // A snapshot may have no segment yet, or be removed meanwhile.
         for file_name in segments.names().unwrap_or_default() {
-            let Some(name) = SegmentName::parse(&file_name) else { continue };
+            let without_suffix = file_name.strip_suffix(partial_file::SUFFIX);
+            let is_partial = without_suffix.is_some();
+            let Some(name) = SegmentName::parse(without_suffix.unwrap_or(&file_name)) else { continue };
             let path = segments.join(file_name);
             let Ok(file_bytes) = path.length() else { continue };
-            let source = Source { path, length: name.length, file_bytes, origin };
+            let source = Source { path, length: name.length, file_bytes, origin, is_partial };
             let best_so_far = sources.get(&name.identity);
             if best_so_far.is_none_or(|best| best.usable_bytes() < source.usable_bytes()) {
                 sources.insert(name.identity, source);

@@ -156,10 +156,15 @@ impl GroupDirectory {
         let is_new = current.is_none();
         let path = current.unwrap_or_else(|| self.new_store());
         let store = open_store(&path, self.options.clone().create(is_new))?;
-        if is_new {
+        // A later store was never current, and may fill the disk. If the last switch has failed at its sync,
+        // `current` may still name an earlier store on the disk, so the switch is repeated before its removal.
+        let (earlier, unused): (Vec<_>, Vec<_>) =
+            self.other_stores(&path)?.into_iter().partition(|other| is_earlier_store(other, &path));
+        unused.iter().for_each(DiskPath::discard);
+        if is_new || !earlier.is_empty() {
             self.set_current(&path)?;
         }
-        self.remove_other_stores(&path)?;
+        earlier.iter().for_each(DiskPath::discard);
         Ok(store)
     }
 
@@ -211,19 +216,26 @@ impl GroupDirectory {
         Ok(())
     }
 
-    /// Removes all stores but `current`, including the remains of unfinished restores.
-    fn remove_other_stores(&self, current: &Path) -> Result<()> {
+    /// All stores but `current`, including the remains of unfinished restores.
+    fn other_stores(&self, current: &Path) -> Result<Vec<DiskPath>> {
+        let mut others = Vec::new();
         for name in self.path.names()? {
             let path = self.path.join(&name);
             // The directory of an unfinished restore has a name that only ends with the name of a store.
-            // Hidden directories are removed too.
+            // Hidden directories count too.
             let is_store = name.contains(STORE_PREFIX) || name.starts_with('.');
             if is_store && *path != *current && path.is_dir() {
-                path.discard();
+                others.push(path);
             }
         }
-        Ok(())
+        Ok(others)
     }
+}
+
+/// Whether `other` is a store with a lower number than `current`.
+fn is_earlier_store(other: &Path, current: &Path) -> bool {
+    let number = |path: &Path| store_number(path.file_name()?.to_str()?);
+    number(other).is_some_and(|other| Some(other) < number(current))
 }
 
 /// Opens a store for a state machine. Such a store differs from an ordinary store in three ways:

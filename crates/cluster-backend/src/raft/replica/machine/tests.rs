@@ -22,6 +22,7 @@ use crate::raft::types::{LeaderId, Member, Membership, NodeId};
 
 mod bundles;
 mod extended;
+mod failed_syncs;
 mod streams;
 
 const RETENTION: pentad_engine::Retention = pentad_engine::Retention::Automatic;
