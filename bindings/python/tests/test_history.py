@@ -134,6 +134,20 @@ def test_a_watch_begins_at_an_older_commit(db: pentad.Store) -> None:
         db.watch("a", key="b")
 
 
+def test_a_watch_resumes_after_a_large_range_delete(tmp_path: Path) -> None:
+    """More than 1,048,576 deletes arrived as several events, so a watch from the next sequence lost some."""
+    count = (1 << 20) + 1
+    with pentad.open(tmp_path / "store", durability="os") as store:
+        store.update((b"row:%07d" % number, b"") for number in range(count))
+        with store.watch() as watch:
+            store.delete_prefix("row:")
+            store["later"] = b""
+            event = next(watch)
+            assert (len(event.changes), watch.resume_at) == (count, event.sequence + 1)
+        with store.watch(start=event.sequence + 1) as watch:
+            assert next(watch).changes[0].key == b"later"
+
+
 def test_a_watch_says_that_commits_are_gone(tmp_path: Path) -> None:
     with pentad.open(tmp_path / "store", keep_commits=2, durability="os") as store:
         watch = store.watch()

@@ -113,7 +113,7 @@ impl RaftClientService for Service {
 
     async fn watch(&self, request: Request<WatchRequest>) -> Answer<Self::WatchStream> {
         let (caller, address) = self.admit(&request).await?;
-        let events = watch::start(&*caller.keyspace(), request.into_inner()).await;
+        let events = watch::start(&caller, request.into_inner()).await;
         let messages = events.map(|events| with_statuses(events, address.clone()));
         answer(messages, &address)
     }

@@ -15,8 +15,9 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pentad_keyspace::{self as keyspace, Bytes, Change, Event, Items, Keyspace, Result, WatchFilter};
+use pentad_keyspace::{self as keyspace, Bytes, Change, Event, Items, Result, WatchFilter};
 use pentad_protocol::ErrorCode;
+use pentad_server::Guest;
 use tokio::time::Instant;
 
 use crate::wire::{EventType, WatchRequest, WatchResponse};
@@ -25,12 +26,14 @@ use crate::wire::{EventType, WatchRequest, WatchResponse};
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Starts a watch. It reports every commit after this call has returned.
-pub(crate) async fn start(keyspace: &dyn Keyspace, request: WatchRequest) -> Result<Items<WatchResponse>> {
+pub(crate) async fn start(caller: &Guest, request: WatchRequest) -> Result<Items<WatchResponse>> {
     let WatchRequest { key, prefix, prev_kv } = request;
     let filter = if prefix { WatchFilter::prefix(&key) } else { WatchFilter::key(&key) };
     // With `skip_lost`, lost commits arrive as an event instead of an error.
     let request = keyspace::WatchRequest { filter, from: None, previous: prev_kv, skip_lost: true };
-    Ok(translate(key, keyspace.watch(request).await?.boxed(), Instant::now() + PROGRESS_INTERVAL))
+    // Each change is a response of its own, so the parts of a large commit need no joining.
+    let events = caller.watch_in_parts("", request).await?;
+    Ok(translate(key, events.boxed(), Instant::now() + PROGRESS_INTERVAL))
 }
 
 /// Converts the events of a watch to those of d-engine. No `PROGRESS` event comes before `next_progress_at`.
@@ -97,7 +100,41 @@ fn response_for_change(change: Change, revision: u64) -> WatchResponse {
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
+    use pentad_cluster_backend::Node;
+    use pentad_keyspace::Batch;
+
     use super::*;
+
+    /// The node reads a large commit in parts.
+    #[tokio::test]
+    async fn each_key_of_a_large_commit_is_reported_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let node = Node::builder(directory.path()).start().unwrap();
+        node.ready(Duration::from_secs(60)).await.unwrap();
+        let keys = Vec::from_iter((0..5_000).map(|number| format!("/{number:04}")));
+        let mut batch = Batch::new();
+        for key in &keys {
+            batch.put(key, "old");
+        }
+        node.keyspace().commit(batch).await.unwrap();
+        let request = WatchRequest { key: "/".into(), prefix: true, prev_kv: true };
+        let responses = start(node.server().owner(), request).await.unwrap();
+        let mut batch = Batch::new();
+        batch.delete_prefix("/").put(&keys[0], "new");
+        node.keyspace().commit(batch).await.unwrap();
+
+        let is_change = |response: &WatchResponse| ready(response.event_type() != EventType::Progress);
+        let mut changes = responses.map(Result::unwrap).filter(is_change);
+        let deletes = keys.iter().map(|key| (EventType::Delete, key, "old"));
+        for (kind, key, previous) in deletes.chain([(EventType::Put, &keys[0], "")]) {
+            let change = changes.next().await.unwrap();
+            assert_eq!((change.event_type(), &change.key[..]), (kind, key.as_bytes()));
+            assert_eq!(change.prev_value, previous);
+        }
+        node.shutdown().await;
+    }
 
     #[tokio::test]
     async fn a_gap_cancels_the_watch() {

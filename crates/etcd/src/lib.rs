@@ -62,9 +62,10 @@
 //! `--streams-max`, and at least 1,024. The node refuses further streams with `RESOURCE_EXHAUSTED`, and still
 //! answers other calls.
 //!
-//! The node sends long values from its files, without a copy. It cancels a watch whose message would exceed 2
-//! GiB. It also cancels a watch of the JSON gateway at a value above 63 MiB. The reason for the cancellation
-//! names the revision.
+//! The events of a revision are one message, unless the watch allows fragments. The node sends long values
+//! from its files, without a copy. It cancels a watch whose message would exceed 2 GiB or 16,777,216 events.
+//! It also cancels a watch of the JSON gateway at a value above 63 MiB. The reason for the cancellation names
+//! the revision.
 //!
 //! If a client requires a leader, its streams end with "no leader" some seconds after its node has lost the
 //! majority.

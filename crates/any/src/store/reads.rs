@@ -209,6 +209,9 @@ impl AsyncStore {
 
     /// The changes to some keys, from a retained commit on, or from now on.
     ///
+    /// One event holds all changes of its commit to the watched keys, also those of a range delete of any
+    /// size. So another watch can resume after any event, at [`Watch::resume_at`].
+    ///
     /// A watch can continue an open snapshot of this store: pass the commit after that snapshot as `from`.
     /// The watch then also reports the keys that have expired since the snapshot, unless a later commit
     /// writes them. For that, it first reads the deadlines of the snapshot, and keeps them in memory.
@@ -365,6 +368,9 @@ impl Store {
     }
 
     /// The changes to some keys, from a retained commit on, or from now on.
+    ///
+    /// One event holds all changes of its commit to the watched keys, also those of a range delete of any
+    /// size. So another watch can resume after any event, at [`Watch::resume_at`].
     ///
     /// A watch can continue an open snapshot of this store: pass the commit after that snapshot as `from`.
     /// The watch then also reports the keys that have expired since the snapshot, unless a later commit

@@ -1,7 +1,12 @@
+//! Watches of large commits.
+//!
 //! F44: a commit that was longer than the retention left the batch log at once, and so ended every watch.
 
 use pentad_any::keyspace::{Commit, wait};
-use pentad_any::{Batch, Event, Options, Retention, SizeBound, Store, Watch, WatchFilter, WatchRequest};
+use pentad_any::{
+    Batch, BatchTables as _, Event, Options, Retention, SizeBound, Store, TableDefinition, Watch,
+    WatchFilter, WatchRequest,
+};
 use pentad_testkit::{PATIENCE, until};
 
 use crate::site::{Place, Site};
@@ -75,4 +80,41 @@ fn f44_the_batch_log_keeps_a_long_commit_until_later_ones_fill_the_retention() {
     assert_eq!(wait(store.keyspace().pairs(long)).unwrap().unwrap().len(), 2);
     load(&store, "row:", 1);
     assert!(wait(store.keyspace().pairs(long)).unwrap().is_none());
+}
+
+/// A range delete of more than 1,048,576 keys arrived as several events. A program that resumed after the
+/// first one lost the other deletes without an error.
+#[test]
+fn a_watch_gets_a_range_delete_of_any_size_as_one_event() {
+    const ROWS: TableDefinition<u32, u8> = TableDefinition::new("rows");
+    const COUNT: usize = (1 << 20) + 1;
+    let site = Site::start(Place::ServedDirectory);
+    let directory = site.beside().unwrap();
+    // A commit of a shared store has at most 1,048,576 operations.
+    for numbers in [0..1 << 19, 1 << 19..u32::try_from(COUNT).unwrap()] {
+        let mut batch = Batch::new();
+        let mut rows = batch.table(ROWS);
+        for number in numbers {
+            rows.put(number, 0).unwrap();
+        }
+        directory.commit(batch).unwrap();
+    }
+    directory.table(ROWS).delete_range(..).unwrap();
+    let engine = site.engine().unwrap();
+    let delete = engine.sequence();
+    directory.table(ROWS).put(7, 7).unwrap();
+
+    let mut watch = engine.watch(pentad_engine::WatchFilter::All, delete).unwrap();
+    let Some(Ok(pentad_engine::WatchEvent::Commit(commit))) = watch.next() else { panic!("no commit") };
+    assert_eq!((commit.changes.len(), watch.resume_at().0), (COUNT, delete.0 + 1));
+    drop(commit);
+
+    // A table's watch wraps the plain watch of its store, and that wraps the watch of a client.
+    for store in [directory, site.database()] {
+        let mut watch = store.table(ROWS).watch(delete.0).unwrap();
+        let event = watch.next().unwrap().unwrap();
+        assert_eq!((event.changes.len(), watch.resume_at()), (COUNT, event.sequence + 1));
+        let mut resumed = store.table(ROWS).watch(event.sequence + 1).unwrap();
+        assert_eq!(resumed.next().unwrap().unwrap().changes[0].value, Some(7));
+    }
 }

@@ -12,7 +12,7 @@
 //! | `asynchronous.rs` | the asynchronous handle, typed tables and backups |
 //! | `backups.rs` | continuous backups, and targets that lose, change and refuse objects |
 //! | `erasure.rs` | secrets beside a continuous backup, and the names of dropped namespaces |
-//! | `large_commits.rs` | watches of commits that are longer than the retention |
+//! | `large_commits.rs` | watches of large range deletes, and of commits that are longer than the retention |
 //! | `cursors.rs` | random moves of cursors, and what they keep open |
 //! | `handles.rs` | options, maintenance and exclusive transactions |
 //! | `warnings.rs` | the channel for warnings |

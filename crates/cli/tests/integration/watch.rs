@@ -57,3 +57,24 @@ fn f12_watch_of_what_was_pruned_says_where_to_resume() {
     ");
     assert_eq!(sandbox.done(&["watch", "--limit", "1"]).text(), "3\tput\tuser:1\tGrace\n");
 }
+
+/// A range delete of more than 1,048,576 keys counted as several commits. So `--limit` stopped within it, and
+/// a watch from the next sequence lost the other deletes.
+#[test]
+fn a_limit_does_not_cut_a_large_range_delete() {
+    const KEYS: u32 = (1 << 20) + 1;
+    let sandbox = Sandbox::new();
+    let store = pentad_engine::Store::open(sandbox.path("store")).unwrap();
+    let mut batch = pentad_engine::Batch::new();
+    for number in 0..KEYS {
+        batch.put(number.to_string(), "");
+    }
+    store.commit(batch).unwrap();
+    store.delete_prefix("").unwrap();
+    store.put("later", "1").unwrap();
+    store.close().unwrap();
+
+    let first = sandbox.done(&["watch", "--from", "2", "--limit", "1"]);
+    assert_eq!(first.text().lines().count(), KEYS as usize);
+    assert_eq!(sandbox.done(&["watch", "--from", "3"]).text(), "3\tput\tlater\t1\n");
+}

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::deleted_keys::{ALL_CHANGES, DeletedKeyLists, ListSource};
+use super::deleted_keys::{DeletedKeyLists, ListSource, MergedChange};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::frame;
 use crate::format::keyspace::{Keyspace, key_hash};
@@ -142,10 +142,17 @@ impl StoreState {
             })
             .map_err(|e| Error::io("read", &segment.path, &e))?;
 
-        let source = ListSource { state: self, segment, keyspace };
-        let is_wanted = |_key: &[u8]| with_range_deletes;
-        let to_delete = |key: Bytes| (key, None);
-        lists.merge_into(source, &mut changed_keys, &entry_numbers, &ALL_CHANGES, is_wanted, to_delete)?;
+        if !lists.offsets.is_empty() {
+            let source = ListSource { state: self, segment, keyspace };
+            let ordinary = std::mem::take(&mut changed_keys);
+            lists.merge(source, ordinary, &entry_numbers, |change| match change {
+                MergedChange::Ordinary(change) => changed_keys.push(change),
+                MergedChange::Deleted(key) if with_range_deletes => {
+                    changed_keys.push((Bytes::copy_from_slice(key), None));
+                }
+                MergedChange::Deleted(_) => {}
+            })?;
+        }
 
         let with_value = |(key, entry_offset): (Bytes, Option<u64>)| -> Result<(Bytes, Option<Value>)> {
             let Some(entry_offset) = entry_offset else { return Ok((key, None)) };

@@ -5,11 +5,11 @@
 //! of the frame. A reader of a commit uses [`DeletedKeyLists`] in two steps:
 //!
 //! 1. It walks over the frame, collects the ordinary changes, and passes every entry to `note`.
-//! 2. It calls `merge_into`, which inserts the keys of each list at the position of that list.
+//! 2. It calls `merge`, which visits these changes, and the keys of each list at the position of that list.
 //!
 //! Invariant: the deletes appear among the other changes of the commit in the order of the committed batch.
 
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -41,22 +41,12 @@ pub(super) struct ListSource<'a> {
     pub(super) keyspace: Keyspace,
 }
 
-/// A window that includes every change of a commit.
-pub(super) const ALL_CHANGES: Range<usize> = 0..usize::MAX;
-
-/// Numbers the merged changes of a commit from 0, and picks those in a window.
-struct WindowCounter<'a> {
-    window: &'a Range<usize>,
-    count: usize,
-}
-
-impl WindowCounter<'_> {
-    /// Counts a change, and returns whether it lies in the window.
-    fn count_change(&mut self) -> bool {
-        let position = self.count;
-        self.count += 1;
-        self.window.contains(&position)
-    }
+/// A change of a commit, as [`DeletedKeyLists::merge`] visits it.
+pub(super) enum MergedChange<'a, T> {
+    /// A change with an entry of its own.
+    Ordinary(T),
+    /// A key that a range tombstone deleted.
+    Deleted(&'a [u8]),
 }
 
 impl StoreState {
@@ -78,27 +68,17 @@ impl DeletedKeyLists {
         self.entries - 1
     }
 
-    /// Merges the deleted keys into `changes`, which holds the ordinary changes of the frame. `entry_numbers`
-    /// has the result of [`Self::note`] for each ordinary change.
-    ///
-    /// Takes only the keys of the source's keyspace that `is_wanted` accepts, and converts them with
-    /// `to_change`. Keeps only the merged changes whose positions lie in `window`, and returns whether more
-    /// changes follow the window. If the frame has no lists, `changes` stays whole and the result is `false`.
-    pub(super) fn merge_into<T>(
+    /// Visits the `ordinary` changes of the frame and the deleted keys of the source's keyspace, in the order
+    /// of the batch. `entry_numbers` has the result of [`Self::note`] for each ordinary change.
+    pub(super) fn merge<T>(
         &self,
         source: ListSource<'_>,
-        changes: &mut Vec<T>,
+        ordinary: Vec<T>,
         entry_numbers: &[u32],
-        window: &Range<usize>,
-        is_wanted: impl Fn(&[u8]) -> bool,
-        to_change: impl Fn(Bytes) -> T,
-    ) -> Result<bool> {
-        if self.offsets.is_empty() {
-            return Ok(false);
-        }
+        mut visit: impl FnMut(MergedChange<'_, T>),
+    ) -> Result<()> {
         let ListSource { state, segment, keyspace } = source;
-        let mut ordinary = std::mem::take(changes).into_iter().zip(entry_numbers).peekable();
-        let mut counter = WindowCounter { window, count: 0 };
+        let mut ordinary = ordinary.into_iter().zip(entry_numbers).peekable();
         for &offset in &self.offsets {
             let encoded = state.deleted_key_list(segment, offset)?;
             let corrupt = || {
@@ -108,30 +88,21 @@ impl DeletedKeyLists {
             let list = DeletedKeys::new(&encoded).ok_or_else(corrupt)?;
             // The ordinary changes before the position of the list come first.
             while let Some((change, _)) = ordinary.next_if(|(_, number)| **number < list.position) {
-                if counter.count_change() {
-                    changes.push(change);
-                }
+                visit(MergedChange::Ordinary(change));
             }
             if list.namespace != keyspace.number() {
                 continue;
             }
-            let add_key = |key: &[u8]| {
-                if is_wanted(key) {
-                    let is_in_window = counter.count_change();
-                    if is_in_window {
-                        changes.push(to_change(Bytes::copy_from_slice(key)));
-                    }
-                }
+            let visit_key = |key: &[u8]| {
+                visit(MergedChange::Deleted(key));
                 ControlFlow::Continue(())
             };
-            list.each(add_key).ok_or_else(corrupt)?;
+            list.each(visit_key).ok_or_else(corrupt)?;
         }
         // The ordinary changes after the last list.
         for (change, _) in ordinary {
-            if counter.count_change() {
-                changes.push(change);
-            }
+            visit(MergedChange::Ordinary(change));
         }
-        Ok(counter.count > window.end)
+        Ok(())
     }
 }

@@ -31,7 +31,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::watcher::{Readiness, Watcher};
+use super::unsent_events::UnsentEvents;
+use super::watcher::{Readiness, Report, Watcher};
 use crate::errors;
 use crate::ranges::range_of;
 use crate::revisions::Revisions;
@@ -47,13 +48,6 @@ const WAITING_MAX: usize = 64;
 const SHORT_RESPONSE_BYTES_MAX: usize = 16 << 10;
 /// The id in a response that concerns the whole stream, or no watch.
 const NO_ID: i64 = -1;
-/// A client may allow *fragments*: several responses for the events of one revision. A fragment has at most
-/// this many bytes of events, unless a single event is longer.
-const FRAGMENT_BYTES_MAX: usize = 1_536 << 10;
-/// A gRPC message ends at 2 GiB. This leaves room for the other fields of a response.
-const EVENTS_BYTES_MAX: usize = (2 << 30) - 1_024;
-/// The number of the field `events` in the protobuf message `WatchResponse`.
-const EVENTS_FIELD: u32 = 11;
 /// How often a stream checks its token and the membership of the node.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
@@ -254,54 +248,38 @@ impl Watches {
 
     /// Sends the events of a watch up to `last_revision`. If the watch cannot go on, this cancels it with
     /// `fail`, and the result is normally still `Ok`.
+    ///
+    /// A watcher is never idle within a revision, so no other response comes between two fragments.
     async fn report(&mut self, id: i64, last_revision: i64) -> Result<(), Status> {
+        let mut unsent = UnsentEvents::default();
         while let Some(watcher) = self.watchers.get_mut(&id) {
             let may_fragment = watcher.request.fragment;
-            let (revision, events) = match watcher.next(&self.caller, &*self.keys, last_revision).await {
-                Ok(Some(next)) => next,
+            let next = watcher.next(&self.caller, &*self.keys, last_revision).await;
+            let Report { revision, events, is_continued } = match next {
+                Ok(Some(report)) => report,
                 Ok(None) => break,
                 Err(status) => return self.fail(id, status).await,
             };
-            if !self.can_send(&events, may_fragment) {
-                return self.fail(id, errors::events_too_large(revision)).await;
+            for event in events {
+                if may_fragment && let Some(fragment) = unsent.take_fragment_before(&event) {
+                    self.send(id, revision, fragment).await?;
+                }
+                let values_fit = self.values_fit(&event);
+                unsent.push(event);
+                if !values_fit || !unsent.fit_into_response() {
+                    return self.fail(id, errors::events_too_large(revision)).await;
+                }
             }
-            let bytes_max = if may_fragment { FRAGMENT_BYTES_MAX } else { usize::MAX };
-            self.send_in_fragments(id, revision, events, bytes_max).await?;
+            if !is_continued {
+                self.send(id, revision, unsent.take_response()).await?;
+            }
         }
         Ok(())
     }
 
-    /// Whether the events of one revision fit into messages, and none of their values is too long for this
-    /// stream.
-    fn can_send(&self, events: &[Event], may_fragment: bool) -> bool {
-        let lengths = events.iter().map(|event| prost::encoding::message::encoded_len(EVENTS_FIELD, event));
-        let longest_message = if may_fragment { lengths.max().unwrap_or(0) } else { lengths.sum() };
-        let mut rows = events.iter().flat_map(|event| event.kv.iter().chain(&event.prev_kv));
-        longest_message <= EVENTS_BYTES_MAX && rows.all(|row| row.value.len() <= self.value_bytes_max)
-    }
-
-    /// Sends the events of one revision, in responses of up to `bytes_max` bytes or of a single longer event.
-    /// All responses but the last are marked as fragments.
-    async fn send_in_fragments(
-        &mut self,
-        id: i64,
-        revision: i64,
-        all_events: Vec<Event>,
-        bytes_max: usize,
-    ) -> Result<(), Status> {
-        let mut events = Vec::new();
-        let mut bytes = 0;
-        for event in all_events {
-            bytes += event.encoded_len();
-            if bytes > bytes_max && !events.is_empty() {
-                let events = std::mem::take(&mut events);
-                self.send(id, revision, WatchResponse { events, fragment: true, ..Default::default() })
-                    .await?;
-                bytes = event.encoded_len();
-            }
-            events.push(event);
-        }
-        self.send(id, revision, WatchResponse { events, ..Default::default() }).await
+    /// Whether no value of `event` is too long for this stream.
+    fn values_fit(&self, event: &Event) -> bool {
+        event.kv.iter().chain(&event.prev_kv).all(|row| row.value.len() <= self.value_bytes_max)
     }
 
     /// Queues a response of the watch `watch_id`, with `revision` in its header.

@@ -4,7 +4,8 @@
 //! The task of a gRPC stream owns many watchers, and must not wait for an idle one. So they work together in
 //! this way:
 //!
-//! 1. The task calls `Watcher::next` until it returns `None`. Each call returns the events of one revision.
+//! 1. The task calls `Watcher::next` until it returns `None`. Each call returns the events of one revision,
+//!    or the next part of a large one.
 //! 2. An idle watcher leaves its `Readiness` with the log as the waker.
 //! 3. When the log has more, the `Readiness` sends the id of the watch to the task, and step 1 follows again.
 //!
@@ -16,8 +17,8 @@
 //! etcd numbers commits by *revisions*, and the store numbers them by *sequences*. `Revisions` converts
 //! between the two. In this file, `Event` is etcd's event, and `keyspace::Event` is the store's.
 //!
-//! Invariant: a watch reports every change of its keys from its first revision on, in order, and all changes
-//! of a revision together. If the history no longer has them, it fails.
+//! Invariant: a watch reports every change of its keys from its first revision on, once and in order. Nothing
+//! comes between the parts of a revision. If the history no longer has a change, the watch fails.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -59,6 +60,14 @@ impl Wake for Readiness {
     }
 }
 
+/// The events of a revision, or of a part of it. A revision without events is a progress notification.
+pub(super) struct Report {
+    pub(super) revision: i64,
+    pub(super) events: Vec<Event>,
+    /// Whether the next report belongs to the same revision.
+    pub(super) is_continued: bool,
+}
+
 pub(super) struct Watcher {
     pub(super) request: WatchCreateRequest,
     pub(super) readiness: Arc<Readiness>,
@@ -69,6 +78,8 @@ pub(super) struct Watcher {
     revisions: Revisions,
     /// An event that was newer than the limit of a call of `next`. The following call begins with it.
     peeked: Option<keyspace::Event>,
+    /// Whether the last report was continued.
+    is_within_revision: bool,
 }
 
 impl Watcher {
@@ -88,17 +99,24 @@ impl Watcher {
         // The revision of the empty store has the sequence 0, but the first commit has the sequence 1.
         let first_sequence = revisions.sequence(first_revision).max(1);
         let log = open_log(caller, &range, first_sequence, &request).await?;
-        Ok(Self { request, readiness: Arc::new(readiness), range, log, revisions, peeked: None })
+        Ok(Self {
+            request,
+            readiness: Arc::new(readiness),
+            range,
+            log,
+            revisions,
+            peeked: None,
+            is_within_revision: false,
+        })
     }
 
-    /// The next revision to report, and its events. An empty list of events is a progress notification.
-    /// Returns `None` if the watch has reported all applied revisions up to `last_revision`.
+    /// The next report, or `None` if the watch has reported all applied revisions up to `last_revision`.
     pub(super) async fn next(
         &mut self,
         caller: &Guest,
         keys: &dyn Keyspace,
         last_revision: i64,
-    ) -> Result<Option<(i64, Vec<Event>)>, Status> {
+    ) -> Result<Option<Report>, Status> {
         while let Some(event) = self.read(caller, last_revision).await? {
             let sequence = match &event {
                 keyspace::Event::Commit(commit) => commit.sequence,
@@ -114,6 +132,9 @@ impl Watcher {
                 Arc::clone(&self.readiness).wake();
                 break;
             }
+            // The log passes a commit only with its last part.
+            let is_continued =
+                matches!(event, keyspace::Event::Commit(_)) && self.log.resume_at() <= sequence;
             let events = match event {
                 // An expiry has no commit, and happens after the revision that it carries. So it also
                 // concerns a watch that starts at the next revision, and this arm precedes the check of the
@@ -127,13 +148,15 @@ impl Watcher {
                 }
                 _ if revision < self.request.start_revision => continue,
                 keyspace::Event::Commit(commit) => self.events(keys, revision, commit.changes).await?,
-                keyspace::Event::Progress(_) if self.request.progress_notify => {
-                    return Ok(Some((revision, Vec::new())));
+                keyspace::Event::Progress(_) if self.request.progress_notify && !self.is_within_revision => {
+                    return Ok(Some(Report { revision, events: Vec::new(), is_continued }));
                 }
                 _ => continue,
             };
-            if !events.is_empty() {
-                return Ok(Some((revision, events)));
+            // The last part ends its revision, even if the filters leave none of its events.
+            if !events.is_empty() || self.is_within_revision {
+                self.is_within_revision = is_continued;
+                return Ok(Some(Report { revision, events, is_continued }));
             }
         }
         Ok(None)
@@ -183,6 +206,10 @@ impl Watcher {
                 Poll::Ready(Some(Err(error))) if !self.can_reopen(error.kind(), next_sequence) => {
                     return Err(errors::of(error));
                 }
+                // A new log would repeat the first parts. The client discards them, and resumes by itself.
+                Poll::Ready(Some(Err(_)) | None) if self.is_within_revision => {
+                    return Err(errors::of(keyspace::Error::new(ErrorKind::Closed, "the log has ended")));
+                }
                 Poll::Ready(Some(Err(_)) | None) => {
                     tokio::time::sleep(REOPEN_AFTER).await;
                     self.log = open_log(caller, &self.range, next_sequence, &self.request).await?;
@@ -212,7 +239,7 @@ impl Watcher {
         self.range.holds(key) && !self.request.filters.contains(&excluding_filter.into())
     }
 
-    /// Turns the changes of one revision into the events that this watch reports.
+    /// Turns changes of one revision into the events that this watch reports.
     async fn events(
         &mut self,
         keys: &dyn Keyspace,

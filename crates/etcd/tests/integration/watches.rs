@@ -2,8 +2,9 @@
 
 use pentad_etcd::wire::{
     CompactionRequest, DeleteRangeRequest, MemberListRequest, WatchCreateRequest,
-    cluster_client::ClusterClient,
+    cluster_client::ClusterClient, watch_create_request::FilterType,
 };
+use pentad_keyspace::Batch;
 use pentad_testkit::eventually;
 use tonic::transport::Channel;
 
@@ -40,6 +41,45 @@ async fn a_large_revision_comes_in_fragments() {
     for expected in [(0, false), (2, true), (1, false)] {
         let response = watching.next().await.unwrap();
         assert_eq!((response.events.len(), response.fragment), expected);
+    }
+    served.node.shutdown().await;
+}
+
+/// The node reads a large commit in parts, and sent each part of a range delete as a complete response. A
+/// client that resumed after the first response lost the other deletes.
+#[tokio::test]
+async fn only_the_last_response_of_a_revision_is_complete() {
+    let served = Served::start().await;
+    let put_all = |batch: &mut Batch, prefix: &str| {
+        for number in 0..5_000 {
+            batch.put(format!("{prefix}{number:0400}"), "");
+        }
+    };
+    let mut batch = Batch::new();
+    put_all(&mut batch, "old");
+    served.node.keyspace().commit(batch).await.unwrap();
+    // Revision 3 has three parts, and the last part has only puts.
+    let mut batch = Batch::new();
+    batch.delete_prefix("old");
+    put_all(&mut batch, "new");
+    served.node.keyspace().commit(batch).await.unwrap();
+    served.kv().delete_range(delete(&format!("new{:0400}", 0))).await.unwrap();
+
+    for (fragment, expected) in [(false, vec![false]), (true, vec![true, false])] {
+        let filters = vec![FilterType::Noput.into()];
+        let request =
+            WatchCreateRequest { start_revision: 3, prev_kv: false, fragment, filters, ..everything() };
+        let mut watching = Watching::open(&served.channel, request, false).await.unwrap();
+        assert!(watching.next().await.unwrap().created);
+        let mut events = 0;
+        for is_fragment in expected {
+            let response = watching.next().await.unwrap();
+            assert_eq!((response.header.unwrap().revision, response.fragment), (3, is_fragment));
+            events += response.events.len();
+        }
+        assert_eq!(events, 5_000);
+        let next = watching.next().await.unwrap();
+        assert_eq!((next.header.unwrap().revision, next.events.len()), (4, 1));
     }
     served.node.shutdown().await;
 }

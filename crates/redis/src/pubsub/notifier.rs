@@ -47,6 +47,14 @@ struct Watches {
     listed_after: u64,
 }
 
+/// The commit that a watch has delivered last. A large commit arrives in several parts, so it may continue.
+#[derive(Default)]
+struct LastCommit {
+    sequence: u64,
+    /// Its record, which the journal may evict before the last part arrives.
+    record: Option<Record>,
+}
+
 impl Shared {
     /// Keeps the watches current while there are subscribers. Never returns.
     pub(crate) async fn discover_namespaces(self: Arc<Self>) {
@@ -94,7 +102,7 @@ impl Shared {
             let Some(wanted_after) = self.channels.wanted_after(Some(&name)) else { continue };
             let first_sequence = wanted_after.max(watches.listed_after) + 1;
             let request = WatchRequest { from: Some(first_sequence), ..WatchRequest::default() };
-            match trusted.keyspace_of(&name).watch(request).await {
+            match trusted.watch_in_parts(&name, request).await {
                 Ok(watch) => {
                     let task = tokio::spawn(Arc::clone(self).follow(name.clone(), watch));
                     watches.tasks.insert(name, task);
@@ -111,10 +119,10 @@ impl Shared {
     fn follow(self: Arc<Self>, namespace: String, watch: Box<dyn Watch>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut chunks = watch.ready_chunks(COMMITS_MAX);
-            let mut last_sequence = 0;
+            let mut last_commit = LastCommit::default();
             let why = loop {
                 let Some(events) = chunks.next().await else { break "the node is shutting down".to_owned() };
-                if let Err(error) = self.deliver_events(&namespace, events, &mut last_sequence).await {
+                if let Err(error) = self.deliver_events(&namespace, events, &mut last_commit).await {
                     break error.to_string();
                 }
             };
@@ -126,25 +134,30 @@ impl Shared {
         })
     }
 
-    /// Delivers the notifications for a chunk of a watch's events. `last_sequence` carries the sequence of
-    /// the last delivered commit from one chunk to the next, because a commit can arrive in several parts.
+    /// Delivers the notifications for a chunk of a watch's events.
     async fn deliver_events(
         self: &Arc<Self>,
         namespace: &str,
         events: Vec<Result<Event>>,
-        last_sequence: &mut u64,
+        last_commit: &mut LastCommit,
     ) -> Result<()> {
         let events = events.into_iter().collect::<Result<Vec<_>>>()?;
         let sequence_of =
             |event: &Event| if let Event::Commit(commit) = event { Some(commit.sequence) } else { None };
-        let records = self.find_records(namespace, events.iter().filter_map(sequence_of).collect()).await?;
+        let mut sequences: Vec<_> = events.iter().filter_map(sequence_of).collect();
+        sequences.dedup();
+        sequences.retain(|sequence| *sequence != last_commit.sequence);
+        let records = self.find_records(namespace, sequences).await?;
         for event in &events {
             let (sequence, notifications) = match event {
                 Event::Commit(commit) => {
-                    let is_first_part = commit.sequence != *last_sequence;
-                    *last_sequence = commit.sequence;
-                    let record = records.iter().find(|record| record.sequence == commit.sequence);
-                    (commit.sequence, notifications_of(commit, record, is_first_part))
+                    let sequence = commit.sequence;
+                    let is_first_part = sequence != last_commit.sequence;
+                    if is_first_part {
+                        let record = records.iter().find(|record| record.sequence == sequence).cloned();
+                        *last_commit = LastCommit { sequence, record };
+                    }
+                    (sequence, notifications_of(commit, last_commit.record.as_ref(), is_first_part))
                 }
                 // An expiry has no sequence of its own, and follows the commit `sequence`. With 1 more, it
                 // also reaches the subscriptions that began after that commit.

@@ -99,6 +99,26 @@ async fn notifications_cover_new_databases_and_other_interfaces() {
     served.node.shutdown().await;
 }
 
+/// The node reads a large commit in parts. Its record names the events of all parts.
+#[tokio::test]
+async fn each_key_of_a_large_commit_is_notified_once() {
+    let served = Served::start().await;
+    let (mut listener, mut client) = (served.client().await, served.client().await);
+    listener.pipeline("PSUBSCRIBE __keyevent@*").await;
+    let keys = Vec::from_iter((0..5_000).map(|number| format!("{number:04}")));
+    let pairs = keys.iter().flat_map(|key| [key.clone(), "v".to_owned()]);
+    client.send_words(&Vec::from_iter(std::iter::once("MSET".to_owned()).chain(pairs))).await;
+    client.reply().await;
+    client.pipeline("FLUSHDB; SET last v").await;
+
+    let changes = ["set", "del"].into_iter().flat_map(|event| keys.iter().map(move |key| (event, &key[..])));
+    for (event, key) in changes.chain([("set", "last")]) {
+        let expected = format!(r#"["pmessage" "__keyevent@*" "__keyevent@0__:{event}" "{key}"]"#);
+        assert_eq!(listener.reply().await, expected);
+    }
+    served.node.shutdown().await;
+}
+
 /// Regression: a slow subscriber lost events, and stayed connected.
 #[tokio::test]
 async fn a_subscriber_that_does_not_read_is_disconnected() {

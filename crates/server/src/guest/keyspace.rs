@@ -40,7 +40,7 @@ use super::handle::Guest;
 use super::many::LOCAL_STEP;
 use super::revocable_files::RevocableFiles;
 use super::view::{GuestView, ROWS_PER_CHECK};
-use super::watch::GuestWatch;
+use super::watch::{GuestWatch, LargeCommits};
 use super::writes::WriteCaller;
 use crate::backend::CALL_MAX;
 use crate::telemetry::CallKind;
@@ -189,7 +189,8 @@ impl Keyspace for GuestKeyspace {
     }
 
     async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>> {
-        let watch = GuestWatch::open(&self.guest, &self.name, request, KeyRange::ALL).await?;
+        let watch =
+            GuestWatch::open(&self.guest, &self.name, request, KeyRange::ALL, LargeCommits::Whole).await?;
         Ok(Box::new(watch.with_progress()))
     }
 

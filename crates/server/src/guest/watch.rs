@@ -8,8 +8,9 @@
 //!   watch from `open` then continues in the new store. A watch from `of_source` serves the wire protocol,
 //!   and ends instead.
 //!
-//! Invariants: a watch keeps its position when it continues in a new store. It fails at its next progress
-//! report when the node has left its cluster, because the node then receives no commits.
+//! Invariants: a watch keeps its position when it continues in a new store. It fails instead if it is between
+//! two parts of a commit, because it would repeat the first part. It fails at its next progress report when
+//! the node has left its cluster, because the node then receives no commits.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use pentad_keyspace::effects::{Action, Effect, Target};
 use pentad_keyspace::{
-    Consistency, ErrorKind, Event, KeyRange, Result, Watch, WatchFilter, WatchRequest, wait,
+    Consistency, Error, ErrorKind, Event, KeyRange, Result, Watch, WatchFilter, WatchRequest, wait,
 };
 use tokio::runtime::RuntimeFlavor;
 use tokio::task::{JoinHandle, unconstrained};
@@ -42,6 +43,8 @@ pub(super) struct GuestWatch {
     /// A task on the threads of the server that ends when the next progress report is due; `None` without
     /// progress reports. It is a task, because the reader of the watch may have no runtime for a timer.
     progress_timer: Option<JoinHandle<()>>,
+    /// Whether the stream has returned a part of a commit, and not the last part yet.
+    is_within_commit: bool,
     /// Whether the stream has returned an error or its end. It returns nothing after that.
     is_over: bool,
     /// Counts this watch in the metrics until it is dropped.
@@ -55,17 +58,31 @@ struct Resumption {
     namespace: String,
     request: WatchRequest,
     range: KeyRange,
+    large_commits: LargeCommits,
 }
 
 /// How a watch reports a large commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum LargeCommits {
+pub(super) enum LargeCommits {
+    /// As one event, which every `Keyspace` promises.
     Whole,
+    /// As several events, so that a client cannot fill the memory of the server.
     InParts,
 }
 
 impl Guest {
-    /// A watch of the main keyspace. It may leave out the commits that change no key of `range`.
+    /// A watch for the port of a protocol. It reports its progress, and a large commit in several events.
+    /// [`Watch::resume_at`] moves past that commit only with the last of them.
+    #[doc(hidden)]
+    pub async fn watch_in_parts(&self, namespace: &str, request: WatchRequest) -> Result<Box<dyn Watch>> {
+        let guest = Arc::new(self.clone());
+        let watch =
+            GuestWatch::open(&guest, namespace, request, KeyRange::ALL, LargeCommits::InParts).await?;
+        Ok(Box::new(watch.with_progress()))
+    }
+
+    /// Like [`Guest::watch_in_parts`] for the main keyspace, but it may leave out the commits that change no
+    /// key of `range`.
     ///
     /// Without `reports_progress` the watch has no timer, so it notices nothing while no event arrives. The
     /// caller must then call [`Guest::check_watches`] every few seconds.
@@ -76,7 +93,8 @@ impl Guest {
         range: KeyRange,
         reports_progress: bool,
     ) -> Result<Box<dyn Watch>> {
-        let watch = GuestWatch::open(&Arc::new(self.clone()), "", request, range).await?;
+        let guest = Arc::new(self.clone());
+        let watch = GuestWatch::open(&guest, "", request, range, LargeCommits::InParts).await?;
         Ok(Box::new(if reports_progress { watch.with_progress() } else { watch }))
     }
 
@@ -110,7 +128,15 @@ impl Guest {
 impl GuestWatch {
     fn new(guest: Arc<Guest>, watch: Box<dyn Watch>) -> Self {
         let _open = guest.service.host.telemetry.watches.one();
-        Self { guest, resumption: None, watch, progress_timer: None, is_over: false, _open }
+        Self {
+            guest,
+            resumption: None,
+            watch,
+            progress_timer: None,
+            is_within_commit: false,
+            is_over: false,
+            _open,
+        }
     }
 
     /// Turns the progress reports on.
@@ -136,6 +162,7 @@ impl GuestWatch {
         name: &str,
         request: WatchRequest,
         range: KeyRange,
+        large_commits: LargeCommits,
     ) -> Result<Self> {
         let prefix = match &request.filter {
             WatchFilter::Key(key) | WatchFilter::Prefix(key) => &key[..],
@@ -144,22 +171,32 @@ impl GuestWatch {
         guest.access.check(&Effect::new(Action::Read, name, Target::Prefix(prefix)))?;
         guest.access.count()?;
         let source = guest.source(name, Consistency::Linearizable).await?;
-        let watch = guest.subscribe(&source, request.clone(), range.clone(), LargeCommits::Whole).await?;
-        let resumption =
-            Resumption { generation: source.generation, namespace: name.to_owned(), request, range };
+        let watch = guest.subscribe(&source, request.clone(), range.clone(), large_commits).await?;
+        let resumption = Resumption {
+            generation: source.generation,
+            namespace: name.to_owned(),
+            request,
+            range,
+            large_commits,
+        };
         Ok(Self { resumption: Some(resumption), ..Self::new(Arc::clone(guest), watch) })
     }
 
     /// Call this when the store's watch has ended. If a Raft snapshot has replaced the store, this continues
     /// the watch at the same position in the new store. Returns whether it did.
     fn resume_in_new_store(&mut self) -> Result<bool> {
-        let Some(Resumption { generation, namespace, request, range }) = &mut self.resumption else {
+        let Some(Resumption { generation, namespace, request, range, large_commits }) = &mut self.resumption
+        else {
             return Ok(false);
         };
         let backend = &self.guest.service.backend;
         let next_sequence = self.watch.resume_at();
         if !backend.is_replaced(generation)? {
             return Ok(false);
+        }
+        if self.is_within_commit {
+            let text = "the node replaced its store before the watch had reported the rest of a commit";
+            return Err(Error::new(ErrorKind::Unavailable, text));
         }
         // Only local stores are replaced, and they answer at once. So the two calls of `wait` do not block.
         let successor = wait(backend.current()?.namespace(namespace, Consistency::Eventual))?;
@@ -171,7 +208,7 @@ impl GuestWatch {
             return Err(error);
         }
         let request = WatchRequest { from: Some(next_sequence), ..request.clone() };
-        self.watch = wait(self.guest.subscribe(&successor, request, range.clone(), LargeCommits::Whole))?;
+        self.watch = wait(self.guest.subscribe(&successor, request, range.clone(), *large_commits))?;
         *generation = successor.generation;
         Ok(true)
     }
@@ -179,7 +216,11 @@ impl GuestWatch {
     /// The next event or progress report; `None` at the end of the watch.
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Event>>> {
         let event = match self.watch.poll_next_unpin(context) {
-            Poll::Ready(Some(Ok(event))) => Some(event),
+            Poll::Ready(Some(Ok(event))) => {
+                self.is_within_commit =
+                    matches!(&event, Event::Commit(part) if self.watch.resume_at() <= part.sequence);
+                Some(event)
+            }
             // The store's watch has ended, with or without an error.
             Poll::Ready(end) => {
                 let is_resumed = self.resume_in_new_store()?;

@@ -13,8 +13,8 @@
 //! caught up; only [`Watch::resume_at`] shows that.
 //!
 //! The inner watch decides how large one event is. Its values stay in the files, unless they are compressed.
-//! For the wire protocol it reads a large commit in parts: 4,096 changes, or a quarter of those already sent
-//! if that is more. For other protocols, and with previous values, an event holds the keys of a whole commit.
+//! For every protocol it reads a large commit in parts: 4,096 changes, or a quarter of those already sent if
+//! that is more, up to 1,048,576. For the program that runs the server, an event holds a whole commit.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

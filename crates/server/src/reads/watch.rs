@@ -21,13 +21,13 @@
 //! 1. The watch of the keyspace may report the commit in several events.
 //! 2. `messages_of_commit` splits each such event into messages of about 1 MiB.
 //! 3. The client joins the messages into one event of its own, up to the first message without
-//!    `is_continued`. That is the last message of the commit, unless `EVENT_CHANGES_MAX` ends the client's
-//!    event earlier.
+//!    `is_continued`.
 //!
 //! Invariants:
 //! - An event is taken from the keyspace only when the receiver is ready for it. A receiver that does not
 //!   read therefore occupies only the memory for the handles of one event.
-//! - A large commit is split into consecutive messages. A long change has a message to itself.
+//! - Only the last message of a commit lacks `is_continued`, because the client resumes after that commit.
+//! - A long change has a message to itself.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -44,10 +44,6 @@ use pentad_protocol::wire::{
 use pentad_protocol::{Failure, PAGE_BYTES_MAX};
 
 use super::sizes::bytes_of;
-
-/// A client collects the parts of a commit into one event. The delete of a range can have any number of
-/// changes, so the server ends the client's event after this many.
-const EVENT_CHANGES_MAX: usize = 1 << 20;
 
 /// Streams the messages for a watch request. `open` opens a watch of the keyspace that reports its progress.
 pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
@@ -137,42 +133,37 @@ async fn log_ends(keyspace: &dyn Keyspace) -> Result<LogEnds> {
 fn messages_from_watch(watch: Box<dyn Watch>, end: u64) -> Items<Vec<Message>> {
     // `None` once the stream has returned its last item.
     let mut open_watch = Some(watch);
-    // The number of changes that the client has got of an event that is not complete yet.
-    let mut unfinished_changes = 0_usize;
+    // Whether the client has got some changes of a commit, and waits for the rest.
+    let mut is_within_commit = false;
     Box::pin(stream::poll_fn(move |context| {
         let Some(watch) = &mut open_watch else { return Poll::Ready(None) };
         let last_item = match watch.poll_next_unpin(context) {
-            Poll::Pending if watch.resume_at() < end || unfinished_changes > 0 => return Poll::Pending,
+            Poll::Pending if watch.resume_at() < end || is_within_commit => return Poll::Pending,
             Poll::Pending | Poll::Ready(None) => Ok(vec![Message::ToldBefore(watch.resume_at())]),
             Poll::Ready(Some(Err(error))) => Err(error),
-            // A client discards an unfinished event only when its stream fails. Its next stream reports the
+            // A client discards an unfinished commit only when its stream fails. Its next stream reports the
             // loss.
-            Poll::Ready(Some(Ok(Event::Lost(_)))) if unfinished_changes > 0 => {
+            Poll::Ready(Some(Ok(Event::Lost(_)))) if is_within_commit => {
                 Err(Error::new(ErrorKind::Unavailable, "the rest of a commit is no longer retained"))
             }
             Poll::Ready(Some(Ok(event))) => {
+                let was_within_commit = is_within_commit;
                 if let Event::Commit(commit) = &event {
-                    unfinished_changes += commit.changes.len();
-                    if ends_client_event(commit, unfinished_changes, watch.resume_at()) {
-                        unfinished_changes = 0;
-                    }
+                    // The watch passes a commit only with its last part.
+                    is_within_commit = watch.resume_at() <= commit.sequence;
                 }
-                let is_continued = unfinished_changes > 0;
-                return Poll::Ready(Some(Ok(messages_of(event, is_continued))));
+                let mut messages = messages_of(event, is_within_commit);
+                // Version 0.1.3 also left out `is_continued` within a large range delete. So a client may wait
+                // for the next message before it trusts the end of a large commit.
+                if was_within_commit && !is_within_commit {
+                    messages.push(Message::ToldBefore(watch.resume_at()));
+                }
+                return Poll::Ready(Some(Ok(messages)));
             }
         };
         open_watch = None;
         Poll::Ready(Some(last_item))
     }))
-}
-
-/// Whether `part`, an event of the watch, completes the client's event. `changes` counts the changes of the
-/// client's event, including those of `part`. `resume_at` is the position of the watch after `part`, and
-/// passes the commit only with its last part.
-fn ends_client_event(part: &Commit, changes: usize, resume_at: u64) -> bool {
-    let only_deletes = part.changes.iter().all(|change| change.value.is_none());
-    let is_last_part = resume_at > part.sequence;
-    is_last_part || (only_deletes && changes.is_multiple_of(EVENT_CHANGES_MAX))
 }
 
 /// The retained commits from `first` up to `end`, including those without changes. A gap in the log becomes

@@ -5,18 +5,14 @@
 //!    keys*.
 //! 3. It reads the values, and the previous values if the watch asks for them.
 //!
-//! A large commit may come in several events, its *parts*. The watch then says how many changes it has
-//! reported, and each call returns the next *window* of the watched changes. A commit is split for one of two
-//! reasons:
-//!
-//! - The watch asks for parts (`in_parts`), and not for previous values. The first window has 4,096 changes.
-//! - The frame has lists of deleted keys, and the changes exceed `CHANGES_MAX`. Such a commit is split for
-//!   every watch, because a range tombstone can delete any number of keys.
+//! A program's watch gets each commit as one event, so that it can resume after any event. A range tombstone
+//! can delete any number of keys, and a server must bound its memory. So the watch of a server may ask for
+//! *parts* (`in_parts`). It then says how many changes it has reported, and each call returns the next
+//! *window* of the watched changes.
 //!
 //! Invariant: the events of a commit contain exactly the changes to watched keys that its frame contains.
 
-use std::collections::HashMap;
-use std::io;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -25,21 +21,21 @@ use bytes::Bytes;
 use super::event::{WatchedChange, WatchedCommit};
 use crate::error::{Error, Result};
 use crate::format::keyspace::Keyspace;
-use crate::format::limits::BATCH_OPERATIONS_MAX;
 use crate::index::View;
 use crate::log::commit_search::CommitLocation;
-use crate::log::frame_reader::{FrameReader, MapSource};
+use crate::log::frame_reader::FrameReader;
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
-use crate::read::deleted_keys::{ALL_CHANGES, DeletedKeyLists, ListSource};
+use crate::read::deleted_keys::{DeletedKeyLists, ListSource, MergedChange};
 use crate::read::lookup::Target;
 use crate::state::store_state::StoreState;
 use crate::state::watched_keys::WatchedKeys;
+use crate::value::Value;
 
-/// The most changes in one event of a commit with range tombstones, which can delete any number of keys.
-const CHANGES_MAX: usize = BATCH_OPERATIONS_MAX;
 /// The changes in each of the first parts of a commit.
-const PART_CHANGES: usize = 4_096;
+const PART_CHANGES_MIN: usize = 4_096;
+/// The most changes in a later part.
+const PART_CHANGES_MAX: usize = 1 << 20;
 
 /// The segment and the offset at which to look for the frame of a commit first: the end of the previous
 /// commit.
@@ -88,37 +84,130 @@ struct FrameScan {
     lists: DeletedKeyLists,
 }
 
-/// Walks over the frame at `location`. Numbers the entries of watched keys from 0, and keeps those in `kept`.
-fn scan_frame(
-    frames: &mut FrameReader<MapSource<'_>>,
-    location: &CommitLocation,
-    keys: &WatchedKeys,
-    kept: &Range<usize>,
-) -> io::Result<FrameScan> {
-    let mut scan = FrameScan::default();
-    frames.entries(location.offset, &location.header, &mut |head, layout| {
-        let entry_number = scan.lists.note(head, layout);
-        let Some(key) = head.subject.key_in(keys.keyspace).filter(|key| keys.contains(key)) else {
-            return;
-        };
-        if kept.contains(&scan.watched_entries) {
-            let key = Bytes::copy_from_slice(key);
-            let entry_offset = (!head.is_tombstone()).then_some(layout.start);
-            scan.changes.push(UnreadChange { key, entry_offset, deadline: head.deadline });
-            scan.entry_numbers.push(entry_number);
-        }
-        scan.watched_entries += 1;
-    })?;
-    Ok(scan)
+/// The values that the earlier parts of a commit have left in the keys of a later part; `None` for a key
+/// that they have left absent.
+type EarlierValues = HashMap<Bytes, Option<Value>>;
+
+/// The next event of a commit, without previous values.
+struct NextEvent {
+    commit: WatchedCommit,
+    /// Empty unless the watch asks for previous values.
+    earlier_values: EarlierValues,
+    /// Whether further changes of the commit are left.
+    has_more: bool,
 }
 
-/// The positions of the changes that form the next event of a commit, after the first `reported` ones.
-fn next_window(reported: usize, in_parts: bool) -> Range<usize> {
+/// Reads the changes of one commit to the watched keys. They are numbered from 0, in the order of the batch.
+struct ChangeReader<'a> {
+    state: &'a StoreState,
+    segment: &'a Arc<Segment>,
+    location: &'a CommitLocation,
+    keys: &'a WatchedKeys,
+}
+
+/// The numbers of the changes that form the next part of a commit, after the first `reported` ones.
+fn next_window(reported: usize) -> Range<usize> {
     // Each part costs a pass over the whole commit, so later parts are longer.
-    let length = if in_parts { PART_CHANGES.max(reported / 4) } else { CHANGES_MAX };
-    // No window crosses a multiple of `CHANGES_MAX`.
-    let end_max = (reported + 1).next_multiple_of(CHANGES_MAX);
-    reported..(reported + length).min(end_max)
+    let length = (reported / 4).clamp(PART_CHANGES_MIN, PART_CHANGES_MAX);
+    reported..reported + length
+}
+
+impl ChangeReader<'_> {
+    /// Reads the next event after the first `reported` changes.
+    fn next_event(&self, reported: usize, options: EventOptions) -> Result<NextEvent> {
+        let window = if options.in_parts { next_window(reported) } else { 0..usize::MAX };
+        let (unread, change_count) = self.select(|number, _| window.contains(&number))?;
+        let needs_earlier_values = options.with_previous && reported > 0;
+        let earlier_values =
+            if needs_earlier_values { self.earlier_values(reported, &unread)? } else { HashMap::new() };
+        let mut changes = Vec::with_capacity(unread.len());
+        for change in unread {
+            let value = self.value_of(&change)?;
+            changes.push(WatchedChange { key: change.key, value, deadline: change.deadline, previous: None });
+        }
+        let header = &self.location.header;
+        let commit = WatchedCommit { sequence: header.sequence, time: header.time, changes };
+        Ok(NextEvent { commit, earlier_values, has_more: change_count > window.end })
+    }
+
+    /// Returns the changes whose number and key `is_kept` accepts, and the count of all changes.
+    fn select(&self, is_kept: impl Fn(usize, &[u8]) -> bool) -> Result<(Vec<UnreadChange>, usize)> {
+        // The first pass assumes that the frame has no lists of deleted keys.
+        let mut scan = self.scan_frame(&is_kept)?;
+        if scan.lists.offsets.is_empty() {
+            return Ok((scan.changes, scan.watched_entries));
+        }
+        // The deleted keys shift the numbers of the entries, so the merge needs all entries.
+        if scan.changes.len() < scan.watched_entries {
+            scan = self.scan_frame(|_, _| true)?;
+        }
+        let source = ListSource { state: self.state, segment: self.segment, keyspace: self.keys.keyspace };
+        let mut kept = Vec::new();
+        let mut change_count = 0;
+        scan.lists.merge(source, scan.changes, &scan.entry_numbers, |change| {
+            match change {
+                MergedChange::Deleted(key) if !self.keys.contains(key) => return,
+                MergedChange::Deleted(key) if is_kept(change_count, key) => {
+                    let key = Bytes::copy_from_slice(key);
+                    kept.push(UnreadChange { key, entry_offset: None, deadline: None });
+                }
+                MergedChange::Ordinary(change) if is_kept(change_count, &change.key) => kept.push(change),
+                MergedChange::Deleted(_) | MergedChange::Ordinary(_) => {}
+            }
+            change_count += 1;
+        })?;
+        Ok((kept, change_count))
+    }
+
+    /// Walks over the frame. Numbers the entries of watched keys from 0, and keeps those that `is_kept`
+    /// accepts.
+    fn scan_frame(&self, is_kept: impl Fn(usize, &[u8]) -> bool) -> Result<FrameScan> {
+        let Self { state, segment, location, keys } = *self;
+        let map = segment.map()?;
+        let alignment = state.log.identity.alignment.bytes();
+        let mut frames = FrameReader::up_to(segment, &map, alignment, segment.end());
+        let mut scan = FrameScan::default();
+        let walked = frames.entries(location.offset, &location.header, &mut |head, layout| {
+            let entry_number = scan.lists.note(head, layout);
+            let Some(key) = head.subject.key_in(keys.keyspace).filter(|key| keys.contains(key)) else {
+                return;
+            };
+            if is_kept(scan.watched_entries, key) {
+                let key = Bytes::copy_from_slice(key);
+                let entry_offset = (!head.is_tombstone()).then_some(layout.start);
+                scan.changes.push(UnreadChange { key, entry_offset, deadline: head.deadline });
+                scan.entry_numbers.push(entry_number);
+            }
+            scan.watched_entries += 1;
+        });
+        walked.map_err(|error| Error::io("read", &segment.path, &error))?;
+        Ok(scan)
+    }
+
+    /// Finds the values that the first `reported` changes have left in the keys of `part`.
+    fn earlier_values(&self, reported: usize, part: &[UnreadChange]) -> Result<EarlierValues> {
+        let part_keys: HashSet<&[u8]> = part.iter().map(|change| &change.key[..]).collect();
+        let (earlier_changes, _) = self.select(|number, key| number < reported && part_keys.contains(key))?;
+        let mut values = HashMap::new();
+        // Only the last change of each key counts.
+        for change in earlier_changes.into_iter().rev() {
+            if values.contains_key(&change.key) {
+                continue;
+            }
+            let is_live = change.deadline.is_none_or(|deadline| deadline > self.location.header.time);
+            let value = if is_live { self.value_of(&change)? } else { None };
+            values.insert(change.key, value);
+        }
+        Ok(values)
+    }
+
+    /// The new value; `None` for a delete.
+    fn value_of(&self, change: &UnreadChange) -> Result<Option<Value>> {
+        let Some(offset) = change.entry_offset else { return Ok(None) };
+        let keyspace = self.keys.keyspace;
+        let subject = keyspace.keys().owned_subject(&keyspace.full(&change.key));
+        self.state.payload_in(self.segment, offset, &subject)?.value().map(Some)
+    }
 }
 
 impl StoreState {
@@ -132,11 +221,9 @@ impl StoreState {
     ) -> Result<CommitLookup> {
         #[cfg(any(test, feature = "sim"))]
         crate::env::sim::steps::count();
-        // A commit with previous values is not split into small parts, because a previous value may come from
-        // any earlier change of the same commit.
-        let in_parts = options.in_parts && !options.with_previous;
         let Some(segment) = self.log.segments.get(location.segment) else { return Ok(CommitLookup::Pruned) };
-        let (mut commit, has_more) = match self.changes_of(&segment, location, keys, reported, in_parts) {
+        let reader = ChangeReader { state: self, segment: &segment, location, keys };
+        let NextEvent { mut commit, earlier_values, has_more } = match reader.next_event(reported, options) {
             Ok(event) => event,
             // Holding `segment` does not keep the separate files of its streamed values. Compaction removes
             // such a file together with the last segment that refers to it, so the error is not damage.
@@ -144,7 +231,7 @@ impl StoreState {
             Err(error) => return Err(error),
         };
         if options.with_previous && !commit.changes.is_empty() {
-            let are_retained = self.add_previous(keys.keyspace, &mut commit, location)?;
+            let are_retained = self.add_previous(keys.keyspace, &mut commit, earlier_values, location)?;
             if !are_retained {
                 return Ok(CommitLookup::PreviousNotRetained);
             }
@@ -156,67 +243,13 @@ impl StoreState {
         })
     }
 
-    /// Reads the next event of a commit after the first `reported` changes. Also returns whether changes are
-    /// left.
-    fn changes_of(
-        &self,
-        segment: &Arc<Segment>,
-        location: &CommitLocation,
-        keys: &WatchedKeys,
-        reported: usize,
-        in_parts: bool,
-    ) -> Result<(WatchedCommit, bool)> {
-        let keyspace = keys.keyspace;
-        let map = segment.map()?;
-        let end = segment.end();
-        let mut frames = FrameReader::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
-        let read_error = |e: io::Error| Error::io("read", &segment.path, &e);
-        let window = next_window(reported, in_parts);
-
-        // The first pass assumes that the frame has no lists of deleted keys. Such a frame is split only if
-        // the watch asks for parts.
-        let kept = if in_parts { window.clone() } else { ALL_CHANGES };
-        let mut scan = scan_frame(&mut frames, location, keys, &kept).map_err(read_error)?;
-        let has_more = if scan.lists.offsets.is_empty() {
-            scan.watched_entries > kept.end
-        } else {
-            // The deleted keys shift the positions of the entries, so the merge needs all entries.
-            if scan.changes.len() < scan.watched_entries {
-                scan = scan_frame(&mut frames, location, keys, &ALL_CHANGES).map_err(read_error)?;
-            }
-            let source = ListSource { state: self, segment, keyspace };
-            let is_wanted = |key: &[u8]| keys.contains(key);
-            let to_delete = |key: Bytes| UnreadChange { key, entry_offset: None, deadline: None };
-            scan.lists.merge_into(
-                source,
-                &mut scan.changes,
-                &scan.entry_numbers,
-                &window,
-                is_wanted,
-                to_delete,
-            )?
-        };
-
-        let mut changes = Vec::with_capacity(scan.changes.len());
-        for UnreadChange { key, entry_offset, deadline } in scan.changes {
-            let subject = keyspace.keys().owned_subject(&keyspace.full(&key));
-            let value = match entry_offset {
-                Some(offset) => Some(self.payload_in(segment, offset, &subject)?.value()?),
-                None => None,
-            };
-            changes.push(WatchedChange { key, value, deadline, previous: None });
-        }
-        let commit =
-            WatchedCommit { sequence: location.header.sequence, time: location.header.time, changes };
-        Ok((commit, has_more))
-    }
-
     /// Adds the previous values to the changes of `commit`. Returns `false` if the *history*, the span of
     /// recent commits whose replaced versions are kept, no longer reaches that commit.
     fn add_previous(
         &self,
         keyspace: Keyspace,
         commit: &mut WatchedCommit,
+        earlier_values: EarlierValues,
         location: &CommitLocation,
     ) -> Result<bool> {
         // The state right before the commit, with the deadlines judged at the time of the commit.
@@ -230,29 +263,33 @@ impl StoreState {
         if !self.pins.pin_in_history(view, self.time.now()) {
             return Ok(false);
         }
-        let added = self.add_previous_at(keyspace, commit, view);
+        let added = self.add_previous_at(keyspace, commit, earlier_values, view);
         self.pins.unpin(view);
         added.map(|()| true)
     }
 
     /// Adds the previous values from `view`, which must be pinned.
-    fn add_previous_at(&self, keyspace: Keyspace, commit: &mut WatchedCommit, view: View) -> Result<()> {
+    fn add_previous_at(
+        &self,
+        keyspace: Keyspace,
+        commit: &mut WatchedCommit,
+        mut earlier_values: EarlierValues,
+        view: View,
+    ) -> Result<()> {
         // Maps each key to its latest change so far. If a commit changes a key twice, the first change made
         // the previous value of the second.
         let mut last_change: HashMap<Bytes, usize> = HashMap::new();
         for position in 0..commit.changes.len() {
             let key = commit.changes[position].key.clone();
-            let earlier_position = last_change.insert(key.clone(), position);
-            let previous = match earlier_position {
-                Some(earlier_position) => {
-                    let earlier = &commit.changes[earlier_position];
-                    let is_live = earlier.deadline.is_none_or(|deadline| deadline > commit.time);
-                    if is_live { earlier.value.clone() } else { None }
-                }
-                None => {
-                    let look_up = || Ok(self.look_up(keyspace, Target::Key(&key), view));
-                    self.read_with_retry(look_up, |hit| self.value_of(hit))?
-                }
+            let previous = if let Some(earlier_position) = last_change.insert(key.clone(), position) {
+                let earlier = &commit.changes[earlier_position];
+                let is_live = earlier.deadline.is_none_or(|deadline| deadline > commit.time);
+                if is_live { earlier.value.clone() } else { None }
+            } else if let Some(earlier_value) = earlier_values.remove(&key) {
+                earlier_value
+            } else {
+                let look_up = || Ok(self.look_up(keyspace, Target::Key(&key), view));
+                self.read_with_retry(look_up, |hit| self.value_of(hit))?
             };
             commit.changes[position].previous = previous;
         }

@@ -177,3 +177,30 @@ fn the_last_commit_of_a_burst_wakes_its_watch() {
         assert!(matches!(watch.poll_next(context), Poll::Ready(Some(_))));
     }
 }
+
+/// Each part of a commit took its previous values from before the commit, although an earlier part had
+/// changed the key.
+#[test]
+fn previous_values_follow_the_earlier_parts_of_a_commit() {
+    let store = store_without_threads();
+    let put_all = |batch: &mut Batch, value: &str| {
+        for number in 0..5_000_u32 {
+            batch.put(number.to_be_bytes(), value);
+        }
+    };
+    let mut parts = store.watch(WatchFilter::All, None).unwrap().with_previous().served(.., true);
+    let mut batch = Batch::new();
+    put_all(&mut batch, "old");
+    store.commit(batch).unwrap();
+    let mut batch = Batch::new();
+    batch.delete_prefix("");
+    put_all(&mut batch, "first");
+    put_all(&mut batch, "second");
+    store.commit(batch).unwrap();
+
+    let parts = Vec::from_iter(commits_of(&mut parts).filter(|part| part.sequence == Sequence(2)));
+    assert!(parts.len() > 1);
+    let previous = parts.iter().flat_map(|part| &part.changes).map(|change| change.previous.as_deref());
+    let expected = [Some(&b"old"[..]), None, Some(b"first")];
+    assert!(previous.eq(expected.into_iter().flat_map(|value| std::iter::repeat_n(value, 5_000))));
+}

@@ -66,6 +66,29 @@ async fn a_large_commit_arrives_whole() {
     assert!(watch.next().await.is_none());
 }
 
+/// The client must forget the parts that it has, because the next connection sends them again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_arrives_once_if_the_connection_breaks_between_its_parts() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
+    // The commit has about 1 MB, and an unread watch buffers 256 KiB.
+    let mut batch = pentad_engine::Batch::new();
+    for number in 0..30_000_u32 {
+        batch.put(number.to_be_bytes(), vec![0; 20]);
+    }
+    server.local.store.commit(batch).unwrap();
+    let client = server.client().await;
+    let mut watch = client.watch(WatchFilter::All, WatchFrom::sequence(1));
+    assert_eq!(next_event(&mut watch).await, WatchEvent::Watching(1));
+    // A second watch reads the whole commit, which gives the first one time to fill its buffer.
+    assert_eq!(next_commit(&mut client.watch(WatchFilter::All, WatchFrom::sequence(1))).await, (1, 30_000));
+
+    let server = server.restart().await;
+    assert_eq!(next_commit(&mut watch).await, (1, 30_000));
+    assert_eq!(watch.resume_at(), Some(2));
+    drop(server);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_from_what_is_not_there_is_refused() {
     let directory = tempfile::tempdir().unwrap();

@@ -4,12 +4,14 @@
 //! says that all commits before `n` were sent, and `ResumeAt(n)` that the commits before `n` are lost. The
 //! first commit of a store has the sequence 1.
 
+use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake};
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::{Stream, StreamExt as _};
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::steps;
 use pentad_engine::{Batch, Durability, Options, Retention, Sequence, Store};
@@ -315,4 +317,58 @@ async fn f35_a_paused_watch_holds_only_a_part_of_a_commit() {
     assert_eq!(next_part(&mut paused).await, Ok((4_096, true)));
     store.prune(Sequence(2)).unwrap();
     assert_eq!(next_part(&mut paused).await, Err(FailureKind::Unavailable));
+}
+
+/// A watch that reports some parts of commit 1, and then ends.
+struct Parts(VecDeque<Vec<keyspace::Change>>);
+
+impl Stream for Parts {
+    type Item = keyspace::Result<keyspace::Event>;
+
+    fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let event = |changes| Ok(keyspace::Event::Commit(keyspace::Commit { sequence: 1, time: 0, changes }));
+        Poll::Ready(self.0.pop_front().map(event))
+    }
+}
+
+impl Watch for Parts {
+    fn resume_at(&self) -> u64 {
+        if self.0.is_empty() { 2 } else { 1 }
+    }
+}
+
+/// The server marked the first 1,048,576 deletes of a range as a complete commit. Clients of version 0.1.3
+/// trust that mark, so they resumed after the commit and lost the other deletes.
+#[tokio::test]
+async fn only_the_last_message_of_a_range_delete_ends_the_commit() {
+    let delete = keyspace::Change { key: Bytes::new(), value: None, deadline: None, previous: None };
+    let parts = Parts([vec![delete.clone(); 1 << 20], vec![delete]].into());
+    let mut messages = super::messages_from_watch(Box::new(parts), u64::MAX);
+
+    let first = messages.next().await.unwrap().unwrap();
+    assert!(first.iter().all(|message| matches!(message, Event::Commit(part) if part.is_continued)));
+    let last = messages.next().await.unwrap().unwrap();
+    assert!(matches!(&last[..], [Event::Commit(part), Event::ToldBefore(2)] if !part.is_continued));
+}
+
+/// The ports of protocols bound their memory with parts. The program that runs the server has a `Keyspace`,
+/// which promises whole commits.
+#[tokio::test]
+async fn only_a_protocol_gets_a_commit_in_parts() {
+    let (_directory, store) = store();
+    let mut batch = Batch::new();
+    for number in 0..5_000_u32 {
+        batch.put(number.to_be_bytes(), "");
+    }
+    store.commit(batch).unwrap();
+
+    let guest = owner_of(&store);
+    let request = keyspace::WatchRequest { from: Some(1), ..Default::default() };
+    let first_event = async |mut watch: Box<dyn Watch>| loop {
+        if let keyspace::Event::Commit(commit) = watch.next().await.unwrap().unwrap() {
+            break (commit.changes.len(), watch.resume_at());
+        }
+    };
+    assert_eq!(first_event(guest.keyspace().watch(request.clone()).await.unwrap()).await, (5_000, 2));
+    assert_eq!(first_event(guest.watch_in_parts("", request).await.unwrap()).await, (4_096, 1));
 }

@@ -4,11 +4,16 @@ use std::ops::RangeInclusive;
 use std::task::Poll;
 
 use futures_util::StreamExt as _;
-use pentad_keyspace::{Blocking, Bytes, Change, Error, ErrorKind, Event, WatchFilter, WatchRequest, wait};
+use pentad_keyspace::{
+    Blocking, Bytes, Change, Error, ErrorKind, Event, KeyRange, WatchFilter, WatchRequest, wait,
+};
 
 use crate::error::Result;
 use crate::interrupt;
 use crate::place::Place;
+
+/// A range delete can have any number of changes, so a directory's commit is visited in parts of about this many.
+const PART_CHANGES: usize = 1 << 20;
 
 /// Visits the changes of existing commits. A large commit may come in several parts.
 pub(super) fn each_commit(
@@ -39,7 +44,13 @@ pub(super) fn each_commit(
         );
     }
     let filter = prefix.cloned().map_or(WatchFilter::All, WatchFilter::Prefix);
-    let mut watch = wait(place.watch(WatchRequest { filter, from: Some(first), ..WatchRequest::default() }))?;
+    let request = WatchRequest { filter, from: Some(first), ..WatchRequest::default() };
+    let in_parts = true;
+    let mut watch = match place.files() {
+        Some(files) => files.served_watch(request, KeyRange::ALL, in_parts)?,
+        None => wait(place.watch(request))?,
+    };
+    let mut changes = Vec::new();
     while watch.resume_at() <= last {
         interrupt::check()?;
         let event = wait(std::future::poll_fn(|context| match watch.poll_next_unpin(context) {
@@ -47,7 +58,13 @@ pub(super) fn each_commit(
             polled => polled,
         }));
         match event.transpose()? {
-            Some(Event::Commit(commit)) if commit.sequence <= last => visit(commit.changes)?,
+            Some(Event::Commit(commit)) if commit.sequence <= last => {
+                changes.extend(commit.changes);
+                let is_last_part = watch.resume_at() > commit.sequence;
+                if is_last_part || changes.len() >= PART_CHANGES {
+                    visit(std::mem::take(&mut changes))?;
+                }
+            }
             Some(Event::Commit(_)) | None => break,
             Some(Event::Expired { .. } | Event::Lost(_) | Event::Progress(_)) => {}
         }
