@@ -14,6 +14,7 @@
 //! | `background` | a private runtime, for callers that have none or that block |
 //! | `hold` | the nodes that hold a view, and its release |
 //! | `watch`, `newest_first` | streams of changes, and of entries by age |
+//! | `watch_joiner` | joins the messages of a watch into whole commits |
 //! | `watch_start` | opens a watch at once, and orders later calls behind it |
 //! | `cluster`, `maintenance`, `backup` | calls for operators |
 
@@ -39,6 +40,7 @@ mod retry;
 mod session;
 mod stream_pool;
 mod watch;
+mod watch_joiner;
 mod watch_start;
 
 pub use backup::BackupStream;

@@ -3,7 +3,8 @@
 //! The public types come first. `Watch` only passes on the events of a `WatchReader`, which does the work:
 //!
 //! 1. It asks a node to stream the changes, from the first commit that the user has not received yet.
-//! 2. It turns the messages into events. A long commit arrives in several messages, which the reader joins.
+//! 2. It turns the messages into events. A long commit arrives in several messages, which a `CommitJoiner`
+//!    joins.
 //! 3. If the stream fails or falls silent, it drops the incomplete commit, pauses, and begins again at step 1
 //!    with the next node. It gives up if the failure is final, or after failures for as long as the client's
 //!    deadline.
@@ -30,7 +31,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, stream};
 use pentad_protocol::wire::complete::{
-    Call, Change, Consistency, Failure, FailureKind, GetMultiRequest, WatchRequest, WatchResponse,
+    Call, Consistency, Failure, FailureKind, GetMultiRequest, WatchRequest, WatchResponse,
     WatchWithinRequest, WatchedCommit, WatchedExpiry, WithinRequest, call, watch_request, watch_response,
     within_request,
 };
@@ -41,6 +42,7 @@ use super::backoff::Backoff;
 use super::handle::Client;
 use super::link::Link;
 use super::stream_pool::Slot;
+use super::watch_joiner::CommitJoiner;
 use super::watch_start;
 
 /// Nodes report their progress every two seconds. After this much silence the client tries another node.
@@ -48,8 +50,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// If all nodes are at their limit of watches, a new watch keeps asking for this long. The nodes may not have
 /// noticed yet that another watch was dropped.
 const FULL_NODES_WAIT: Duration = Duration::from_millis(300);
-/// A commit message with this sequence is no commit, but carries a piece of a long value.
-const VALUE_PIECE_SEQUENCE: u64 = 0;
 
 /// An event, and the sequence from which a new watch would have to continue after that event.
 type PositionedEvent = (WatchEvent, u64);
@@ -133,7 +133,7 @@ impl WatchFrom {
 pub enum WatchEvent {
     /// The first event: the watch is active, and returns every commit from this sequence on.
     Watching(u64),
-    /// A commit that changed at least one of the keys, complete.
+    /// A commit that changed at least one of the keys, with all its changes to them.
     Commit(WatchedCommit),
     /// A key has expired.
     Expired(WatchedExpiry),
@@ -225,12 +225,8 @@ pub(super) struct WatchReader {
     /// watches. The list is in the order of the refusals, and any other outcome of an attempt to open the
     /// watch empties it.
     full_nodes: Vec<String>,
-    /// The changes that have arrived of an incomplete commit.
-    pending_changes: Vec<Change>,
-    /// The pieces that have arrived of the long value of the next change.
-    value_pieces: Option<Box<dyn ValueBuffer>>,
-    /// The pieces that have arrived of the long previous value of the next change.
-    previous_pieces: Option<Box<dyn ValueBuffer>>,
+    /// Joins the messages of the present node.
+    joiner: CommitJoiner,
     /// Whether any node has ever accepted the watch. From then on, a dropped commit is a `Lost` event instead
     /// of an error, and the watch waits longer for a node that is not full.
     was_accepted: bool,
@@ -246,15 +242,13 @@ impl WatchReader {
         first_node: Option<Arc<Link>>,
     ) -> Self {
         Self {
+            joiner: CommitJoiner::new(client.inner.settings.value_buffer),
             client,
             first_node,
             namespace,
             request,
             stream: None,
             full_nodes: Vec::new(),
-            pending_changes: Vec::new(),
-            value_pieces: None,
-            previous_pieces: None,
             was_accepted: false,
             is_over: false,
         }
@@ -284,15 +278,20 @@ impl WatchReader {
         // The deadline counts from the first failure in a row, not from the quiet time before it.
         let mut give_up_at = None;
         loop {
+            if let Some(node_event) = self.joiner.pop() {
+                let event = self.process_event(node_event);
+                let resume_at = self.request.from.unwrap_or_default();
+                return Some(Ok((event, resume_at)));
+            }
             let failure = match self.next_message().await {
                 Ok(Some(message)) => {
                     backoff = Backoff::default();
                     give_up_at = None;
                     // A message without an event has a kind that this version of the client does not know.
-                    let Some(node_event) = message.event else { continue };
-                    let Some(event) = self.process_event(node_event) else { continue };
-                    let resume_at = self.request.from.unwrap_or_default();
-                    return Some(Ok((event, resume_at)));
+                    if let Some(node_event) = message.event {
+                        self.joiner.push(node_event);
+                    }
+                    continue;
                 }
                 Ok(None) if self.request.until_now => {
                     self.is_over = true;
@@ -334,9 +333,7 @@ impl WatchReader {
     /// Closes the stream, and forgets the incomplete commit. The next node sends that commit from its start.
     fn drop_stream(&mut self) {
         self.stream = None;
-        self.pending_changes = Vec::new();
-        self.value_pieces = None;
-        self.previous_pieces = None;
+        self.joiner = CommitJoiner::new(self.client.inner.settings.value_buffer);
     }
 
     /// Whether every node that answers is full. The reader chooses a full node again only if no other node is
@@ -429,9 +426,8 @@ impl WatchReader {
         Ok(())
     }
 
-    /// Processes an event from the node, and moves the position of the watch. Returns the event for the user,
-    /// if there is one.
-    fn process_event(&mut self, event: watch_response::Event) -> Option<WatchEvent> {
+    /// Moves the position of the watch past an event from the joiner, and returns the event for the user.
+    fn process_event(&mut self, event: watch_response::Event) -> WatchEvent {
         use watch_response::Event;
         match event {
             Event::WatchingFrom(sequence) => {
@@ -440,68 +436,26 @@ impl WatchReader {
                 // nodes.
                 self.was_accepted = true;
                 self.request.from = Some(sequence);
-                Some(WatchEvent::Watching(sequence))
+                WatchEvent::Watching(sequence)
             }
-            Event::Commit(part) => self.join_commit(part).map(WatchEvent::Commit),
-            Event::Expired(expired) => Some(WatchEvent::Expired(expired)),
+            Event::Commit(commit) => {
+                self.request.from = Some(commit.sequence + 1);
+                WatchEvent::Commit(commit)
+            }
+            Event::Expired(expired) => WatchEvent::Expired(expired),
             // The node has had to skip the commits before `sequence`.
             Event::ResumeAt(sequence) => {
                 self.request.from = Some(sequence);
-                Some(WatchEvent::Lost(sequence))
+                WatchEvent::Lost(sequence)
             }
             Event::ToldBefore(sequence) => {
                 // The node has sent every commit before `sequence`. The user has received them too, because
                 // the stream is read only when the next event is requested.
-                self.request.from = self.request.from.max(Some(sequence));
-                self.request.from.map(WatchEvent::Watching)
+                let next = sequence.max(self.request.from.unwrap_or_default());
+                self.request.from = Some(next);
+                WatchEvent::Watching(next)
             }
         }
-    }
-
-    /// Adds one message to the commit that is arriving. Returns the commit once it is complete.
-    ///
-    /// A long commit arrives in *parts*, and all but the last part are marked `is_continued`. A long value
-    /// arrives in *pieces*. Messages of their own carry its first pieces, and the first change of the next
-    /// part carries its end.
-    fn join_commit(&mut self, part: WatchedCommit) -> Option<WatchedCommit> {
-        let WatchedCommit { sequence, time_ns, mut changes, is_continued } = part;
-        if sequence == VALUE_PIECE_SEQUENCE {
-            if let Some(change) = changes.first() {
-                self.collect_pieces(change);
-            }
-            return None;
-        }
-        if let Some(change) = changes.first_mut() {
-            prepend_pieces(&mut self.value_pieces, &mut change.value);
-            prepend_pieces(&mut self.previous_pieces, &mut change.previous);
-        }
-        self.pending_changes.extend(changes);
-        if is_continued {
-            return None;
-        }
-        self.request.from = Some(sequence + 1);
-        let changes = std::mem::take(&mut self.pending_changes);
-        Some(WatchedCommit { sequence, time_ns, changes, is_continued: false })
-    }
-
-    /// Keeps the pieces of the value and of the previous value that `change` carries.
-    fn collect_pieces(&mut self, change: &Change) {
-        let new_buffer = self.client.inner.settings.value_buffer;
-        if let Some(piece) = &change.value {
-            self.value_pieces.get_or_insert_with(new_buffer).append(piece);
-        }
-        if let Some(piece) = &change.previous {
-            self.previous_pieces.get_or_insert_with(new_buffer).append(piece);
-        }
-    }
-}
-
-/// If `value` is the end of a long value, replaces it with the whole value, and empties `pieces`.
-fn prepend_pieces(pieces: &mut Option<Box<dyn ValueBuffer>>, value: &mut Option<Bytes>) {
-    let Some(value) = value else { return };
-    if let Some(mut buffer) = pieces.take() {
-        buffer.append(value);
-        *value = buffer.finish();
     }
 }
 
