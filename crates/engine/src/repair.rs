@@ -27,7 +27,6 @@ use bytes::Bytes;
 
 use crate::api::store::Store;
 use crate::check::report::Damage;
-use crate::env::uninterrupted;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::address::Address;
 use crate::format::bytes::{put_varint, take_varint};
@@ -37,7 +36,7 @@ use crate::format::segment_header::SegmentKind;
 use crate::format::space::Space;
 use crate::index;
 use crate::index::{CommitPosition, Item, LogReader, Rank, Sorter, Version, Visibility};
-use crate::log::create::remove_known;
+use crate::log::create::{remove_known, sync_new_name};
 use crate::log::directory::free_parent;
 use crate::log::payload::PayloadRef;
 use crate::log::recovery::policy::Skipped;
@@ -128,7 +127,7 @@ pub fn repair<A: Answer>(
     let copied = copy_into_new_store(&source, &temporary_dir, options, &mut on_progress);
     let repaired = copied.and_then(|report| {
         disk.rename(&temporary_dir, to).map_err(|e| Error::io("move the new store to", to, &e))?;
-        uninterrupted(|| disk.sync_dir(&parent)).map_err(|e| Error::io("sync the directory", &parent, &e))?;
+        sync_new_name(&**disk, &parent, &temporary_dir, to)?;
         Ok(report)
     });
     if repaired.is_err() {

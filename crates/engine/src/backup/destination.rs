@@ -21,7 +21,7 @@ use super::transfer::remove_if_present;
 use crate::env::{Lock, LockMode, PathKind, is_incidental};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
-use crate::log::create::sync_name;
+use crate::log::create::{sync_name, sync_new_name};
 use crate::log::directory::free_parent;
 
 const AMONG_BACKUPS: &str = "it is among the backups, which are not written to";
@@ -109,7 +109,8 @@ impl Destination {
             return self.move_files_up();
         }
         self.rename(&self.staging, &self.to)?;
-        self.backups.sync_dir(self.staging.parent().expect("the staging directory is a sibling"))
+        let parent = self.staging.parent().expect("the staging directory is a sibling");
+        sync_new_name(self.backups.disk(), parent, &self.staging, &self.to)
     }
 
     /// Moves the files from the staging directory into the existing directory around it.

@@ -102,17 +102,23 @@ fn create_in_sibling(environment: &Environment, path: &Path, plan: Plan) -> Resu
             _ => Err(error),
         };
     }
-    if !planted(Bug::NoDirectorySync)
-        && let Err(e) = uninterrupted(|| disk.sync_dir(&parent))
-    {
-        // After a failed sync, a successful one proves nothing. A later open could find the store, and a
-        // power cut could then remove it. So the store must not keep its name.
-        if disk.rename(&target, &sibling).is_ok() {
-            remove_known(disk, &sibling);
+    sync_new_name(disk, &parent, &sibling, &target).inspect_err(|_| remove_known(disk, &sibling))
+}
+
+/// Syncs `parent`, in which a new store has been renamed from `temporary` to `target`. After a failure, the store
+/// gets its temporary name back, and the caller removes it.
+///
+/// After a failed sync, a successful one proves nothing. If the store kept its name, a later open could write to
+/// it, and a power cut could then remove it.
+pub(crate) fn sync_new_name(disk: &dyn Disk, parent: &Path, temporary: &Path, target: &Path) -> Result<()> {
+    let Err(error) = sync_dir(disk, parent) else { return Ok(()) };
+    match disk.rename(target, temporary) {
+        Ok(()) => Err(error),
+        Err(e) => {
+            Err(error
+                .with_context(&format!("{} is not durable, and cannot be removed ({e})", target.display())))
         }
-        return Err(Error::io("sync the directory", &parent, &e));
     }
-    Ok(())
 }
 
 /// Removes a directory in which a store was being created, as far as possible. It removes only files whose

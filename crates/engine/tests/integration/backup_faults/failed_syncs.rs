@@ -3,6 +3,7 @@
 
 use std::io;
 
+use pentad_engine::env::Disk as _;
 use pentad_engine::env::sim::{Effect, Fault, Op, Repeat};
 
 use super::fixture::{Fixture, Way};
@@ -111,5 +112,31 @@ fn f46_a_backup_whose_record_may_be_lost_replaces_no_other() {
         }
         assert_eq!(fixture.backups().keep_newest(1).unwrap(), 0, "sync {nth}");
         fixture.restore(1).unwrap();
+    }
+}
+
+/// The sync of the new store's name failed, and the store stayed. A program could then write to a store that a power
+/// cut would take.
+#[test]
+fn f46_a_restore_or_a_repair_that_fails_at_a_sync_leaves_no_store() {
+    type Work = fn(&Fixture) -> pentad_engine::Result<()>;
+    let restore: Work = |fixture| fixture.backups().restore(None, "/new", &mut |_| ()).map(drop);
+    let repair: Work = |fixture| {
+        pentad_engine::repair("/store".as_ref(), "/new".as_ref(), &fixture.options, &mut |_| ()).map(drop)
+    };
+    for work in [restore, repair] {
+        let fixture = fixture(Way::Local, Target::EarlierBackup);
+        fixture.store.close().unwrap();
+        for nth in 1.. {
+            fixture.disk.inject(Fault::error(Op::SyncDir, nth, io::ErrorKind::Other));
+            let result = work(&fixture);
+            if !fixture.disk.take_faults().is_empty() {
+                result.unwrap();
+                assert!(nth > 2);
+                break;
+            }
+            result.unwrap_err();
+            assert_eq!(fixture.disk.kind("/new".as_ref()).unwrap(), None, "sync {nth}");
+        }
     }
 }
