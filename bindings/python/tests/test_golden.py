@@ -32,7 +32,7 @@ def write(name: str) -> None:
         shutil.make_archive(str(GOLDEN / name), "gztar", folder)
 
 
-@pytest.mark.parametrize("release", ["cfeec004", "e80ee0e2"])
+@pytest.mark.parametrize("release", ["cfeec004", "e80ee0e2", "58d8e488"])
 def test_a_released_cache_opens_whole(release: str, tmp_path: Path) -> None:
     subprocess.run(["tar", "--no-same-owner", "-xzf", GOLDEN / f"{release}.tar.gz"], cwd=tmp_path, check=True)
     with pentad.Cache(tmp_path) as cache:
