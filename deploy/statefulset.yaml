@@ -36,6 +36,8 @@ spec:
     metadata:
       labels: {app: pentad}
     spec:
+      # A leader transfers leadership, and requests in flight finish.
+      terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:

@@ -401,3 +401,25 @@ fn security(global: &Global, arguments: &ServeArgs) -> Result<Security> {
     }
     Ok(security)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The StatefulSet named no time, so Kubernetes killed a node after 30 seconds, possibly amid its stop.
+    #[test]
+    fn f45_each_shipped_supervisor_waits_longer_than_a_stop_may_take() {
+        for (file, key, unit) in [
+            ("statefulset.yaml", "terminationGracePeriodSeconds: ", "s"),
+            ("compose.yaml", "stop_grace_period: ", ""),
+            ("pentad.service", "TimeoutStopSec=", ""),
+        ] {
+            let path = format!("{}/../../deploy/{file}", env!("CARGO_MANIFEST_DIR"));
+            let text = std::fs::read_to_string(path).unwrap();
+            let value = text.lines().find_map(|line| line.trim().strip_prefix(key));
+            let value = value.unwrap_or_else(|| panic!("{file} lacks {key}"));
+            let granted = humantime::parse_duration(&format!("{value}{unit}")).unwrap();
+            assert!(granted > SHUTDOWN_MAX, "{file} grants only {granted:?}");
+        }
+    }
+}
