@@ -8,12 +8,11 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use hyper::body::Incoming;
-use hyper::server::conn::http2;
 use hyper::service::{Service as _, service_fn};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use pentad_protocol::MESSAGE_BYTES_MAX;
-use pentad_server::accounts::CONNECTION_WINDOW_BYTES;
+use pentad_server::grpc::Http2Limits;
 use pentad_server::{Connection, Gateway, Protocol};
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding::Gzip;
@@ -25,9 +24,6 @@ use crate::membership::Membership;
 use crate::service::{Service, token};
 use crate::wire::cluster_management_service_server::ClusterManagementServiceServer;
 use crate::wire::raft_client_service_server::RaftClientServiceServer;
-
-/// The most concurrent calls on one connection.
-const STREAMS_MAX: u32 = 1_024;
 
 /// The client protocol of d-engine, for [`Server::serve_protocol`](pentad_server::Server::serve_protocol).
 #[derive(Debug, Default)]
@@ -50,6 +46,7 @@ impl Protocol for DEngine {
         b"\0\0\0\x04\0\0\0\0\0\0\0\x32\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis node takes encrypted connections only";
 
     async fn serve(&self, connection: Connection, gateway: Gateway) {
+        let builder = Http2Limits::new(gateway.streams_max()).hyper_builder().http2_only();
         let service = Service { gateway: gateway.clone(), membership: Arc::clone(&self.membership) };
         let cluster_service = ClusterManagementServiceServer::new(service.clone()).accept_compressed(Gzip);
         let client_service = RaftClientServiceServer::new(service)
@@ -78,12 +75,7 @@ impl Protocol for DEngine {
             }
         });
 
-        let served = http2::Builder::new(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .max_concurrent_streams(STREAMS_MAX)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .serve_connection(TokioIo::new(connection), handle_request)
-            .await;
+        let served = builder.serve_connection(TokioIo::new(connection), handle_request).await;
         if let Err(error) = served {
             tracing::debug!(%error, "a connection of a d-engine client ended");
         }

@@ -113,4 +113,4 @@ pub use long_work::off_workers;
 pub use registry::Accounts;
 pub(crate) use registry::Registration;
 pub(crate) use replies::Extension;
-pub use requests::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+pub(crate) use requests::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};

@@ -2,7 +2,8 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `serve` | starts the server with its services and limits |
+//! | `serve` | starts the server with its services |
+//! | `http2_limits` | the limits of HTTP/2, also for the ports of etcd and d-engine |
 //! | `authentication` | checks the token of a request |
 //! | `certificates` | reloads certificates, and warns before they expire |
 //! | `keys` | the service `Keys` |
@@ -16,6 +17,7 @@ mod backup;
 mod certificates;
 mod cluster;
 mod exchange;
+mod http2_limits;
 mod keys;
 mod long_changes;
 mod maintenance;
@@ -24,4 +26,5 @@ mod serve;
 mod tests;
 
 pub use cluster::{answer_cluster, unary};
+pub use http2_limits::Http2Limits;
 pub(crate) use serve::serve;

@@ -3,6 +3,7 @@
 #[path = "../support/replica.rs"]
 mod replica;
 
+mod cancelled_calls;
 mod clock_offset;
 mod forwarded;
 mod maintenance;

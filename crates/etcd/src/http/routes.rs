@@ -18,10 +18,10 @@ use std::time::Duration;
 
 use http::{Request, Response, StatusCode, header::CONTENT_TYPE};
 use hyper::{body::Incoming, service::service_fn};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto::Builder;
+use hyper_util::rt::TokioIo;
 use pentad_keyspace::{At, Consistency};
 use pentad_server::Connection;
+use pentad_server::grpc::Http2Limits;
 use serde_json::json;
 use tonic::body::Body;
 
@@ -34,11 +34,6 @@ use crate::session::Session;
 /// end, and a client waits in silence at HTTP/2's limit on open requests. So that limit must be higher than
 /// theirs.
 const CALLS_MAX: u32 = 1_024;
-/// The flow-control windows. `h2` counts each unread frame as 256 bytes, and closes a connection if that sum
-/// exceeds half of the connection's window. The tiny frames of lease renewals must stay below that, even if
-/// they fill the whole window of their stream.
-const STREAM_WINDOW_BYTES: u32 = 256 << 10;
-const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 /// An idle connection keeps this buffer.
 const HTTP1_BUFFER_BYTES: usize = 64 << 10;
 /// A health check fails if its read takes longer.
@@ -51,18 +46,13 @@ pub(crate) async fn serve(connection: Connection, session: Session) {
         // The account counts the body of the response towards the memory budget.
         async move { Ok::<_, Infallible>(account.send(answering.await)) }
     });
-    let mut builder = Builder::new(TokioExecutor::new());
+    let mut builder = Http2Limits::new(session.streams_max + CALLS_MAX).for_tiny_messages().hyper_builder();
     if connection.is_http2() {
         // The client has chosen HTTP/2 in its TLS handshake, and may wait for the server to speak first. So
         // the server must not wait for the client's first bytes to detect the version.
         builder = builder.http2_only();
     }
     builder.http1().max_buf_size(HTTP1_BUFFER_BYTES);
-    builder
-        .http2()
-        .max_concurrent_streams(session.streams_max + CALLS_MAX)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     // `AnyAuthority` removes the malformed `:authority` header that older Go clients send.
     let io = TokioIo::new(AnyAuthority::new(connection));
     if let Err(error) = builder.serve_connection(io, service).await {

@@ -33,9 +33,9 @@ use super::{Account, Reservation, off_workers};
 use crate::error::Failure;
 
 /// The largest HTTP/2 window that a port may give a stream.
-pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// The smallest HTTP/2 window that a port may give a connection.
-pub const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// The part of a connection's window that messages may fill while they wait for memory.
 pub(super) const WAITING_BYTES_MAX: u32 = CONNECTION_WINDOW_BYTES / 4 * 3;
 /// A message above this length is *long*. While a thread works on a long message, `off_workers` hands the

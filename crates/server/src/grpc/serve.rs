@@ -1,4 +1,4 @@
-//! The gRPC port of a server: its limits, and the route of each request.
+//! The gRPC port of a server: its start, and the route of each request.
 //!
 //! The builder of a server calls [`serve`] once. The `Router` then treats each request by its service:
 //!
@@ -33,18 +33,15 @@ use tower_service::Service as _;
 use super::authentication::{admit, check_client, check_node};
 use super::certificates;
 use super::cluster::{ADMIN_BYTES_MAX, answer_cluster};
+use super::http2_limits::Http2Limits;
 use super::keys::KeysService;
 use super::maintenance::MaintenanceService;
 use crate::access::Service;
-use crate::accounts::{Arrivals, CONNECTION_WINDOW_BYTES, Extension, STREAM_WINDOW_BYTES};
+use crate::accounts::{Arrivals, Extension};
 use crate::error::{Failure, FailureKind, Result, io_failure};
 use crate::host::spawn;
 use crate::transport::{ConnectionInfo, incoming, warn_of_few_descriptors};
 
-/// Maximum bytes of the headers of a request.
-const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// The most streams of a connection that the client has reset before the server has accepted them.
-const PENDING_RESETS_MAX: usize = 64;
 /// The pause between two pings on a connection, and the time in which the client must answer a ping.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,13 +60,9 @@ pub(crate) fn serve(service: &Arc<Service>, listener: TcpListener) -> Result<()>
         certificates::monitor(Arc::clone(&host), credentials);
     }
     let router = Router { service: Arc::clone(service), routes: generated_routes(service)? };
-    let server = tonic::transport::Server::builder()
-        .max_concurrent_streams(limits.streams)
+    let server = Http2Limits::new(limits.streams)
+        .tonic_builder()
         .concurrency_limit_per_connection(usize::try_from(limits.streams).unwrap_or(usize::MAX))
-        .http2_max_header_list_size(HEADER_BYTES_MAX)
-        .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT));
     spawn(async move {
