@@ -10,6 +10,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use pentad_engine::{Batch, ErrorKind, Options, Store, verify};
+use pentad_turns::{Claim, Queue};
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 
 /// Runs `work` in a child process, which ends with 0 if `work` returns true.
@@ -79,4 +80,22 @@ fn f27_a_forked_child_neither_keeps_nor_releases_the_lock_of_its_parent() {
 
     let reader = Store::open_read_only(&path).unwrap();
     assert_eq!(exit_code(fork(|| reader.get("first").is_ok())), Some(0), "a child reads an unchanged store");
+
+    assert_forked_workers_draw_different_ids_of_turns();
+}
+
+/// Forked workers drew the same ids. So the next leader of a shared store gave new turns the ids of running ones.
+fn assert_forked_workers_draw_different_ids_of_turns() {
+    let (mut ids, mut sender) = pipe().unwrap();
+    let [first, second] = [(); 2].map(|()| {
+        let child = fork(|| {
+            let turn = Queue::default().turn(&Claim::exclusive([""])).unwrap();
+            sender.write_all(&turn.id().to_le_bytes()).is_ok()
+        });
+        assert_eq!(exit_code(child), Some(0));
+        let mut id = [0; 8];
+        ids.read_exact(&mut id).unwrap();
+        id
+    });
+    assert_ne!(first, second);
 }

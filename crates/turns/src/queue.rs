@@ -199,6 +199,12 @@ impl Timer {
     }
 }
 
+/// A seed for the ids of turns. `fork` copies the keys of `RandomState`, so the id of the process tells forked
+/// workers apart, and the time those that get the same id one after the other.
+fn random_seed() -> u64 {
+    RandomState::new().hash_one((std::process::id(), Instant::now()))
+}
+
 impl Default for Queue {
     fn default() -> Self {
         Self::with_clock(Instant::now, Timer::start_thread, None)
@@ -221,7 +227,7 @@ impl Queue {
             state: Mutex::new(state),
             is_active: AtomicBool::new(false),
             unlisted: AtomicUsize::new(0),
-            id_source: AtomicU64::new(seed.unwrap_or_else(|| RandomState::new().hash_one(0))),
+            id_source: AtomicU64::new(seed.unwrap_or_else(random_seed)),
             start_timer,
         }))
     }
