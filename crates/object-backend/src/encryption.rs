@@ -17,7 +17,7 @@ mod objects;
 mod tests;
 mod upload;
 
-pub(crate) use cipher::stored_length;
+pub(crate) use cipher::{fill_random, stored_length};
 pub use key::EncryptionKey;
 pub(crate) use key_folder::{refuse_ciphertext, refuse_encrypted, refuse_key_object};
 pub(crate) use objects::{EncryptedObjects, Salvage, UNAUTHENTIC};

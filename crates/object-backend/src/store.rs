@@ -13,7 +13,7 @@
 //! | `open.rs`, `handle.rs`, `snapshot.rs` | opening, and the public interface |
 //! | `block_cache.rs`, `compression.rs` | the cache of blocks, and the limit on their compression |
 //! | `refresher.rs`, `replica.rs`, `probe.rs` | the states of a reader |
-//! | `marker.rs`, `wal.rs`, `boundary.rs`, `table_clock.rs`, `watchdog.rs` | the checks for faults that SlateDB does not handle |
+//! | `marker.rs`, `wal.rs`, `boundary.rs`, `builders.rs`, `table_clock.rs`, `watchdog.rs` | the checks for faults that SlateDB does not handle |
 //! | `maintenance.rs`, `scheduler.rs`, `merge_progress.rs` | flushes, compaction and garbage collection |
 //! | `verify.rs`, `backups.rs` | the check and the copies of a whole store |
 
@@ -21,6 +21,7 @@ mod backups;
 mod batch;
 mod block_cache;
 mod boundary;
+mod builders;
 mod committer;
 mod compression;
 mod deadlines;

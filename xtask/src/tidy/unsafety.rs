@@ -34,6 +34,7 @@ pub(crate) const ALLOWED: &[&str] = &[
     "bindings/python/src/process/interrupt.rs",
     "crates/engine/tests/fork.rs",
     "crates/engine/tests/integration/page_cache/eviction.rs",
+    "crates/object-backend/tests/fork.rs",
 ];
 
 /// `roots` has the root file of every library and program.

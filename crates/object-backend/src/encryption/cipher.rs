@@ -220,7 +220,7 @@ impl Sealer {
 }
 
 /// Fills `bytes` from the random source of the operating system.
-pub(super) fn fill_random(bytes: &mut [u8]) -> Result<()> {
+pub(crate) fn fill_random(bytes: &mut [u8]) -> Result<()> {
     ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), bytes)
         .map_err(|_| Error::new(ErrorKind::Internal, "the operating system gives no random bytes"))
 }

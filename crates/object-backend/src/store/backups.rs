@@ -492,7 +492,7 @@ fn is_manifest(object_name: &str) -> bool {
 /// Deletes SlateDB's checkpoints from a restored store. They refer to manifests that the backup does not
 /// have.
 async fn delete_checkpoints(maintenance: &Maintenance, context: &str) -> Result<()> {
-    let admin = maintenance.admin();
+    let admin = maintenance.admin()?;
     let watchdog = &maintenance.watchdog;
     for checkpoint in watchdog.call(context, admin.list_checkpoints(None)).await? {
         watchdog.call(context, admin.delete_checkpoint(checkpoint.id)).await?;

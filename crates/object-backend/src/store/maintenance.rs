@@ -38,12 +38,13 @@ use slatedb::config::{
     CompactionWorkerOptions, CompactorOptions, CompressionCodec, FlushOptions, FlushType,
     GarbageCollectorDirectoryOptions, GarbageCollectorOptions, SizeTieredCompactionSchedulerOptions,
 };
-use slatedb::{CompactorBuilder, Db, DbStatus, GarbageCollectorBuilder, VersionedManifest};
+use slatedb::{Db, DbStatus, VersionedManifest};
 use slatedb_common::clock::SystemClock as _;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
 use super::boundary::Boundary;
+use super::builders;
 use super::compression::BoundedRatio;
 use super::layout::FORMAT;
 use super::merge_progress::MergeProgress;
@@ -139,8 +140,8 @@ impl Maintenance {
     }
 
     /// SlateDB's interface for administration. It retries without end, so its calls need the watchdog.
-    pub(super) fn admin(&self) -> Admin {
-        Admin::builder(self.location.prefix.clone(), Arc::clone(&self.location.objects)).build()
+    pub(super) fn admin(&self) -> Result<Admin> {
+        builders::admin(&self.location.prefix, Arc::clone(&self.location.objects))
     }
 
     /// Waits for `opening`, and starts the work on its database.
@@ -226,7 +227,7 @@ impl Maintenance {
 
     /// Polls the compactor's records until an interruption would not waste the work of this writer's merges.
     async fn wait_for_progress(&self) -> Result<()> {
-        let admin = self.admin();
+        let admin = self.admin()?;
         let mut progress = MergeProgress::new(self.opened_ms.load(Ordering::Relaxed));
         loop {
             let jobs = self.watchdog.call(&self.error_context(), admin.read_compactions(None)).await?;
@@ -339,7 +340,7 @@ impl Maintenance {
         let codec = self.codec();
         let options = compactor_options(self.poll_interval, codec);
         let scheduler = Scheduler::new(merge, &options, Arc::clone(&self.clock));
-        let mut builder = CompactorBuilder::new(self.location.prefix.clone(), self.watchdog.for_new_task())
+        let mut builder = builders::compactor(&self.location.prefix, self.watchdog.for_new_task())?
             .with_options(options)
             .with_system_clock(self.clock.clone())
             .with_scheduler_supplier(Arc::new(scheduler.clone()));
@@ -384,9 +385,8 @@ impl Maintenance {
             ..GarbageCollectorOptions::default()
         };
         let Location { prefix, name, .. } = &self.location;
-        let collector = GarbageCollectorBuilder::new(prefix.clone(), self.watchdog.for_new_task())
-            .with_options(options)
-            .build();
+        let collector =
+            builders::collector(prefix, self.watchdog.for_new_task())?.with_options(options).build();
         let error_context = format!("cannot delete the unused objects of {name}");
         let collect = async {
             // The collector returns no errors, so `reveal` reports the requests that failed during its run.
@@ -424,7 +424,7 @@ impl Maintenance {
 
     /// Deletes the objects that neither the writer nor a following reader needs, whatever their age.
     pub(super) async fn reclaim(&self, db: &Db) -> Result<()> {
-        let admin = self.admin();
+        let admin = self.admin()?;
         let error_context = self.error_context();
         for checkpoint in db.manifest().checkpoints() {
             let lifetime =

@@ -42,7 +42,7 @@ use super::stream::{self, StreamContext};
 use super::wal::Wal;
 use super::watchdog::RETRIES;
 use super::writer::{KeyFilter, Purge};
-use super::{marker, reading};
+use super::{builders, marker, reading};
 use crate::background::{Background, Threads};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
@@ -199,7 +199,7 @@ async fn open_database(
     let now_ms = (options.clock)() / 1_000_000;
     clock.reach(now_ms.cast_signed());
 
-    let admin = maintenance.admin();
+    let admin = maintenance.admin()?;
     let read_newest_manifest = watchdog.call(error_context, admin.read_manifest(None));
     if let Some(manifest) = Boundary::MANIFESTS.explain(location, read_newest_manifest).await? {
         clock.reach_manifest(&manifest);
@@ -211,7 +211,7 @@ async fn open_database(
     }
 
     let settings = writer_settings(options, maintenance.codec());
-    let mut builder = Db::builder(location.prefix.clone(), Arc::clone(&location.objects))
+    let mut builder = builders::writer(&location.prefix, Arc::clone(&location.objects))?
         .with_settings(settings)
         .with_system_clock(clock.clone())
         .with_db_cache(Arc::new(BlockCache::new(options.cache_bytes)), CACHE_ID);

@@ -5,11 +5,10 @@
 //!
 //! Invariant: the log is probed before the manifests, so a collector between the two requests hides no commit.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use object_store::ObjectStoreExt as _;
 use object_store::path::Path;
-use tokio::time::Instant;
 
 use super::wal::Wal;
 use crate::location::Location;
@@ -20,7 +19,8 @@ const LIFETIME: Duration = Duration::from_secs(60);
 pub(super) struct Probe {
     next_in_log: Path,
     next_manifest: Path,
-    created: Instant,
+    /// By the wall clock, because manifests also age while this machine is suspended.
+    created: SystemTime,
 }
 
 impl Probe {
@@ -30,14 +30,14 @@ impl Probe {
         Self {
             next_in_log: wal.path(wal.end() + 1),
             next_manifest: manifests.join(format!("{:020}.manifest", manifest_id + 1)),
-            created: Instant::now(),
+            created: SystemTime::now(),
         }
     }
 
     /// Whether the store may have changed. A failed request also makes a refresh due, which retries and reports a
     /// lasting failure.
     pub(super) async fn is_refresh_due(&self, location: &Location) -> bool {
-        if self.created.elapsed() > LIFETIME {
+        if self.created.elapsed().unwrap_or(Duration::MAX) > LIFETIME {
             return true;
         }
         for path in [&self.next_in_log, &self.next_manifest] {

@@ -145,7 +145,7 @@ impl Refresher {
     /// Takes the spares that have long been unused. They must be closed before their checkpoints can expire.
     fn take_idle_spares(&mut self) -> Vec<Replica> {
         let idle_max = self.opener.options.checkpoint_lifetime / 3;
-        self.spares.extract_if(.., |spare| spare.is_free() && spare.refreshed.elapsed() > idle_max).collect()
+        self.spares.extract_if(.., |spare| spare.is_free() && spare.age() > idle_max).collect()
     }
 
     /// Takes the most recently refreshed spare that no view uses.
@@ -169,7 +169,7 @@ impl Refresher {
     fn should_become_visible(&self, fresh: &Replica) -> bool {
         let is_newer = fresh.state.writes > self.visible.state.writes;
         let is_equal = fresh.state.writes == self.visible.state.writes;
-        is_newer || (is_equal && self.visible.refreshed.elapsed() > VISIBLE_MAX)
+        is_newer || (is_equal && self.visible.age() > VISIBLE_MAX)
     }
 
     async fn close(self) -> Result<()> {

@@ -16,25 +16,25 @@
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use chrono::{DateTime, Utc};
 use futures_util::future::{BoxFuture, Either, select};
 use slatedb::config::DbReaderOptions;
 use slatedb::{DbReader, DbReaderMode};
-use slatedb_common::clock::{DefaultSystemClock, SystemClock, SystemClockTicker};
+use slatedb_common::clock::{SystemClock, SystemClockTicker};
 use tokio::sync::{Mutex, mpsc, oneshot};
-use tokio::time::Instant;
 
 use super::block_cache::BlockCache;
 use super::boundary::Boundary;
 use super::layout::State;
 use super::open::{CACHE_ID, disk_cache};
-use super::reading;
 use super::refresher::checkpoint_lifetime;
 use super::source::{Published, Source};
+use super::table_clock::TableClock;
 use super::wal::Wal;
 use super::watchdog::{RETRIES, Watchdog};
+use super::{builders, reading};
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
@@ -96,8 +96,8 @@ impl Opener {
         let watchdog = Watchdog::new(&self.location, Duration::ZERO);
         let (ticks, requests) = mpsc::unbounded_channel();
         let queue = TickQueue { requests, unanswered: None };
-        let clock = OnRequest { machine: DefaultSystemClock::new(), ticks: Ticks(Mutex::new(queue)) };
-        let rows = DbReader::builder(prefix.clone(), Arc::new(watchdog.clone()))
+        let clock = OnRequest { machine: TableClock::default(), ticks: Ticks(Mutex::new(queue)) };
+        let rows = builders::reader(prefix, Arc::new(watchdog.clone()))?
             .with_reader_mode(self.mode)
             .with_wal_reader(wal.clone())
             .with_system_clock(Arc::new(clock))
@@ -109,7 +109,7 @@ impl Opener {
         let rows = Arc::new(rows);
         let name = Arc::clone(name);
         let replica =
-            Replica { rows, wal, watchdog, name, ticks, state: State::empty(), refreshed: Instant::now() };
+            Replica { rows, wal, watchdog, name, ticks, state: State::empty(), refreshed: SystemTime::now() };
         replica.read_state().await
     }
 }
@@ -126,8 +126,9 @@ pub(super) struct Replica {
     ticks: mpsc::UnboundedSender<TickRequest>,
     /// The counters of the store in `rows`.
     pub(super) state: State,
-    /// When the replica was opened or last refreshed.
-    pub(super) refreshed: Instant,
+    /// When the replica was opened or last refreshed. Its checkpoint expires by the wall clock, also while the
+    /// machine is suspended.
+    pub(super) refreshed: SystemTime,
 }
 
 impl Replica {
@@ -139,6 +140,11 @@ impl Replica {
             failure: None,
             in_flight: None,
         }
+    }
+
+    /// The time since the open or the last refresh. If the clock was set back, the replica counts as old.
+    pub(super) fn age(&self) -> Duration {
+        self.refreshed.elapsed().unwrap_or(Duration::MAX)
     }
 
     /// Whether no view refers to its rows.
@@ -169,7 +175,7 @@ impl Replica {
     /// Reads the counters from the rows, and notes the time. An error closes the replica.
     async fn read_state(self) -> Result<Self> {
         match reading::state(&*self.rows).await {
-            Ok(state) => Ok(Self { state, refreshed: Instant::now(), ..self }),
+            Ok(state) => Ok(Self { state, refreshed: SystemTime::now(), ..self }),
             Err(error) => {
                 self.discard().await;
                 Err(error)
@@ -197,7 +203,7 @@ type TickRequest = oneshot::Sender<()>;
 /// are those of the machine.
 #[derive(Debug)]
 struct OnRequest {
-    machine: DefaultSystemClock,
+    machine: TableClock,
     ticks: Ticks,
 }
 

@@ -155,7 +155,7 @@ impl RowCounts {
 /// Reads the plan of the compactor. It holds no data, but no compaction runs while it is damaged.
 async fn check_compactions(maintenance: &Maintenance) -> Result<()> {
     Boundary::COMPACTIONS.check(&maintenance.location, None).await?;
-    let admin = maintenance.admin();
+    let admin = maintenance.admin()?;
     let error_context = "cannot read the plan of the compactor";
     match maintenance.watchdog.call(error_context, admin.read_compactions(None)).await {
         Err(error) if matches!(error.kind(), ErrorKind::Damaged | ErrorKind::InvalidInput) => {

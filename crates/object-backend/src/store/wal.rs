@@ -41,10 +41,10 @@ use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 use object_store::path::Path;
 use object_store::{ObjectStoreExt as _, PutMode, PutPayload};
-use slatedb::admin::Admin;
 use slatedb::wal::{SlateDbWalReaderBuilder, WalError, WalFileRange, WalIterator, WalReader, WalRows};
 use slatedb::{RowEntry, VersionedManifest};
 
+use super::builders;
 use super::layout::damaged;
 use super::watchdog::Watchdog;
 use crate::error::{Error, ErrorKind, Result};
@@ -122,7 +122,7 @@ impl Wal {
     async fn manifest(&self) -> Result<Option<VersionedManifest>> {
         let Location { prefix, name, .. } = &self.location;
         let watchdog = Watchdog::new(&self.location, Duration::ZERO);
-        let admin = Admin::builder(prefix.clone(), Arc::new(watchdog.clone())).build();
+        let admin = builders::admin(prefix, Arc::new(watchdog.clone()))?;
         watchdog.call(&format!("cannot read the manifest of {name}"), admin.read_manifest(None)).await
     }
 
