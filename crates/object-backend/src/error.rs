@@ -146,7 +146,7 @@ impl Error {
 }
 
 /// The message of an error, followed by those messages of its sources that add something.
-fn with_sources(error: &dyn std::error::Error) -> String {
+pub(crate) fn with_sources(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(source) = next {

@@ -20,6 +20,7 @@ mod directory;
 mod gcs;
 #[cfg(feature = "cloud")]
 mod http;
+mod multipart;
 #[cfg(feature = "s3")]
 mod s3;
 

@@ -10,7 +10,8 @@
 //!
 //! The callers take `AlreadyExists` as proof that another writer was first. So after a 409 for a conditional
 //! create, this layer looks the object up. If the object does not exist, or the put was of another kind, the
-//! layer repeats the put with a growing delay. All other requests pass through unchanged.
+//! layer repeats the put with a growing delay. An upload in parts becomes a [`VerifiedUpload`]. All other
+//! requests pass through unchanged.
 //!
 //! Invariant: a put fails with `AlreadyExists` only if the object has existed during the call.
 
@@ -25,6 +26,8 @@ use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
     ObjectStoreExt as _, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
+
+use super::multipart::VerifiedUpload;
 
 /// The delay before the first retry. It doubles with each retry, up to `DELAY_MAX`.
 const DELAY_MIN: Duration = Duration::from_millis(10);
@@ -83,7 +86,7 @@ impl ObjectStore for RetryConflicts {
         path: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.objects.put_multipart_opts(path, options).await
+        Ok(Box::new(VerifiedUpload::begin(&self.objects, path, options).await?))
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {

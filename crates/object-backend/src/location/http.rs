@@ -3,34 +3,43 @@
 //!
 //! The *patience* is the option that says how long the service may be silent. A request passes three layers:
 //!
-//! 1. `call` repeats the request once if the service refuses it with 400, 401 or 403.
+//! 1. `call` reads the whole answer, and sees to it that no single fault fails a request. `object_store` repeats
+//!    a request until the patience is over, but of the lost ones only those that it knows to be idempotent. So
+//!    `call` reports each lost request as unsent. It repeats a request once itself where `object_store` would
+//!    not: after a refusal with 400, 401 or 403, and after an attempt that has used up the patience.
 //! 2. `send_hedged` sends a copy of a read or a create that has had no answer for about a second, and takes
-//!    the first answer. A *create* is a put that fails if the object exists. Its copy can be the winner, so
-//!    each caller of a create must recognize its own object.
+//!    the first answer. A *create* is a put that fails if the object exists.
 //! 3. `send` sets the time limit. A download fails when no byte has arrived for the patience. The client
 //!    cannot see the progress of an upload. So an upload gets the patience, plus the time that all running
 //!    uploads need on a very slow link.
+//!
+//! Invariant: any request can reach the service twice. So each caller of a create must recognize its own object,
+//! and each caller of a delete must accept a missing one.
 
+use std::error::Error as _;
 use std::io;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::TryFutureExt as _;
 use futures_util::future::select_ok;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
     ReqwestConnector,
 };
 use object_store::{Certificate, ClientOptions};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::with_sources;
 
 /// The speed of the slowest link that the client allows for, about 0.5 Mbit/s.
 const BYTES_PER_MS_MIN: u64 = 64;
 /// How long a request waits for its answer before the client sends a copy. The delay is short, because a
 /// hedged request must end within the lease of a server.
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
-/// The pause before the client repeats a refused request.
+/// The pause before the client repeats a request itself.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Builds the [`Client`] when `object_store` asks for an HTTP client.
@@ -83,13 +92,30 @@ impl Drop for RunningUpload<'_> {
 #[async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let answer = self.send_hedged(&request).await?;
-        // `object_store` itself repeats a request after the other transient errors.
-        if !matches!(answer.status().as_u16(), 400 | 401 | 403) {
-            return Ok(answer);
+        let started = Instant::now();
+        let outcome = match self.send_hedged(&request).await {
+            Ok(answer) => read_body(answer).await,
+            // The copy has failed too, so the request has had its second attempt.
+            Err(error) if hedge_delay(&request).is_some_and(|delay| started.elapsed() >= delay) => {
+                return Err(as_unsent(&error));
+            }
+            Err(error) => Err(error),
+        };
+        // The patience of `object_store` has begun earlier, so half of it leaves a margin.
+        let is_late = started.elapsed() >= self.patience / 2;
+        let repeats = match &outcome {
+            Ok(answer) => match answer.status().as_u16() {
+                400 | 401 | 403 => true,
+                408 | 429 | 500.. => is_late,
+                _ => false,
+            },
+            Err(_) => is_late,
+        };
+        if !repeats {
+            return outcome.map_err(|error| as_unsent(&error));
         }
         sleep(RETRY_DELAY).await;
-        self.send_hedged(&request).await
+        self.send_hedged(&request).and_then(read_body).await.map_err(|error| as_unsent(&error))
     }
 }
 
@@ -97,11 +123,7 @@ impl Client {
     /// Sends the request. If it is a read or a create, and its answer is late, a copy races against it.
     async fn send_hedged(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         let mut first = Box::pin(self.send(request.clone()));
-        let may_hedge = is_create(request) || request.method().is_safe();
-        if !may_hedge {
-            return first.await;
-        }
-        let delay = HEDGE_DELAY + slowest_upload_time(request.body().content_length() as u64);
+        let Some(delay) = hedge_delay(request) else { return first.await };
         if let Ok(answer) = timeout(delay, &mut first).await {
             return answer;
         }
@@ -119,10 +141,7 @@ impl Client {
         self.uploading_bytes.fetch_add(length, Ordering::Relaxed);
         let _running = RunningUpload { uploading_bytes: &self.uploading_bytes, length };
         // The upload includes the body of the answer, so that the time limit covers that body too.
-        let mut upload = pin!(async {
-            let (head, body) = self.uploads.execute(request).await?.into_parts();
-            Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))
-        });
+        let mut upload = pin!(self.uploads.execute(request).and_then(read_body));
         if let Ok(answer) = timeout(self.patience, &mut upload).await {
             return answer;
         }
@@ -133,6 +152,27 @@ impl Client {
         let text = format!("no answer to an upload of {length} bytes within {:?}", self.patience + allowance);
         Err(HttpError::new(HttpErrorKind::Timeout, io::Error::other(text)))
     }
+}
+
+/// Reads the body of `answer` into memory, so that a cut body fails the request. `object_store` would not repeat a
+/// cut listing, and resumes a cut download only within the patience.
+async fn read_body(answer: HttpResponse) -> Result<HttpResponse, HttpError> {
+    let (head, body) = answer.into_parts();
+    Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))
+}
+
+/// Gives `error` the kind of a request that was never sent, which `object_store` repeats whatever its method.
+fn as_unsent(error: &HttpError) -> HttpError {
+    // The error itself adds only the words "HTTP error", which the new one has too.
+    let cause = error.source().unwrap_or(error);
+    HttpError::new_boxed(HttpErrorKind::Request, with_sources(cause).into())
+}
+
+/// The time after which `request` gets a copy. Other writes than creates get none, because the slower of the two
+/// could undo a later write.
+fn hedge_delay(request: &HttpRequest) -> Option<Duration> {
+    let may_hedge = is_create(request) || request.method().is_safe();
+    may_hedge.then(|| HEDGE_DELAY + slowest_upload_time(request.body().content_length() as u64))
 }
 
 /// Whether the request is a put that fails if the object exists. Google Cloud has its own header for this.
@@ -151,6 +191,7 @@ fn slowest_upload_time(bytes: u64) -> Duration {
 mod tests {
     use std::io::{BufRead as _, BufReader, Read as _, Write as _};
     use std::net::TcpListener;
+    use std::sync::mpsc;
     use std::thread;
 
     use object_store::ObjectStoreExt as _;
@@ -194,8 +235,31 @@ mod tests {
         let (_listener, location, threads) = service();
         let put = threads.background.wait(location.objects.put(&"k".into(), "v".into())).unwrap_err();
         let get = threads.background.wait(location.objects.get(&"k".into())).unwrap_err();
-        for error in [put, get] {
-            assert!(format!("{error:?}").contains("kind: Timeout"), "{error:?}");
+        assert!(put.to_string().contains("no answer to an upload"), "{put}");
+        assert!(get.to_string().contains("timed out"), "{get}");
+    }
+
+    /// One upload without an answer, or one download that stalled, used up the patience and failed its backup.
+    #[test]
+    fn f30_a_request_that_has_used_up_the_patience_gets_a_second_attempt() {
+        let (listener, location, threads) = service();
+        let (arrived, arrivals) = mpsc::channel();
+        thread::spawn(move || {
+            let mut connections = Vec::new();
+            for mut connection in listener.incoming().flatten() {
+                let mut method = [0; 3];
+                connection.read_exact(&mut method).unwrap();
+                // The body of this answer never comes. The client may have given up already.
+                _ = connection.write_all(b"HTTP/1.1 200 OK\r\netag: 1\r\ncontent-length: 9\r\n\r\n");
+                connections.push(connection);
+                arrived.send(method).unwrap();
+            }
+        });
+        let path = "k".into();
+        threads.background.wait(location.objects.put(&path, "v".into())).unwrap_err();
+        threads.background.wait(async { location.objects.get(&path).await?.bytes().await }).unwrap_err();
+        for method in [b"PUT", b"PUT", b"GET", b"GET"] {
+            assert_eq!(arrivals.recv_timeout(pentad_testkit::PATIENCE), Ok(*method));
         }
     }
 }

@@ -21,7 +21,11 @@ mod keyspace;
 mod late_answers;
 mod namespaces;
 mod readers;
+#[cfg(feature = "s3")]
+mod retries;
 mod runtimes;
+#[cfg(feature = "s3")]
+mod s3_mock;
 #[cfg(feature = "s3")]
 mod server;
 mod service;
