@@ -271,6 +271,11 @@ impl Handle {
         }
     }
 
+    /// A number that the handles of one open store share, and the name of this namespace.
+    pub(crate) fn lock_scope(&self) -> (usize, &str) {
+        (Arc::as_ptr(&self.root).addr(), &self.name)
+    }
+
     /// Whether this is the main keyspace.
     pub(crate) fn is_main(&self) -> bool {
         self.name.is_empty()

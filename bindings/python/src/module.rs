@@ -21,7 +21,7 @@ mod _pentad {
     #[pymodule_export]
     use crate::info::{BackupInfo, EntryInfo};
     #[pymodule_export]
-    use crate::open::{_unpickle, connect, in_memory, open};
+    use crate::open::{_before_open, _unpickle, connect, in_memory, open};
     #[pymodule_export]
     use crate::process::exit::_close_all;
     #[pymodule_export]

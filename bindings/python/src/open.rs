@@ -12,6 +12,7 @@ use pentad_engine::{Alignment, Durability, Retention, SizeBound};
 use pentad_keyspace::{Address, ErrorKind};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyString, PyTuple};
 
 use crate::arguments::{durability_of, seconds_of};
@@ -25,6 +26,15 @@ use crate::store::Store;
 
 /// The time between two attempts to open a store that another process has open.
 const LOCK_PAUSE: Duration = Duration::from_millis(16);
+
+/// A function that blocks until the cancelled opens of an address have closed their stores.
+static BEFORE_OPEN: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+
+/// For `pentad.aio`: makes each `open` first call `function` with its address. Only the first call has an effect.
+#[pyfunction]
+pub(crate) fn _before_open(py: Python<'_>, function: Py<PyAny>) {
+    BEFORE_OPEN.get_or_init(py, || function);
+}
 
 /// The keywords of `open`. Pickles contain the names of the fields.
 #[derive(Clone, Default, PartialEq, FromPyObject, IntoPyObject)]
@@ -210,6 +220,9 @@ pub(crate) fn open(
         token_file,
         deadline,
     };
+    if let Some(before_open) = BEFORE_OPEN.get(py) {
+        before_open.call1(py, (path,))?;
+    }
     open_address(py, address, settings)
 }
 

@@ -444,6 +444,12 @@ impl Store {
         }))
     }
 
+    /// For `pentad.aio`: a number that the handles of one open store share, and the name of this namespace.
+    #[getter(_lock_scope)]
+    fn lock_scope(&self) -> (usize, &str) {
+        self.handle.lock_scope()
+    }
+
     /// For tests: a write that waits for its own `begin_write` fails at once.
     fn _skip_own_lock_wait(&self) {
         self.handle.holders().set_idle_time_max(Duration::ZERO);

@@ -232,6 +232,12 @@ impl Transaction {
         self.running.is_some()
     }
 
+    /// For `pentad.aio`: the namespaces that the commit would change.
+    fn _written_namespaces(&mut self) -> PyResult<Vec<String>> {
+        let Some(running) = &mut self.running else { return Ok(Vec::new()) };
+        Ok(running.get_mut()?.written_namespaces().map(str::to_owned).collect())
+    }
+
     /// The number of the last commit that the transaction sees.
     #[getter]
     fn sequence(&mut self) -> PyResult<u64> {

@@ -14,6 +14,7 @@ from unittest import mock
 import pytest
 
 import pentad
+from conftest import until
 from pentad import aio
 
 P = ParamSpec("P")
@@ -176,3 +177,36 @@ async def test_a_reader_follows_a_future_writer(tmp_path: Path) -> None:
         with pentad.open(tmp_path / "store") as writer:
             writer["a"] = b"1"
             assert (await task).changes[0].key == b"a"
+
+
+class _SlowPath:
+    """A path that holds up the open which reads it on a thread."""
+
+    def __init__(self, path: Path) -> None:
+        self.path, self.is_read, self.may_go_on = path, threading.Event(), threading.Event()
+
+    def __fspath__(self) -> str:
+        if not self.is_read.is_set() and threading.current_thread() is not threading.main_thread():
+            self.is_read.set()
+            self.may_go_on.wait(60)
+        return str(self.path)
+
+
+@pytest.mark.parametrize("is_blocking", [False, True])
+@in_loop
+async def test_the_open_after_a_cancelled_open_finds_the_store_free(tmp_path: Path, is_blocking: bool) -> None:
+    """The thread of the cancelled open still took the lock of the store, and the next open raised LockedError."""
+    path = _SlowPath(tmp_path / "store")
+    cancelled = asyncio.create_task(aio.open(path))
+    while not path.is_read.is_set():  # The only thread of the executor is busy.
+        await asyncio.sleep(0.01)
+    cancelled.cancel()
+    await asyncio.sleep(0)
+    path.may_go_on.set()
+    until("the cancelled open has begun to create the store", path.path.exists)
+    if is_blocking:
+        pentad.open(path.path).close()
+    else:
+        # With the same thread, this open would have to wait for the cancelled one anyway.
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        await (await aio.open(path.path)).close()

@@ -116,3 +116,51 @@ def test_waiting_tasks_do_not_starve_the_holder(db: pentad.Store) -> None:
 
     asyncio.run(asyncio.wait_for(main(), 120))
     assert db["n"] == b"15"
+
+
+def test_thousands_of_waiting_tasks_take_few_threads_and_leave_the_holder_its_executor(local: pentad.Store) -> None:
+    """Waiting writes filled the default executor, so a holder that looked up a host never finished.
+
+    Each task that waited in `begin_write` also took a thread.
+    """
+    store = aio.Store(local)
+
+    async def exclusive() -> None:
+        async with store.begin_write() as transaction:
+            await transaction.increment("n")
+
+    async def optimistic(number: int) -> None:
+        async with store.transaction() as transaction:
+            await transaction.put(f"optimistic:{number}", b"")
+
+    async def batch(number: int) -> None:
+        async with store.batch() as writes:
+            writes[f"batch:{number}"] = b""
+
+    async def read() -> bytes | None:
+        async with store.transaction() as transaction:
+            return await transaction.get("n")
+
+    async def main() -> None:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        threads = threading.active_count()
+        async with store.begin_write():
+            waiting = asyncio.gather(
+                *(store.increment("n") for _ in range(4_600)),
+                *(exclusive() for _ in range(200)),
+                *(optimistic(number) for number in range(50)),
+                *(batch(number) for number in range(50)),
+                *(store.transact(lambda transaction: transaction.increment("transacted")) for _ in range(50)),
+                *(store.update(updated=b"") for _ in range(50)),
+            )
+            await asyncio.sleep(0)
+            await asyncio.wait_for(asyncio.to_thread(int), 120)
+            # Other tasks, which the holder may await, still read, and write to another namespace.
+            assert await asyncio.create_task(read()) is None
+            other = await asyncio.create_task(store.namespace("other"))
+            await asyncio.create_task(other.put("k", b""))
+            assert threading.active_count() < threads + 100
+        await waiting
+
+    asyncio.run(asyncio.wait_for(main(), 240))
+    assert (local["n"], local["transacted"]) == (b"4800", b"50")

@@ -1,7 +1,7 @@
 """Stores for asyncio: ``db = await pentad.aio.open("data")``.
 
-Short point reads of a directory run on the thread of the loop. Every other call runs in its default executor.
-A cancelled call may still take effect.
+Short point reads of a directory run on the thread of the loop. Writes, which may wait for a lock, run on threads
+of their own. Every other call runs in the default executor of the loop. A cancelled call may still take effect.
 """
 
 from __future__ import annotations
@@ -11,14 +11,26 @@ import inspect
 import itertools
 import threading
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Callable,
+    Coroutine,
+    Hashable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager
 from contextvars import copy_context
 from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, overload
 
 import pentad
+from pentad._async_lanes import lanes
+from pentad._async_open import open_on_thread
 from pentad._async_watch import Watch
 
 if TYPE_CHECKING:
@@ -61,16 +73,25 @@ _QUICK_KEYS_MAX = 128
 # Reads on the thread of the loop never suspend, so every 64th lets the other tasks run.
 _must_yield = itertools.cycle([False] * 63 + [True]).__next__
 
-# A task in `begin_write` makes all its calls on a thread of its own. The writes that wait for its lock may fill the
-# default executor. The store also recognises the holder of a lock by its thread.
+# A task in `begin_write` makes all its calls on a thread of its own. The writes that wait for its lock may fill their
+# lane. The store also recognises the holder of a lock by its thread.
 _OWN_THREADS: dict[object, ThreadPoolExecutor] = {}
 
 
-async def _on_thread(call: Callable[[], _T], task: object) -> _T:
-    if task not in _OWN_THREADS:
-        return await asyncio.to_thread(call)
-    context = copy_context()
-    return await asyncio.get_running_loop().run_in_executor(_OWN_THREADS[task], lambda: context.run(call))
+async def _on_thread(call: Callable[[], _T], task: object, lane: Hashable | None) -> _T:
+    """Runs a call of ``task``. A call that may wait for a lock names its ``lane``."""
+    if task in _OWN_THREADS:
+        context = copy_context()
+        return await asyncio.get_running_loop().run_in_executor(_OWN_THREADS[task], lambda: context.run(call))
+    if lane is not None:
+        return await lanes().write(lane, call)
+    return await asyncio.to_thread(call)
+
+
+def _lane(store: pentad.Store, namespaces: Iterable[str] | None = None) -> Hashable:
+    """The lane of the calls that wait for the locks on ``namespaces``; by default, on the namespace of ``store``."""
+    root, name = store._lock_scope
+    return root, frozenset([name] if namespaces is None else namespaces)
 
 
 @contextmanager
@@ -93,14 +114,24 @@ class _Wrapper(Generic[_T]):
     def __repr__(self) -> str:
         return f"pentad.aio.{type(self).__name__}({self.blocking!r})"
 
-    async def _run(self, call: Callable[[], _U]) -> _U:
-        return await _on_thread(call, asyncio.current_task())
+    async def _run(self, call: Callable[[], _U], lane: Hashable | None = None) -> _U:
+        return await _on_thread(call, asyncio.current_task(), lane)
 
 
 def _awaitable(method: Callable[Concatenate[Any, _P], _T]) -> Callable[Concatenate[Any, _P], Coroutine[Any, Any, _T]]:
     @wraps(method)
     async def call(self: _Wrapper[Any], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
         return await self._run(lambda: method(self.blocking, *args, **kwargs))
+
+    return call
+
+
+def _write(method: Callable[Concatenate[Any, _P], _T]) -> Callable[Concatenate[Any, _P], Coroutine[Any, Any, _T]]:
+    """Like ``_awaitable``, for a method of a store that may wait for the lock on its namespace."""
+
+    @wraps(method)
+    async def call(self: Store, /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        return await self._run(lambda: method(self.blocking, *args, **kwargs), _lane(self.blocking))
 
     return call
 
@@ -277,7 +308,6 @@ class Transaction(_Lookups[pentad.Transaction]):
     delete_range = _awaitable(pentad.Transaction.delete_range)
     delete_prefix = _awaitable(pentad.Transaction.delete_prefix)
     in_namespace = _awaitable(pentad.Transaction.in_namespace)
-    commit = _awaitable(pentad.Transaction.commit)
     discard = _awaitable(pentad.Transaction.discard)
 
     def __init__(self, blocking: pentad.Transaction) -> None:
@@ -287,12 +317,25 @@ class Transaction(_Lookups[pentad.Transaction]):
         self._calls = 0
         # The task that began the transaction. Its subtasks may use the transaction too.
         self._task: object = None
+        # The store that began the transaction, if the commit may wait for a lock there.
+        self._store: pentad.Store | None = None
+
+    async def commit(self, *, durability: Literal["disk", "os"] | None = None) -> int | None:
+        """Commits the transaction; see ``pentad.Transaction.commit``."""
+        return await self._run(lambda: self.blocking.commit(durability=durability), await self._commit_lane())
+
+    async def _commit_lane(self) -> Hashable | None:
+        """The lane of the commit; None if it waits for no lock."""
+        if self._store is None:
+            return None
+        namespaces = await self._run(self.blocking._written_namespaces)
+        return _lane(self._store, namespaces) if namespaces else None
 
     async def sequence(self) -> int:
         """The number of the last commit that the transaction sees."""
         return await self._run(lambda: self.blocking.sequence)
 
-    async def _run(self, call: Callable[[], _U]) -> _U:
+    async def _run(self, call: Callable[[], _U], lane: Hashable | None = None) -> _U:
         def locked() -> _U:
             # A transaction takes one call at a time, and a cancelled call keeps running.
             with self._lock:
@@ -300,7 +343,7 @@ class Transaction(_Lookups[pentad.Transaction]):
 
         self._calls += 1
         try:
-            return await _on_thread(locked, self._task)
+            return await _on_thread(locked, self._task, lane)
         finally:
             self._calls -= 1
 
@@ -323,6 +366,19 @@ class Transaction(_Lookups[pentad.Transaction]):
     def prefix(self, prefix: _Key, /, *, reverse: bool = False) -> AsyncIterator[tuple[bytes, bytes]]:
         """The rows whose keys begin with ``prefix``; see ``range``."""
         return _Rows(self, lambda: self.blocking.prefix(prefix, reverse=reverse))
+
+
+@asynccontextmanager
+async def _block_of(transaction: Transaction) -> AsyncIterator[None]:
+    """Commits ``transaction`` at the end of the block, or discards it after an exception."""
+    transaction._task = asyncio.current_task()
+    try:
+        yield
+        lane = await transaction._commit_lane()
+    except BaseException:
+        await transaction.discard()
+        raise
+    await transaction._run(lambda: transaction.blocking.__exit__(None, None, None), lane)
 
 
 class ContinuousBackup(_Wrapper[pentad.ContinuousBackup]):
@@ -371,22 +427,22 @@ class ContinuousBackup(_Wrapper[pentad.ContinuousBackup]):
 class Store(Reader[pentad.Store]):
     """A store whose calls are coroutines. ``Store(pentad.open(...))`` wraps an open store, and needs no loop."""
 
-    put = _awaitable(pentad.Store.put)
-    delete = _awaitable(pentad.Store.delete)
-    delete_prefix = _awaitable(pentad.Store.delete_prefix)
-    clear = _awaitable(pentad.Store.clear)
-    popitem = _awaitable(pentad.Store.popitem)
-    setdefault = _awaitable(pentad.Store.setdefault)
-    compare_and_set = _awaitable(pentad.Store.compare_and_set)
-    increment = _awaitable(pentad.Store.increment)
-    expire = _awaitable(pentad.Store.expire)
-    replace = _awaitable(pentad.Store.replace)
-    put_file = _awaitable(pentad.Store.put_file)
-    put_array = _awaitable(pentad.Store.put_array)
+    put = _write(pentad.Store.put)
+    delete = _write(pentad.Store.delete)
+    delete_prefix = _write(pentad.Store.delete_prefix)
+    clear = _write(pentad.Store.clear)
+    popitem = _write(pentad.Store.popitem)
+    setdefault = _write(pentad.Store.setdefault)
+    compare_and_set = _write(pentad.Store.compare_and_set)
+    increment = _write(pentad.Store.increment)
+    expire = _write(pentad.Store.expire)
+    replace = _write(pentad.Store.replace)
+    put_file = _write(pentad.Store.put_file)
+    put_array = _write(pentad.Store.put_array)
     namespaces = _awaitable(pentad.Store.namespaces)
-    drop_namespace = _awaitable(pentad.Store.drop_namespace)
+    drop_namespace = _write(pentad.Store.drop_namespace)
     tables = _awaitable(pentad.Store.tables)
-    drop_table = _awaitable(pentad.Store.drop_table)
+    drop_table = _write(pentad.Store.drop_table)
     restored_at = _awaitable(pentad.Store.restored_at)
     capabilities = _awaitable(pentad.Store.capabilities)
     oldest_batch = _awaitable(pentad.Store.oldest_batch)
@@ -399,30 +455,34 @@ class Store(Reader[pentad.Store]):
 
     async def pop(self, key: _Key, /, *default: _T) -> bytes | _T:
         """Deletes a key and returns its value. An absent key gives ``default``, or raises KeyError without one."""
-        return await self._run(lambda: self.blocking.pop(key, *default))
+        return await self._run(lambda: self.blocking.pop(key, *default), _lane(self.blocking))
 
     async def update(
         self, entries: Mapping[Any, Buffer] | Iterable[tuple[_Key, Buffer]] = (), /, **more: Buffer
     ) -> None:
         """Stores all entries of a mapping, or of an iterable of (key, value), in one commit."""
-        await self._run(lambda: self.blocking.update(entries, **more))
+        await self._run(lambda: self.blocking.update(entries, **more), _lane(self.blocking))
 
     @asynccontextmanager
     async def batch(self) -> AsyncIterator[pentad.Batch]:
         """A batch that is committed at the end of an ``async with`` block. Its writes need no ``await``."""
         batch = self.blocking.batch()
         yield batch
-        await self._run(lambda: batch.__exit__(None, None, None))
+        await self._run(lambda: batch.__exit__(None, None, None), _lane(self.blocking))
 
     @asynccontextmanager
     async def transaction(self) -> AsyncIterator[Transaction]:
         """A transaction that is committed at the end of an ``async with`` block, or raises ConflictError there."""
-        async with self._transaction(self.blocking.transaction) as transaction:
+        transaction = Transaction(await self._run(self.blocking.transaction))
+        transaction._store = self.blocking
+        async with _block_of(transaction):
             yield transaction
 
     @asynccontextmanager
     async def begin_write(self, *others: str) -> AsyncIterator[Transaction]:
         """Like ``transaction``, but other writes wait for it; see ``pentad.Store.begin_write``."""
+        task = asyncio.current_task()
+        has_lock = task in _OWN_THREADS
         with _own_thread():
             begun: list[pentad.Transaction] = []
 
@@ -434,24 +494,20 @@ class Store(Reader[pentad.Store]):
                 if begun:
                     begun[0].discard()
 
-            thread = _OWN_THREADS[asyncio.current_task()]
+            thread = _OWN_THREADS[task]
             try:
-                async with self._transaction(begin) as transaction:
+                if has_lock:
+                    # In a lane, the store could not notice that the task waits for its own lock.
+                    transaction = Transaction(await self._run(begin))
+                else:
+                    # The thread starts only when the request is the first of its lane.
+                    lane = _lane(self.blocking), frozenset(others)
+                    transaction = Transaction(await lanes().lock(lane, thread, begin))
+                async with _block_of(transaction):
                     yield transaction
             finally:
                 # A cancellation can skip the end of the transaction, or come before it has its lock.
                 thread.submit(release)
-
-    @asynccontextmanager
-    async def _transaction(self, begin: Callable[[], pentad.Transaction]) -> AsyncIterator[Transaction]:
-        transaction = Transaction(await self._run(begin))
-        transaction._task = asyncio.current_task()
-        try:
-            yield transaction
-        except BaseException:
-            await transaction.discard()
-            raise
-        await transaction._run(lambda: transaction.blocking.__exit__(None, None, None))
 
     async def transact(self, function: Callable[[pentad.Transaction], _T], /) -> _T:
         """Runs a plain function in a transaction, on a thread, and repeats it after a conflict."""
@@ -463,7 +519,8 @@ class Store(Reader[pentad.Store]):
                 raise TypeError("transact takes a plain function; a coroutine uses `async with db.transaction()`")
             return result
 
-        return await self._run(lambda: self.blocking.transact(attempt))
+        # The function may only read, so it does not queue behind the plain writes.
+        return await self._run(lambda: self.blocking.transact(attempt), ("transact", _lane(self.blocking)))
 
     async def snapshot(self) -> Snapshot:
         """A snapshot of the current state."""
@@ -491,11 +548,11 @@ class Store(Reader[pentad.Store]):
             interval=interval,
             encryption_key_file=encryption_key_file,
         )
-        return ContinuousBackup(await self._run(start))
+        return ContinuousBackup(await open_on_thread(to, start, pentad.ContinuousBackup.stop))
 
     async def namespace(self, name: str, /) -> Store:
         """A separate keyspace in the same store, created if it does not exist."""
-        return Store(await self._run(lambda: self.blocking.namespace(name)))
+        return Store(await self._run(lambda: self.blocking.namespace(name), ("create", _lane(self.blocking, [name]))))
 
     async def find_namespace(self, name: str, /) -> Store | None:
         """Like ``namespace``, but returns None if it does not exist."""
@@ -512,7 +569,9 @@ class Store(Reader[pentad.Store]):
 def _opener(function: Callable[_P, pentad.Store]) -> Callable[_P, Coroutine[Any, Any, Store]]:
     @wraps(function, assigned=("__name__", "__qualname__", "__doc__"))
     async def call(*args: _P.args, **kwargs: _P.kwargs) -> Store:
-        return Store(await asyncio.to_thread(function, *args, **kwargs))
+        # A store in memory has no address.
+        address: Any = args[0] if args else kwargs.get("path", "")
+        return Store(await open_on_thread(address, partial(function, *args, **kwargs), pentad.Store.close))
 
     return call
 
