@@ -11,6 +11,7 @@
 //! | `own_writes` | keeps an eventual get from missing a write of this client |
 //! | `address`, `link`, `call_stream` | the connection to one node, and the stream of calls on it |
 //! | `stream_pool` | further connections to one node, for watches and listings |
+//! | `home_runtime` | the runtime that runs the connections, and its end |
 //! | `background` | a private runtime, for callers that have none or that block |
 //! | `hold` | the nodes that hold a view, and its release |
 //! | `watch`, `newest_first` | streams of changes, and of entries by age |
@@ -30,6 +31,7 @@ mod discovery;
 mod failover;
 mod handle;
 mod hold;
+mod home_runtime;
 mod interfaces;
 mod known_nodes;
 mod link;

@@ -102,7 +102,7 @@ impl Attempts {
     /// Four kinds refuse the write itself, because of its contents or of the state that its log entry found.
     /// These hold for every attempt. The client numbers its writes, and a repeated write gets the result of
     /// the first attempt that was applied. So an earlier success would have been reported as a success.
-    fn final_failure(&self, mut failure: Failure) -> Failure {
+    pub(super) fn final_failure(&self, mut failure: Failure) -> Failure {
         let holds_for_every_attempt = matches!(
             failure.kind(),
             FailureKind::InvalidInput

@@ -121,7 +121,8 @@ impl ClientBuilder {
     /// Connects to the cluster through the nodes at `addresses` (`host:port`). At least one of them must
     /// respond.
     ///
-    /// Call this within a Tokio runtime, which has to outlive the client.
+    /// Call this within a Tokio runtime, which has to outlive the client. After its end, the calls that need
+    /// it fail at once with [`Stopped`](crate::FailureKind::Stopped).
     ///
     /// # Errors
     ///

@@ -57,6 +57,9 @@ impl<'c> Cluster<'c> {
     /// The status of every known node by address, or the failure of a node that does not respond.
     pub async fn status(self) -> Vec<(String, Result<StatusResponse, Failure>)> {
         let links = self.client.inner.known_nodes.links();
+        if let Err(failure) = self.client.inner.known_nodes.runtime.check() {
+            return links.iter().map(|link| (link.address().to_owned(), Err(failure.clone()))).collect();
+        }
         let answers = join_all(links.into_iter().map(status_with_link)).await;
         answers
             .into_iter()
@@ -85,6 +88,7 @@ impl<'c> Cluster<'c> {
     /// The status of the node at `address`, with every field of this version.
     #[doc(hidden)]
     pub async fn complete_status_of(self, address: &str) -> Result<complete::StatusResponse, Failure> {
+        self.client.inner.known_nodes.runtime.check()?;
         let known_link =
             self.client.inner.known_nodes.links().into_iter().find(|link| link.address() == address);
         let link = match known_link {
@@ -97,6 +101,7 @@ impl<'c> Cluster<'c> {
     /// The complete status of the leader, or of another node if the leader is out of reach.
     #[doc(hidden)]
     pub async fn status_of_leader(self) -> Result<complete::StatusResponse, Failure> {
+        self.client.inner.known_nodes.runtime.check()?;
         status(&self.client.inner.known_nodes.leader_or_next()).await
     }
 
@@ -280,6 +285,7 @@ impl<'c> Cluster<'c> {
         let until = begun + self.client.deadline;
         let mut backoff = Backoff::default();
         loop {
+            self.client.inner.known_nodes.runtime.check()?;
             let link = self.client.inner.known_nodes.leader_or_next();
             // The request does not name its cluster, so the client checks the node's cluster first.
             let cluster_check = timeout_at(until, self.client.inner.check_member(&link)).await;

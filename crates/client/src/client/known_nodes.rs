@@ -14,9 +14,9 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 use pentad_protocol::wire::complete::{Failure, LeaderHint, MembersResponse};
-use tokio::runtime::Handle;
 
 use super::address::Dialer;
+use super::home_runtime::HomeRuntime;
 use super::link::{Link, Readiness};
 
 /// The known nodes.
@@ -27,6 +27,8 @@ pub(super) struct KnownNodes {
     pub(super) named: usize,
     /// Makes the connections to the nodes.
     pub(super) dialer: Dialer,
+    /// Runs the connections to the nodes.
+    pub(super) runtime: HomeRuntime,
     /// Round-robin position.
     turn: AtomicUsize,
 }
@@ -59,7 +61,7 @@ impl KnownNodes {
         _ = getrandom::fill(&mut random_byte);
         let turn = AtomicUsize::new(usize::from(random_byte[0]));
         let state = State { links, leader: None, cluster_id: Bytes::new() };
-        Ok(Self { state: RwLock::new(state), named, dialer, turn })
+        Ok(Self { state: RwLock::new(state), named, dialer, runtime: HomeRuntime::current(), turn })
     }
 
     /// Copies the nodes, the leader and the id of the cluster. The copy has new connections on the present
@@ -79,12 +81,6 @@ impl KnownNodes {
     /// All known nodes.
     pub(super) fn links(&self) -> Vec<Arc<Link>> {
         self.read().links.clone()
-    }
-
-    /// The runtime of the client. Each link remembers the runtime that it was made on, and the first link was
-    /// made together with the client.
-    pub(super) fn runtime(&self) -> Handle {
-        self.read().links[0].stream_pool.runtime.clone()
     }
 
     /// Whether only one node is known.
@@ -144,7 +140,7 @@ impl KnownNodes {
         if previous_address.as_deref() == Some(&hint.address) {
             return false;
         }
-        state.leader = state.find_or_add_link(&hint.address, &self.dialer);
+        state.leader = self.find_or_add_link(&mut state, &hint.address);
         state.leader.is_some()
     }
 
@@ -160,7 +156,7 @@ impl KnownNodes {
 
         for member in &response.members {
             // A member without a valid address gets no link.
-            state.find_or_add_link(&member.address, &self.dialer);
+            self.find_or_add_link(&mut state, &member.address);
         }
         let is_member = |link: &Link| response.members.iter().any(|member| member.address == link.address());
         let mut index = 0;
@@ -171,7 +167,7 @@ impl KnownNodes {
         });
 
         let leader = response.members.iter().find(|member| Some(member.id) == response.leader_id);
-        state.leader = leader.and_then(|leader| state.find_or_add_link(&leader.address, &self.dialer));
+        state.leader = leader.and_then(|leader| self.find_or_add_link(&mut state, &leader.address));
         true
     }
 
@@ -182,16 +178,16 @@ impl KnownNodes {
     fn write(&self) -> RwLockWriteGuard<'_, State> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
-}
 
-impl State {
     /// The link to `address`, which is added to the list if it is new; `None` if the address is invalid.
-    fn find_or_add_link(&mut self, address: &str, dialer: &Dialer) -> Option<Arc<Link>> {
-        if let Some(link) = self.links.iter().find(|link| link.address() == address) {
+    fn find_or_add_link(&self, state: &mut State, address: &str) -> Option<Arc<Link>> {
+        if let Some(link) = state.links.iter().find(|link| link.address() == address) {
             return Some(Arc::clone(link));
         }
-        let link = Arc::new(Link::new(address, dialer).ok()?);
-        self.links.push(Arc::clone(&link));
+        // A link belongs to the runtime that it is made on, and that of the caller may end before the client.
+        let _context = self.runtime.handle.enter();
+        let link = Arc::new(Link::new(address, &self.dialer).ok()?);
+        state.links.push(Arc::clone(&link));
         Some(link)
     }
 }
@@ -226,6 +222,18 @@ mod tests {
         known_nodes.learn_members(&members(vec![member(2, "b:1")], None));
         assert_eq!(addresses(&known_nodes), ["a:1", "b:1"]);
         assert!(known_nodes.read().leader.is_none());
+    }
+
+    /// The link to a new node ended with the runtime of the call that had learned of it, and every later call
+    /// to that node failed.
+    #[test]
+    fn a_learned_node_is_reached_on_the_runtime_of_the_client() {
+        let [home, other] = [(); 2].map(|()| tokio::runtime::Builder::new_current_thread().build().unwrap());
+        let known_nodes = home.block_on(async { KnownNodes::new(&["a:1".to_owned()], Dialer::default()) });
+        let known_nodes = known_nodes.unwrap();
+        let leader = LeaderHint { id: 2, address: "b:1".to_owned() };
+        assert!(other.block_on(async { known_nodes.learn_leader(Some(&leader)) }));
+        assert_eq!(known_nodes.links()[1].stream_pool.runtime.id(), home.handle().id());
     }
 
     /// A former member had been recovered into a cluster of its own. It answered the search for a leader

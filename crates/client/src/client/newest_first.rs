@@ -43,6 +43,7 @@ impl NewestFirst {
         client.wait_for_watches(until).await?;
         let mut backoff = Backoff::default();
         loop {
+            client.inner.known_nodes.runtime.check()?;
             let link = client.inner.known_nodes.leader_or_next();
             let slot = link.stream_pool.reserve(&client.inner.known_nodes.dialer, link.address())?;
             let opening = async {

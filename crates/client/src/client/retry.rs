@@ -91,6 +91,9 @@ impl Client {
         let mut attempts = Attempts::new(is_write);
         let mut lock_waiter = None;
         loop {
+            if let Err(failure) = self.inner.known_nodes.runtime.check() {
+                return Err(attempts.final_failure(failure));
+            }
             let consistency = kind.consistency();
             let link = self.choose_node(consistency, holds, &attempts);
             let outcome = self.attempt(&link, &kind, holds, bytes, until, &attempts).await;
@@ -344,6 +347,7 @@ impl Client {
         let until = Instant::now() + self.deadline;
         let mut backoff = Backoff::default();
         loop {
+            self.inner.known_nodes.runtime.check()?;
             let link = self.inner.known_nodes.leader_or_next();
             let failure = match members(&link).await {
                 Ok(response) => {

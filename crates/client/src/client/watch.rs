@@ -302,6 +302,10 @@ impl WatchReader {
             };
 
             self.drop_stream();
+            if let Err(failure) = self.client.inner.known_nodes.runtime.check() {
+                self.is_over = true;
+                return Some(Err(failure));
+            }
             let until = *give_up_at.get_or_insert_with(|| Instant::now() + self.client.deadline);
             let may_retry = match failure.kind() {
                 FailureKind::Pruned => match self.locate_missing_commit(until).await {

@@ -24,6 +24,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::handle::Client;
+use super::home_runtime::runtime_ended;
 use super::link::Link;
 use super::watch::{Events, WatchReader};
 
@@ -94,10 +95,7 @@ pub(super) fn start(owner: Client, namespace: String, request: WatchRequest) -> 
 
     let opening = async move {
         // The channel closes without a stream only if the runtime has dropped all attempts.
-        events_receiver.recv().await.unwrap_or_else(|| {
-            let failure = Failure::new(FailureKind::Stopped, "the runtime of the client has ended");
-            stream::iter([Err(failure)]).boxed()
-        })
+        events_receiver.recv().await.unwrap_or_else(|| stream::iter([Err(runtime_ended())]).boxed())
     };
     stream::once(opening).flatten().boxed()
 }
@@ -109,7 +107,7 @@ impl WatchStart {
         let opener = client.with_deadline(self.owner.deadline);
         let reader = WatchReader::new(opener, self.namespace.clone(), self.request.clone(), first_node);
         let start = Arc::clone(self);
-        client.inner.known_nodes.runtime().spawn(async move {
+        client.inner.known_nodes.runtime.handle.spawn(async move {
             tokio::select! {
                 biased;
                 () = start.finished() => {}

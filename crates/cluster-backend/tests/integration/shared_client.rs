@@ -158,6 +158,46 @@ async fn watches_work_after_the_runtime_of_the_first_one_has_ended() {
     watch(&client, "").await.unwrap();
 }
 
+/// Each call of such a client tried until its deadline, and then blamed the nodes.
+#[tokio::test]
+async fn a_client_whose_runtime_has_ended_fails_at_once_and_says_so() {
+    let (_dir, node, _) = start(|node| node).await;
+    let address = node.address().unwrap().to_string();
+    let connect = move || {
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            let client = Client::builder().deadline(2 * PATIENCE).connect([address]).await.unwrap();
+            client.put("k", "v").await.unwrap();
+            let open_watch = watch(&client, "other").await.unwrap();
+            (client, open_watch)
+        })
+    };
+    let (client, mut open_watch) = tokio::task::spawn_blocking(connect).await.unwrap();
+
+    let calls = async {
+        [
+            client.put("k", "lost").await.unwrap_err().to_string(),
+            client.keys().extent().await.unwrap_err().to_string(),
+            client.newest_first(Default::default()).await.unwrap_err().to_string(),
+            client.cluster().members().await.unwrap_err().to_string(),
+            client.cluster().status().await.remove(0).1.unwrap_err().to_string(),
+            client.cluster().transfer(None).await.unwrap_err().to_string(),
+            watch(&client, "").await.unwrap_err().to_string(),
+            loop {
+                if let Err(failure) = open_watch.next().await.unwrap() {
+                    break failure.to_string();
+                }
+            },
+        ]
+    };
+    for message in timeout(PATIENCE, calls).await.expect("no call waits for its deadline") {
+        assert!(message.contains("runtime that this client was connected on has ended"), "{message}");
+    }
+
+    // The keyspace has a runtime of its own.
+    let value = client.keyspace().get(Lookup::Key(b"k"), Consistency::Linearizable).await.unwrap();
+    assert_eq!(value.unwrap(), "v");
+}
+
 /// Regression: the task of the heartbeats encoded and decoded such a write as one entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f35_a_write_with_many_rows_takes_several_entries_and_is_one_commit() {
