@@ -376,6 +376,9 @@ impl AsyncTransaction {
     /// [`ErrorKind::Conflict`] if another commit has changed what the transaction read, and the other errors
     /// of [`Transaction::commit`].
     pub async fn commit(mut self) -> Result<Outcome> {
+        if let Some(holding) = &self.holding {
+            holding.begin_commit();
+        }
         self.commit_run().await
     }
 

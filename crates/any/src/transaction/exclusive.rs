@@ -2,12 +2,17 @@
 //!
 //! The blocking and the asynchronous call take the same two steps:
 //!
-//! 1. `lock` waits for the lock, and returns it together with a view.
+//! 1. `lock` or `lock_while_polled` waits for the lock, and returns it together with a view.
 //! 2. `begin_under_lock` builds the transaction, and enters it in the store's `Holders`. That list of open
 //!    locks lets a thread or a task notice that it is about to wait for its own lock.
+//!
+//! A task may leave a future unpolled, as `buffer_unordered` does while the task handles one result. A lock
+//! that goes to such a future would stop all writers, often that task too. So the asynchronous call waits
+//! under a `Watchdog`, which then drops the request. The next poll makes a new request.
 
 use std::sync::Arc;
 
+use pentad_keyspace::turns::Watchdog;
 use pentad_keyspace::{LockedView, Result, wait, yield_periodically};
 
 use super::holders::Holding;
@@ -66,6 +71,9 @@ impl Store {
 impl AsyncStore {
     /// Begins a transaction that cannot conflict; see [`Store::begin_write`].
     ///
+    /// While this future is not polled, as in `buffer_unordered`, others get the lock first. The transaction
+    /// that it returns keeps the lock, polled or not.
+    ///
     /// # Errors
     ///
     /// [`Unavailable`](crate::ErrorKind::Unavailable) if a server grants no lock in time, and the other
@@ -77,16 +85,47 @@ impl AsyncStore {
     /// Like [`Self::begin_write`], and also locks the namespaces `others`; see [`Store::begin_write_across`].
     pub async fn begin_write_across(&self, others: &[&str]) -> Result<AsyncTransaction> {
         yield_periodically().await;
-        let locked = self.lock(others).await?;
+        let locked = self.lock_while_polled(others).await?;
         Ok(self.begin_under_lock(locked, others))
     }
 
     /// Locks this handle's namespace and the namespaces `others`.
     async fn lock(&self, others: &[&str]) -> Result<LockedView> {
-        // A caller that already holds a lock could wait in the queue for ever. So it waits here first, where
-        // the wait can fail with `Locked`.
-        self.shared.holders.wait_for_own(self.may_block, || self.locked_namespaces(others)).await?;
+        self.wait_for_own_locks(others).await?;
         pentad_keyspace::Transaction::lock(&**self.keyspace(), others).await
+    }
+
+    /// Like [`Self::lock`], but gives the lock up while this future is woken and not polled.
+    async fn lock_while_polled(&self, others: &[&str]) -> Result<LockedView> {
+        self.wait_for_own_locks(others).await?;
+        let watchdog = Arc::<Watchdog>::default();
+        let requests = async {
+            loop {
+                let others = others.iter().map(|name| (*name).to_owned()).collect();
+                // Each request that the watchdog drops gives the next one twice the time.
+                let answer = watchdog.wait_for(self.clone().request_lock(others)).await;
+                if let Some(locked) = answer.transpose()?.flatten() {
+                    return Ok(locked);
+                }
+            }
+        };
+        watchdog.watch(requests).await
+    }
+
+    /// One request of [`Self::lock_while_polled`]. `None` if the lock was lost again before this future got
+    /// its poll.
+    async fn request_lock(self, others: Vec<String>) -> Result<Option<LockedView>> {
+        let others = Vec::from_iter(others.iter().map(String::as_str));
+        let locked = pentad_keyspace::Transaction::lock(&**self.keyspace(), &others).await?;
+        self.shared.holders.wait_for_own_commits(|| self.locked_namespaces(&others)).await?;
+        let is_held = locked.is_held().await;
+        Ok(is_held.then_some(locked))
+    }
+
+    /// A caller that already holds a lock could wait in the queue for ever. So it waits here first, where the
+    /// wait can fail with `Locked`.
+    async fn wait_for_own_locks(&self, others: &[&str]) -> Result<()> {
+        self.shared.holders.wait_for_own(self.may_block, || self.locked_namespaces(others)).await
     }
 
     /// Builds the transaction for the result of `lock`, and enters its lock in the list of holders.

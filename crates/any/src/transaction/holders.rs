@@ -18,6 +18,9 @@
 //! A successful wait grants no lock. It only shows that the write cannot be waiting for its own caller. The
 //! write then waits in the store like any other.
 //!
+//! An asynchronous commit ends its lock in the store even if nobody polls it. So such a lock is *committing*,
+//! and delays no write here. Only the next lock of the same task waits for it, in `wait_for_own_commits`.
+//!
 //! Invariant: the write has not entered a queue yet, so its failure has a known outcome.
 
 use std::future::poll_fn;
@@ -37,6 +40,8 @@ use pentad_keyspace::{Error, ErrorKind, Result};
 const IDLE_TIME_MAX: Duration = Duration::from_millis(if cfg!(test) { 100 } else { 30_000 });
 /// A waiting caller is woken this often, to measure the idle time.
 const CHECK_PERIOD: Duration = Duration::from_millis(250);
+/// How long a new lock waits for the result of the commit before it. Nobody may be polling that commit.
+const COMMIT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The exclusive transactions of a store. The Python package uses this type too.
 #[derive(Debug, Default)]
@@ -64,6 +69,8 @@ struct Lock {
     /// The locked namespaces. An empty list stands for the main keyspace, so that the usual lock allocates
     /// nothing.
     namespaces: Vec<String>,
+    /// Whether the transaction has begun an asynchronous commit.
+    is_committing: bool,
 }
 
 impl Lock {
@@ -142,13 +149,43 @@ impl Holders {
         Box::pin(self.wait(own_locks, blocking_locks, blocks_thread)).await
     }
 
-    /// Begins to measure the idle time of the locks that `is_selected` accepts.
+    /// Waits until the caller's earlier transactions on `namespaces` have the results of their commits. Call it
+    /// with a new lock, which the store may grant before such a result arrives.
+    ///
+    /// A task may stop polling its other futures when it gets that result, as with `buffer_unordered`. The new
+    /// transaction must not have begun by then, because nothing could take its lock away without failing it.
+    pub(super) async fn wait_for_own_commits(
+        self: &Arc<Self>,
+        namespaces: impl FnOnce() -> Vec<String>,
+    ) -> Result<()> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        let namespaces = namespaces();
+        let blocks_thread = false;
+        let is_awaited = |lock: &Lock| {
+            let overlaps = namespaces.iter().any(|name| lock.covers(name));
+            lock.is_committing && overlaps && lock.lease.is_of_caller(blocks_thread)
+        };
+        let give_up_at = Instant::now() + COMMIT_WAIT_MAX;
+        poll_fn(|context| {
+            let mut state = self.state();
+            if !state.locks.iter().any(is_awaited) || Instant::now() >= give_up_at {
+                return Poll::Ready(Ok(()));
+            }
+            self.wake_later(&mut state, context)?;
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Begins to measure the idle time of the locks that `is_selected` accepts, except committing ones.
     fn observe(&self, is_selected: impl Fn(&Lock) -> bool) -> Vec<Observer> {
         let state = self.state();
         state
             .locks
             .iter()
-            .filter(|lock| is_selected(lock))
+            .filter(|lock| !lock.is_committing && is_selected(lock))
             .map(|lock| Observer::new(&lock.lease, Instant::now()))
             .collect()
     }
@@ -179,7 +216,12 @@ impl Holders {
                         end it first";
             return Poll::Ready(Err(Error::new(ErrorKind::Locked, text)));
         }
+        self.wake_later(&mut state, context)?;
+        Poll::Pending
+    }
 
+    /// Wakes the task of `context` at the next change of the state, at the latest after [`CHECK_PERIOD`].
+    fn wake_later(self: &Arc<Self>, state: &mut State, context: &Context<'_>) -> Result<()> {
         if !state.has_timer {
             self.start_timer()?;
             state.has_timer = true;
@@ -188,7 +230,7 @@ impl Holders {
         if !is_registered {
             state.wakers.push(context.waker().clone());
         }
-        Poll::Pending
+        Ok(())
     }
 
     /// Wakes all waiters after [`CHECK_PERIOD`]. It uses a thread, because the caller may have no runtime.
@@ -227,8 +269,17 @@ impl Holding {
     /// call.
     pub fn new(holders: &Arc<Holders>, lease: &Arc<Lease>, namespaces: Vec<String>) -> Self {
         lease.track_callers(current_task);
-        holders.change(|state| state.locks.push(Lock { lease: Arc::clone(lease), namespaces }));
+        let lock = Lock { lease: Arc::clone(lease), namespaces, is_committing: false };
+        holders.change(|state| state.locks.push(lock));
         Self { holders: Arc::clone(holders), lease: Arc::clone(lease) }
+    }
+
+    /// Marks the lock as committing.
+    pub(super) fn begin_commit(&self) {
+        let mut state = self.holders.state();
+        if let Some(lock) = state.locks.iter_mut().find(|lock| Arc::ptr_eq(&lock.lease, &self.lease)) {
+            lock.is_committing = true;
+        }
     }
 }
 

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use pentad_any::keyspace::turns::Claim;
 use pentad_any::keyspace::{wait, wait_for};
 use pentad_any::{Batch, Client, ErrorKind, Options, Store};
@@ -332,4 +332,57 @@ fn f39_a_patient_client_keeps_its_lock_while_its_server_stalls() {
     assert_eq!(site.database().get("key").unwrap().unwrap(), "value");
     drop(client);
     wait(server.shutdown());
+}
+
+/// Runs short exclusive transactions under `buffer_unordered`, and writes to the store after each result.
+fn run_buffered_transactions(place: Place) {
+    const JOBS: usize = 12;
+    let site = Site::without_elections(place);
+    let store = site.database().to_async();
+    let job = async |_| {
+        let mut transaction = store.begin_write().await?;
+        transaction.increment("done", 1).await?;
+        transaction.commit().await
+    };
+    let all_jobs = async {
+        let mut results = futures_util::stream::iter(0..JOBS).map(job).buffer_unordered(4);
+        while let Some(result) = results.next().await {
+            result.unwrap();
+            store.put("progress", "").await.unwrap();
+        }
+    };
+    wait_for(all_jobs, PATIENCE).unwrap_or_else(|| panic!("the jobs hang in {place:?}"));
+    assert_eq!(site.database().get("done").unwrap().unwrap(), JOBS.to_string());
+}
+
+/// A server granted the lock to a future that nobody polled. That stopped the put of the same task for 7 s, and
+/// then the transaction failed because it had lost its lock.
+#[test]
+fn f39_a_lock_does_not_stay_with_a_request_that_nobody_polls() {
+    for place in [Place::Directory, Place::ServedDirectory, Place::NodeOfThree, Place::ClientOfThree] {
+        run_buffered_transactions(place);
+    }
+}
+
+#[test]
+#[cfg(feature = "object")]
+fn f39_a_lock_of_a_bucket_does_not_stay_with_a_request_that_nobody_polls() {
+    run_buffered_transactions(Place::Bucket);
+    run_buffered_transactions(Place::ServedBucket);
+}
+
+/// The store had applied the commit, but its future was not polled again. The next write of the task took the
+/// lock for its own, and waited for ten minutes.
+#[test]
+fn f39_a_write_does_not_wait_for_a_commit_that_nobody_polls() {
+    let site = Site::start(Place::Directory);
+    let store = site.database().to_async();
+    until("a commit needs a second poll", || {
+        let mut transaction = wait(store.begin_write()).unwrap();
+        transaction.put("k", "committed");
+        let mut commit = Box::pin(transaction.commit());
+        let is_unfinished = commit.as_mut().now_or_never().is_none();
+        wait_for(store.put("k", "later"), PATIENCE).expect("the write passes").unwrap();
+        is_unfinished
+    });
 }

@@ -56,6 +56,17 @@ pub struct LockedView {
     view: Arc<dyn View>,
 }
 
+impl LockedView {
+    /// For `pentad-any`: whether the lock still holds. After a long pause, this asks the store.
+    #[doc(hidden)]
+    pub async fn is_held(&self) -> bool {
+        match self.claim.lease() {
+            Some(lease) => lease.is_held().await,
+            None => true,
+        }
+    }
+}
+
 /// The error of a call after an exclusive transaction has lost its lock.
 pub(super) fn lock_lost() -> Error {
     let text = "the exclusive transaction has lost its lock, because it was idle for too long, or \
