@@ -1,9 +1,11 @@
 //! `Host`: the threads, the connections and the life cycle that a server shares with its backend.
 //!
 //! The builder of a server creates one host, and passes it to the backend and to all ports. The host carries
-//! two signals, which are never taken back:
+//! three signals, which are never taken back:
 //!
 //! - *Closing*: the server is shutting down, and accepts no further calls.
+//! - *Drained*: the calls that ran at that moment have ended. Until then the gRPC port serves the other
+//!   members, because a running read may need log entries that the leader has yet to send.
 //! - *Failed*: the server cannot go on. Invariant: the first failure is final, and later ones are only
 //!   logged.
 //!
@@ -14,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use pentad_protocol::Opaque;
-use pentad_protocol::wire::complete::{RelayRequest, RelayResponse};
+use pentad_protocol::wire::complete::{RelayRequest, RelayResponse, call};
 use tokio::runtime::{Handle, Id};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, unconstrained};
@@ -47,6 +49,23 @@ pub struct Host {
     failed: Opaque<watch::Sender<Option<Failure>>>,
     /// Whether the shutdown has begun.
     closing: watch::Sender<bool>,
+    /// Whether the shutdown has stopped waiting for the running calls.
+    drained: watch::Sender<bool>,
+}
+
+/// Raises its signal when it is dropped.
+struct RaiseOnDrop<'s>(&'s watch::Sender<bool>);
+
+impl Drop for RaiseOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(true);
+    }
+}
+
+/// A future that ends when `signal` is raised, or dropped.
+fn raised(signal: &watch::Sender<bool>) -> impl Future<Output = ()> + use<> {
+    let mut signal = signal.subscribe();
+    async move { drop(signal.wait_for(|is_raised| *is_raised).await) }
 }
 
 impl Host {
@@ -64,6 +83,7 @@ impl Host {
             relays: Opaque::default(),
             failed: Opaque::default(),
             closing: watch::Sender::default(),
+            drained: watch::Sender::default(),
         })
     }
 
@@ -105,8 +125,10 @@ impl Host {
         self.closing.send_replace(true);
     }
 
-    /// Stops accepting calls, and waits for the running calls of clients.
+    /// Stops accepting calls, waits for the running calls of clients, and then closes the gRPC port. The port
+    /// also closes if the caller gives up the wait.
     pub async fn finish_calls(&self) {
+        let _drained = RaiseOnDrop(&self.drained);
         self.begin_closing();
         self.accounts.running.finish().await;
     }
@@ -117,8 +139,28 @@ impl Host {
 
     /// A future that ends when the shutdown has begun. It does not borrow the host.
     pub(crate) fn closing(&self) -> impl Future<Output = ()> + use<> {
-        let mut closing = self.closing.subscribe();
-        async move { drop(closing.wait_for(|is_closing| *is_closing).await) }
+        raised(&self.closing)
+    }
+
+    /// A future that ends with [`Host::finish_calls`]. It does not borrow the host.
+    pub(crate) fn drained(&self) -> impl Future<Output = ()> + use<> {
+        raised(&self.drained)
+    }
+
+    /// Refuses a call of the writer during a shutdown. Only the release of a turn still passes: its
+    /// transaction cannot commit here any more, and other writes wait for that turn.
+    pub fn admit_write(&self, kind: &call::Kind) -> Result<()> {
+        if self.is_closing() && !is_release(kind) { Err(stopped()) } else { Ok(()) }
+    }
+
+    /// Awaits the request for a turn, and fails it when the shutdown begins. The transaction could not commit
+    /// here any more, so its wait would only delay the shutdown.
+    pub(crate) async fn unless_closing<T>(&self, request: impl Future<Output = T>) -> Result<T> {
+        tokio::select! {
+            biased;
+            answer = request => Ok(answer),
+            () = self.closing() => Err(stopped()),
+        }
     }
 
     /// Why clients refuse the certificate of this server; `None` if they accept it, or if there is none.
@@ -132,6 +174,11 @@ impl Host {
         let Some(receiver) = self.relays.find(&request.protocol) else { return Ok(RelayResponse::default()) };
         Ok(RelayResponse { payload: Some(receiver.answer(request.payload).await?) })
     }
+}
+
+/// Whether a call releases a turn.
+pub(crate) fn is_release(kind: &call::Kind) -> bool {
+    matches!(kind, call::Kind::Turn(request) if request.release.is_some())
 }
 
 /// Starts a task. It is boxed, so that all tasks with one result share the generic code of Tokio.

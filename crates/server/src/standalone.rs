@@ -154,8 +154,7 @@ impl Backend for Standalone {
     }
 
     async fn write(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
-        // A server that is closing takes no more writes.
-        self.current()?;
+        self.host.admit_write(&kind)?;
         self.writer.answer(kind, limit).await
     }
 
@@ -260,6 +259,8 @@ impl Backend for Standalone {
     }
 
     async fn stop(&self, limit: Duration) {
+        self.host.begin_closing();
+        self.writer.end_waits();
         if tokio::time::timeout(limit, self.host.finish_calls()).await.is_err() {
             tracing::warn!("some calls have not finished before the shutdown");
         }

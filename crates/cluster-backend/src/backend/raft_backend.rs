@@ -128,9 +128,7 @@ impl Backend for RaftBackend {
     }
 
     async fn write(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
-        if self.node.host.is_closing() {
-            return Err(stopped());
-        }
+        self.node.host.admit_write(&kind)?;
         Ok(self.writes.answer(kind, limit).await?)
     }
 
@@ -343,13 +341,15 @@ impl Backend for RaftBackend {
     /// may take `limit`.
     ///
     /// The node keeps serving during the transfer. The next leader needs its vote, and may first have to
-    /// connect to it.
+    /// connect to it. The node then follows that leader until the calls have finished.
     async fn stop(&self, limit: Duration) {
         let Ok(group) = self.node.group() else { return self.node.host.begin_closing() };
         let state = group.state();
         if state.is_leader() && state.has_several_voters() {
             self.transfer_before_stop(limit).await;
         }
+        self.node.host.begin_closing();
+        self.writes.end_waits();
         if env::timeout(limit, self.node.host.finish_calls()).await.is_err() {
             tracing::warn!("some calls have not finished before the shutdown");
         }

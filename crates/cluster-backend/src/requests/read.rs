@@ -11,12 +11,13 @@
 //! Invariant: a linearizable read or a lease read starts only after the replica has applied the read index.
 //! The leader of a cluster of one needs no read index.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_engine::Store;
 use pentad_keyspace::Consistency;
-use pentad_server::error::timed_out;
+use pentad_server::error::{stopped, timed_out};
 use pentad_server::peers::AGAIN;
 use tokio::time::Instant;
 
@@ -26,6 +27,9 @@ use crate::error::{ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::{Certainty, Group};
 use crate::state::NodeState;
+
+/// How often a waiting read checks whether the node is closing. A replica that keeps up needs far less time.
+const CLOSING_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 pub(crate) struct Reads {
     node: Arc<NodeState>,
@@ -81,15 +85,7 @@ impl Reads {
                 let index = self.indexes.ask(certainty).await?;
                 group.view().applied(if planted(Bug::ReadBeforeApply) { 0 } else { index }).await
             };
-            let error = match env::timeout_at(deadline, attempt).await {
-                Ok(Ok(())) => return Ok(()),
-                Ok(Err(error)) => error,
-                Err(_) => {
-                    // A read changes nothing.
-                    let is_outcome_unknown = false;
-                    return Err(timed_out(is_outcome_unknown).into());
-                }
-            };
+            let Err(error) = self.within_limits(deadline, pin!(attempt)).await? else { return Ok(()) };
             self.node.check_not_removed()?;
             let is_retryable = matches!(error.kind(), ErrorKind::NotLeader | ErrorKind::Unavailable);
             // `AGAIN` is the pause before the next attempt.
@@ -97,6 +93,30 @@ impl Reads {
                 return Err(error);
             }
             env::sleep(AGAIN).await;
+        }
+    }
+
+    /// Waits for `attempt` until `deadline`. A node that is closing gives up much earlier, because a replica
+    /// that is far behind or cut off would delay both the client and the shutdown.
+    async fn within_limits<T>(
+        &self,
+        deadline: Instant,
+        mut attempt: Pin<&mut impl Future<Output = T>>,
+    ) -> Result<T> {
+        // Most reads end before the first check, and so cost one timer and no subscription.
+        loop {
+            let check_at = deadline.min(env::now() + CLOSING_CHECK_PERIOD);
+            if let Ok(result) = env::timeout_at(check_at, attempt.as_mut()).await {
+                return Ok(result);
+            }
+            if check_at == deadline {
+                // A read changes nothing.
+                let is_outcome_unknown = false;
+                return Err(timed_out(is_outcome_unknown).into());
+            }
+            if self.node.host.is_closing() {
+                return Err(stopped().into());
+            }
         }
     }
 }

@@ -76,6 +76,12 @@ impl Writes {
         })
     }
 
+    /// Lets no write wait for a transaction on this node any more. Call it when the node has begun to close.
+    pub(crate) fn end_waits(&self) {
+        self.turns.close();
+        self.waiting_room.close();
+    }
+
     /// Executes a client's write, prune or request for a turn. The call may take as long as `limit`.
     pub(crate) async fn answer(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
         self.node.check_not_removed()?;

@@ -21,6 +21,7 @@ mod partition;
 mod replica_check;
 mod shared_client;
 mod snapshots;
+mod stopping;
 mod stores;
 mod support;
 mod three;

@@ -36,7 +36,7 @@ use tonic::body::Body;
 use super::store::BucketServer;
 use super::takeover::{self, Claim};
 use crate::backend::{Backend, Members, Place, Read, Source, plain_members, plain_status, reply_to, within};
-use crate::error::{Failure, FailureKind, Result, failure, failure_of, no_cluster, stopped, timed_out};
+use crate::error::{Failure, FailureKind, Result, failure, failure_of, no_cluster, timed_out};
 use crate::grpc::unary;
 use crate::host::{Host, random_id};
 use crate::peers::{AGAIN as RETRY_DELAY, STATUS_MAX, forward};
@@ -207,9 +207,7 @@ impl Backend for BucketServer {
     }
 
     async fn write(&self, mut kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
-        if self.host.is_closing() {
-            return Err(stopped());
-        }
+        self.host.admit_write(&kind)?;
         if self.is_read_only {
             return Err(self.read_only_refusal());
         }

@@ -184,6 +184,9 @@ pub(crate) async fn run(server: Arc<BucketServer>, claim: Claim) {
         () = keep_reloading(&server) => {}
         () = server.host.closing() => {}
     }
+    if let Some(writer) = server.writer() {
+        writer.end_waits();
+    }
     if tokio::time::timeout(LAST_CALLS_MAX, server.host.finish_calls()).await.is_err() {
         tracing::warn!("some calls have not finished before the shutdown");
     }

@@ -38,7 +38,7 @@ use super::keys::KeysService;
 use super::maintenance::MaintenanceService;
 use crate::access::Service;
 use crate::accounts::{Arrivals, Extension};
-use crate::error::{Failure, FailureKind, Result, io_failure};
+use crate::error::{Failure, FailureKind, Result, io_failure, stopped};
 use crate::host::spawn;
 use crate::transport::{ConnectionInfo, incoming, warn_of_few_descriptors};
 
@@ -66,7 +66,7 @@ pub(crate) fn serve(service: &Arc<Service>, listener: TcpListener) -> Result<()>
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT));
     spawn(async move {
-        if let Err(error) = server.serve_with_incoming_shutdown(router, connections, host.closing()).await {
+        if let Err(error) = server.serve_with_incoming_shutdown(router, connections, host.drained()).await {
             host.fail(Failure::new(FailureKind::Io, format!("the node can no longer serve: {error}")));
         }
     });
@@ -119,6 +119,10 @@ impl Router {
         }
 
         check_client(&self.service.host, &info)?;
+        // A server that is closing keeps the port open only for the other members.
+        if self.service.host.is_closing() {
+            return Err(stopped().into());
+        }
         // Only health and reflection need no token. The names of both services begin with `grpc.`.
         if !head.uri.path().starts_with("/grpc.") {
             let guest = admit(&self.service, &info, &head).await?;

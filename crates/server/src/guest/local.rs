@@ -108,7 +108,8 @@ impl Guest {
         self.admit_write()?;
         let length = claim.length().min(Claim::SERVED_LENGTH_MAX);
         let shortened = Claim::new(keys, length, claim.is_lock()).with_lease(claim.lease().cloned());
-        let request = async { Ok(Arc::clone(writer).claim(&shortened).await) };
+        let request =
+            async { Ok(self.service.host.unless_closing(Arc::clone(writer).claim(&shortened)).await?) };
         let measured_request = self.measured(CallKind::Turn, request);
         // The transactions of this process queue in `own_turns`. Only the first on its keys asks the store.
         self.service.own_turns.claim_with(&self.service.host.runtime, claim, CALL_MAX, measured_request).await

@@ -24,6 +24,7 @@ use super::quotas::uses_quota;
 use crate::accounts::off_workers;
 use crate::backend::{CALL_MAX, offset_of_commits, within};
 use crate::error::{Failure, stopped};
+use crate::host::is_release;
 use crate::telemetry::{CallKind, Timer};
 use crate::writes::is_long;
 
@@ -79,7 +80,12 @@ impl Guest {
             request.waits_for_locks |= self.waits_for_locks;
         }
         let timer = Timer::start(CallKind::of(&kind));
-        let mut answer = self.service.backend.write(*kind, limit).await;
+        let mut answer = if matches!(*kind, call::Kind::Turn(_)) && !is_release(&kind) {
+            let request = self.service.backend.write(*kind, limit);
+            self.service.host.unless_closing(request).boxed().await.flatten()
+        } else {
+            self.service.backend.write(*kind, limit).await
+        };
         self.service.host.telemetry.calls.finished(timer, answer.as_ref().err());
 
         if let Ok(reply::Kind::Write(result)) = &mut answer {

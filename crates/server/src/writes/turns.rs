@@ -262,6 +262,14 @@ impl<T: Timers> Turns<T> {
         self.open().release(name);
     }
 
+    /// Ends all turns and grants no more, so that the writes behind them go on. A server that is closing
+    /// refuses the commits that would end these turns.
+    pub fn close(&self) {
+        self.queue.close();
+        // This ends the turns in the store too.
+        self.open().release_if(|_| true);
+    }
+
     /// Queues a write of this process that has no turn.
     pub(super) fn enter_local(&self, write: &dyn Effects) -> Ticket {
         let has_fence = false;

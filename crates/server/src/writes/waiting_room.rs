@@ -54,7 +54,7 @@ impl Default for WaitingRoom {
 
 impl WaitingRoom {
     /// Waits after `write` was turned away. Returns `true` when the write should be tried again, and `false`
-    /// if the room is full or the write has no time left.
+    /// if the room is full or closed, or the write has no time left.
     ///
     /// The caller begins with an empty `seat`, and passes the same one after each attempt.
     pub async fn wait<'r, T: Timers>(
@@ -63,6 +63,9 @@ impl WaitingRoom {
         write: &(dyn Effects + Sync),
         deadline: Instant,
     ) -> bool {
+        if self.bytes.is_closed() {
+            return false;
+        }
         if seat.is_none() {
             // An eighth of the remaining time is kept for the last attempt.
             let last_start = deadline - (deadline - T::now()) / 8;
@@ -70,6 +73,11 @@ impl WaitingRoom {
         }
         let Some(seat) = seat else { return false };
         Box::pin(seat.waiter.wait(seat.last_start, T::now, T::sleep)).await
+    }
+
+    /// Lets no write wait again. The writes that are waiting get one more attempt.
+    pub fn close(&self) {
+        self.bytes.close();
     }
 
     /// A seat for `write`, or `None` if the room has too few free bytes.

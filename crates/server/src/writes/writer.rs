@@ -80,6 +80,12 @@ impl Writer {
         }
     }
 
+    /// Lets no write wait for a transaction any more. Call it when the server has begun to close.
+    pub(crate) fn end_waits(&self) {
+        self.turns.close();
+        self.waiting_room.close();
+    }
+
     /// Discards the uploads that their clients have abandoned.
     pub(crate) async fn expire_uploads(&self) {
         let uploads = Arc::clone(&self.uploads);

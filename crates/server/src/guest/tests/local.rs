@@ -357,3 +357,35 @@ async fn f29_only_the_leader_of_a_shared_store_validates_reads_against_its_view(
     assert_eq!(member.commit(batch).unwrap_err().kind(), pentad_engine::ErrorKind::Conflict);
     assert!(leader.get("c").unwrap().is_none());
 }
+
+/// The holder of a lock cannot commit on a stopping server. Still the calls behind it waited for its lock, and
+/// the shutdown waited for them.
+#[tokio::test]
+async fn f25_a_stopping_server_lets_no_call_wait_for_a_lock() {
+    use pentad_protocol::wire::complete::{self as wire, call, operation, reply};
+
+    let dir = tempfile::tempdir().unwrap();
+    let owner = owner_of(&Store::open(dir.path()).unwrap());
+    let holder = Transaction::begin_exclusive(owner.keyspace(), &[]).await.unwrap();
+    let _active = holder.lease().unwrap().begin_call();
+
+    let put = operation::Kind::Put(wire::Put { key: "k".into(), ..wire::Put::default() });
+    let write = wire::Write { operations: vec![put.into()], ..wire::Write::default() };
+    let write = call::Kind::Write(wire::WriteRequest { write: Some(write), ..wire::WriteRequest::default() });
+    let mut write = Box::pin(owner.call_within(write, crate::backend::TIMEOUT_MAX));
+    let ranges = vec![KeyRange::ALL.into()];
+    let turn = wire::TurnRequest { ranges, ticket: Some(7), exclusive: true, ..wire::TurnRequest::default() };
+    let mut remote_lock = Box::pin(owner.call_within(call::Kind::Turn(turn), CALL_MAX));
+    let mut local_lock = Box::pin(Transaction::begin_exclusive(owner.keyspace(), &[]));
+    assert!(write.as_mut().now_or_never().is_none());
+    assert!(remote_lock.as_mut().now_or_never().is_none());
+    assert!(local_lock.as_mut().now_or_never().is_none());
+
+    owner.service.host.begin_closing();
+    assert!(remote_lock.now_or_never().is_some(), "the request ends at once");
+    assert!(local_lock.now_or_never().is_some_and(|lock| lock.is_err()));
+
+    owner.service.backend.stop(CALL_MAX).await;
+    let answer = tokio::time::timeout(pentad_testkit::PATIENCE, write).await.expect("the write is answered");
+    assert!(matches!(answer, Ok(reply::Kind::Write(_))) || !answer.unwrap_err().outcome_unknown);
+}
