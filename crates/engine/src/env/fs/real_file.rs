@@ -157,6 +157,7 @@ mod tests {
     use crate::env::File;
 
     /// Linux accepts writes to this device, and refuses to sync it.
+    #[expect(clippy::disallowed_methods, reason = "a real file is under test")]
     fn file_that_cannot_be_synced() -> RealFile {
         RealFile::new(OpenOptions::new().write(true).open("/dev/null").unwrap())
     }
