@@ -23,6 +23,9 @@ use crate::blocking::unblock;
 
 /// An asynchronous writer passes pieces of this length to another thread.
 const PIECE_BYTES: usize = 1 << 20;
+/// The first `PIECE_BYTES` of a value pass in pieces of this length. Otherwise a short value for which its
+/// store has no memory would wait here instead.
+const SHORT_PIECE_BYTES: usize = 64 << 10;
 
 /// Writes a value piece by piece. A dropped writer leaves nothing behind. After an error, every call fails.
 pub struct StreamWriter(
@@ -86,13 +89,15 @@ pub struct AsyncStreamWriter {
     writer: MaybeDone<BoxFuture<'static, Result<StreamWriter>>>,
     /// The piece that the caller is filling; at most `PIECE_BYTES`.
     piece: Vec<u8>,
+    /// The length of the value before `piece`.
+    passed_bytes: u64,
 }
 
 impl AsyncStreamWriter {
     pub(crate) fn new(mut upload: Box<dyn Upload>) -> Self {
         // The drop of an asynchronous writer must not wait for the network.
         upload.discard_in_background();
-        Self { writer: MaybeDone::Done(Ok(StreamWriter(Ok(upload)))), piece: Vec::new() }
+        Self { writer: MaybeDone::Done(Ok(StreamWriter(Ok(upload)))), piece: Vec::new(), passed_bytes: 0 }
     }
 
     /// Ends the value. It becomes visible when a [batch](crate::Batch::put_content) or a
@@ -119,6 +124,11 @@ impl AsyncStreamWriter {
         })
     }
 
+    /// The length at which `piece` is full.
+    fn piece_bytes_max(&self) -> usize {
+        if self.passed_bytes < PIECE_BYTES as u64 { SHORT_PIECE_BYTES } else { PIECE_BYTES }
+    }
+
     /// Takes the writer out. `poll_idle` must have returned `Ready`.
     fn take_writer(&mut self) -> Result<StreamWriter> {
         Pin::new(&mut self.writer).take_output().expect("the writer is idle")
@@ -131,6 +141,7 @@ impl AsyncStreamWriter {
         if !self.piece.is_empty() {
             let mut writer = self.take_writer()?;
             let piece = mem::take(&mut self.piece);
+            self.passed_bytes += piece.len() as u64;
             let appending = unblock(move || writer.append(&piece).map(|()| writer));
             self.writer = MaybeDone::Future(Box::pin(appending));
         }
@@ -149,15 +160,17 @@ impl AsyncWrite for AsyncStreamWriter {
             && let MaybeDone::Done(Ok(writer)) = &mut self.writer
             && writer.stays_in_memory(bytes.len())
         {
-            return Poll::Ready(io::Write::write(writer, bytes));
+            let written = io::Write::write(writer, bytes);
+            self.passed_bytes += bytes.len() as u64;
+            return Poll::Ready(written);
         }
-        if self.piece.len() == PIECE_BYTES {
+        if self.piece.len() == self.piece_bytes_max() {
             ready!(self.poll_send(context))?;
         }
         // This poll starts the thread of a new piece, or reports the failure of an earlier piece. `Pending`
         // is ignored, because the caller can fill the next piece meanwhile.
         _ = self.poll_idle(context)?;
-        let length = bytes.len().min(PIECE_BYTES - self.piece.len());
+        let length = bytes.len().min(self.piece_bytes_max() - self.piece.len());
         self.piece.extend_from_slice(&bytes[..length]);
         Poll::Ready(Ok(length))
     }

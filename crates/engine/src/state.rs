@@ -14,6 +14,7 @@
 //!   [`idle_watches`] lets the watches of other [`watched_keys`] sleep, and [`key_summaries`] lets them skip commits.
 //! - [`counters`] and [`background_errors`] collect numbers and errors for the statistics.
 //! - [`receipt_counter`] wakes the task that removes old receipts.
+//! - [`short_streams`] has the room in which short streams wait for their commits.
 
 pub(crate) mod background_errors;
 pub(crate) mod batch_log;
@@ -30,6 +31,7 @@ pub(crate) mod published;
 pub(crate) mod receipt_counter;
 pub(crate) mod replayed_history;
 pub(crate) mod retention;
+pub(crate) mod short_streams;
 pub(crate) mod size;
 pub(crate) mod store_state;
 pub(crate) mod time;

@@ -97,3 +97,47 @@ fn f25_a_store_has_more_stream_files_than_its_process_has_descriptors() {
     }
     limit_descriptors(usual);
 }
+
+/// Only finished streams counted towards the budget, so streams that were written side by side all stayed in
+/// memory. Beyond the budget, each unfinished stream held a descriptor. In a process without the lock of a
+/// shared store, each finished one did too.
+#[test]
+fn f25_more_short_streams_than_descriptors_are_written_side_by_side_and_fit_into_a_commit() {
+    const STREAMS: u8 = 200;
+    let _alone = LIMIT.lock().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    // A stream of up to 64 KiB is short, and 4 MiB of them stay in memory.
+    let options = Options::new().segment_bytes(256 << 10).durability(Durability::Os).shared(true);
+    let leader = options.open(dir.path()).unwrap();
+    leader.put("first", "").unwrap();
+    let member = options.open(dir.path()).unwrap();
+    let usual = getrlimit(Resource::Nofile).current;
+    limit_descriptors(Some(96));
+    for (store, name) in [(&leader, b'l'), (&member, b'm')] {
+        let piece = |number: u8, round: u8| vec![number ^ round; 1 + 1_000 * usize::from(round)];
+        let mut writers = Vec::from_iter((0..STREAMS).map(|_| store.stream().unwrap()));
+        for round in 0..11 {
+            for (writer, number) in writers.iter_mut().zip(0..) {
+                writer.write_all(&piece(number, round)).unwrap();
+            }
+        }
+        let in_memory = writers.iter().filter(|writer| writer.stays_in_memory(0)).count();
+        assert!(in_memory as u64 * writers[0].length() <= 4 << 20, "{in_memory} streams are in memory");
+        // One stream outgrows the spool.
+        writers[1].write_all(&[7; 100_000]).unwrap();
+
+        let mut batch = Batch::new();
+        for (writer, number) in writers.into_iter().zip(0..) {
+            batch.put([name, number], writer.finish().unwrap());
+        }
+        store.commit(batch).unwrap();
+        for number in 0..STREAMS {
+            let mut expected = Vec::from_iter((0..11).flat_map(|round| piece(number, round)));
+            if number == 1 {
+                expected.extend([7; 100_000]);
+            }
+            assert!(*store.get([name, number]).unwrap().unwrap() == expected[..], "stream {number}");
+        }
+    }
+    limit_descriptors(usual);
+}

@@ -144,7 +144,8 @@ fn excesses(place: Place, pile: &Pile, fate: Fate, count: u64, few: &Costs, many
     let case = format!("{count} and {} {}, {fate:?}", FACTOR * count, pile.name);
     let mut grown = Vec::new();
     // A bucket deletes its old objects only after some minutes.
-    if place != Place::Bucket && many.files > 2 * few.files {
+    let item_files = if pile.has_files { FACTOR * count } else { 0 };
+    if place != Place::Bucket && many.files > 2 * few.files + item_files {
         grown.push(format!("{case}: {} and {} files", few.files, many.files));
     }
     for ((call, few), (_, many)) in few.calls.iter().copied().zip(many.calls.iter().copied()) {

@@ -323,7 +323,7 @@ pub(super) fn load(
         namespaces: Namespaces::default(),
         published: Published::new(log_state.last_sequence, tail),
         pins: Pins::new(history_begin),
-        staged_bytes: Arc::default(),
+        short_streams: Default::default(),
         receipts: Default::default(),
         space_requests: Default::default(),
         batches,

@@ -24,6 +24,8 @@ pub(super) struct Pile {
     pub(super) percent: u64,
     pub(super) places: &'static [Place],
     pub(super) options: Tuning,
+    /// Whether each item may have a file.
+    pub(super) has_files: bool,
 }
 
 const EVERYWHERE: &[Place] = &[Directory, Node, Bucket];
@@ -31,15 +33,37 @@ const EVERYWHERE: &[Place] = &[Directory, Node, Bucket];
 const ON_DISKS: &[Place] = &[Directory, Node];
 /// Every range delete writes a range tombstone, as otherwise only a large one does.
 const TOMBSTONES: Tuning = |options| options.range_tombstone_keys(1);
+/// Only 64 streams of 16 KB fit into memory. Those cost nothing, so even the smaller pile must have many more.
+const FEW_STREAMS: Tuning = |options| options.segment_bytes(64 << 10);
 
 const fn pile(name: &'static str, make: Action, drop: Action) -> Pile {
-    Pile { name, make, read: None, drop, percent: 100, places: EVERYWHERE, options: |options| options }
+    Pile {
+        name,
+        make,
+        read: None,
+        drop,
+        percent: 100,
+        places: EVERYWHERE,
+        options: |options| options,
+        has_files: false,
+    }
 }
 
 pub(super) const PILES: &[Pile] = &[
     Pile { percent: 500, ..pile("keys", put_keys, delete_keys) },
     pile("versions", overwrite, forget),
     Pile { percent: 50, ..pile("streams", put_streams, delete_keys) },
+    Pile {
+        percent: 200,
+        options: FEW_STREAMS,
+        ..pile("open streams", open_streams, |site, _| site.stream_writers.clear())
+    },
+    Pile {
+        percent: 200,
+        options: FEW_STREAMS,
+        has_files: true,
+        ..pile("waiting streams", finish_streams, |site, _| site.staged.clear())
+    },
     Pile { percent: 150, ..pile("namespaces", make_namespaces, drop_namespaces) },
     Pile { percent: 15, read: Some(read_tables), ..pile("tables", make_tables, drop_tables) },
     Pile { percent: 30, places: ON_DISKS, ..pile("leases", grant_leases, revoke_leases) },
@@ -157,6 +181,22 @@ fn put_streams(site: &mut Site, numbers: Range<u64>) {
         let mut batch = Batch::new();
         batch.put_content(name(number), writer.finish().unwrap(), Expiry::Never);
         site.store().commit(batch).unwrap();
+    }
+}
+
+fn open_streams(site: &mut Site, numbers: Range<u64>) {
+    for _ in numbers {
+        let mut writer = site.store().stream().unwrap();
+        writer.write_all(&[7; 16_000]).unwrap();
+        site.stream_writers.push(writer);
+    }
+}
+
+/// The streams are written side by side, and no commit puts them.
+fn finish_streams(site: &mut Site, numbers: Range<u64>) {
+    open_streams(site, numbers);
+    for writer in std::mem::take(&mut site.stream_writers) {
+        site.staged.push(writer.finish().unwrap());
     }
 }
 

@@ -36,6 +36,8 @@ pub(super) type Tuning = fn(engine::Options) -> engine::Options;
 pub(super) struct Site {
     pub(super) watches: Vec<Watch>,
     pub(super) snapshots: Vec<Snapshot>,
+    pub(super) stream_writers: Vec<pentad_any::StreamWriter>,
+    pub(super) staged: Vec<pentad_any::Staged>,
     pub(super) lease_ids: Vec<i64>,
     leases: Option<Leases>,
     server: Option<Server>,
@@ -53,6 +55,8 @@ impl Site {
         let mut site = Self {
             watches: Vec::new(),
             snapshots: Vec::new(),
+            stream_writers: Vec::new(),
+            staged: Vec::new(),
             lease_ids: Vec::new(),
             leases: None,
             server: None,
@@ -103,6 +107,8 @@ impl Site {
     pub(super) fn close(&mut self) {
         self.watches.clear();
         self.snapshots.clear();
+        self.stream_writers.clear();
+        self.staged.clear();
         self.leases = None;
         if let Some(server) = self.server.take() {
             self.runtime.block_on(server.shutdown());

@@ -533,6 +533,10 @@ impl Contents {
                         self.summary.has_stream_file = true;
                         self.summary.has_spool |= file.is_spooled();
                     }
+                    Staged::Spooled(_) => {
+                        self.summary.has_stream_file = true;
+                        self.summary.has_spool = true;
+                    }
                 }
                 // The length 0 exempts a stream from the limit on the length of a value.
                 (0, Content::Stored(Box::new(StoredValue::Stream(stream))))

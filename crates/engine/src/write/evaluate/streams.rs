@@ -49,6 +49,7 @@ impl<'g> Evaluation<'g> {
         let file = match stream.place() {
             Staged::Short(short) => return Ok(ItemValue::Borrowed(&short.bytes)),
             Staged::File(file) => file,
+            Staged::Spooled(_) => unreachable!("a spooled stream belongs to no store"),
         };
         let is_short = file.length() <= SHORT_STREAM_BYTES_MAX;
         if is_short && self.is_replica() {
