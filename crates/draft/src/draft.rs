@@ -22,7 +22,7 @@
 
 use std::task::{Context, Poll, Waker, ready};
 
-use pentad_turns::Span;
+use pentad_turns::{Span, clip_key};
 
 use crate::log::{HeldValue, Write};
 use crate::merge::{Item, Merge, Source};
@@ -100,6 +100,7 @@ impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
         open: impl FnOnce(&Span) -> S,
         context: &mut Context<'_>,
     ) -> Poll<Option<Item<S>>> {
+        let prefix = clip_key(prefix);
         let pop_range = match &mut self.pop_range {
             Some(pop_range) if !pop_range.is_outdated && pop_range.prefix.iter().eq(prefix) => pop_range,
             _ => self.begin_pop_range(prefix, open),

@@ -17,7 +17,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use pentad_turns::{Cut, Span, merge};
+use pentad_turns::{Cut, Span, clip_key, merge};
 
 use crate::key_index::KeyIndex;
 use crate::spans::End;
@@ -216,7 +216,7 @@ pub struct Reads {
 impl Reads {
     /// Makes the commit depend on `key`.
     pub fn add_key(&mut self, key: &[u8]) {
-        Arc::make_mut(&mut self.keys).insert(key);
+        Arc::make_mut(&mut self.keys).insert(clip_key(key));
     }
 
     /// Begins the record of a range. The range's iterator keeps the result, and notes its progress there.

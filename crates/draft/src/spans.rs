@@ -10,7 +10,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use pentad_turns::{Cut, Span};
+use pentad_turns::{Cut, Span, clip_key};
 use rpds::RedBlackTreeMapSync;
 
 /// The end of a range from which a caller takes rows.
@@ -71,6 +71,7 @@ pub fn prefix_span(prefix: &[u8]) -> Span {
     if prefix.is_empty() {
         return Cut::START..Cut::END;
     }
+    let prefix = clip_key(prefix);
     // The span ends before the prefix with its last byte increased. Bytes of 0xff at the end cannot be
     // increased, and are dropped. If the prefix has no other bytes, all later keys start with it.
     let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
@@ -162,7 +163,7 @@ impl Spans {
 
     /// Whether one of the spans has `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
-        let cut = Cut::before(Bytes::copy_from_slice(key));
+        let cut = Cut::before(Bytes::copy_from_slice(clip_key(key)));
         self.last_starting_up_to(Bound::Included(&cut)).is_some_and(|span| cut < span.end)
     }
 

@@ -8,6 +8,10 @@
 //! `ensure` and `with_previous` set an option too, so one `ensure` makes every failed condition of the batch
 //! an error.
 //!
+//! The methods cannot fail, and must not copy a key or a value beyond its limit. In place of such a step they
+//! append a *refusal*: the put of a staged value that no store has. So every backend fails the commit, even
+//! one that knows nothing of refusals, and even if the step is moved to another batch.
+//!
 //! A *sequence* is the number of a commit. Most entries have a key. An entry can also be stored under the
 //! 64-bit hash of a key alone, without the key, because the trait `AsyncDataStoreWriter` offers that.
 
@@ -20,6 +24,7 @@ use pentad_turns::KeySet;
 
 use crate::effects::{Visitor, written_keys};
 use crate::error::{Error, ErrorKind, Result};
+use crate::limits::{KEY_BYTES_MAX, check_write};
 use crate::range::KeyRange;
 
 /// The bounds on the size of a buffer that copied keys and values share.
@@ -109,12 +114,26 @@ impl Staged {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] if another backend has staged the value.
+    /// [`ErrorKind::InvalidInput`] if another backend has staged the value, or if it stands for a step beyond
+    /// a limit.
     pub fn receipt<T: Any>(&self) -> Result<&T> {
+        self.check()?;
         let text = "a staged value can be put only into the store that it was written to";
         self.receipt.downcast_ref().ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
     }
+
+    /// For implementations: fails if the value stands for a step beyond a limit.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<()> {
+        match self.receipt.downcast_ref() {
+            Some(Refusal(error)) => Err(error.clone()),
+            None => Ok(()),
+        }
+    }
 }
+
+/// The receipt of a staged value that stands for a step beyond a limit.
+struct Refusal(Error);
 
 /// The value of a put.
 #[derive(Clone, Debug)]
@@ -185,7 +204,8 @@ pub enum Step {
 /// Operations that are committed together: all of them become visible with one sequence, or none.
 ///
 /// All conditions are evaluated before the first operation. The operations apply in order, so the last one on
-/// a key wins. A batch that changes nothing takes no sequence.
+/// a key wins. A batch that changes nothing takes no sequence. A key or a value that is too long for any
+/// store is not copied, and makes the commit fail with [`ErrorKind::InvalidInput`].
 ///
 /// ```
 /// # use pentad_keyspace::{Batch, Expect};
@@ -265,6 +285,25 @@ impl Batch {
         self
     }
 
+    /// Adds the step that `step_of` makes from a copy of `key`, unless the key is too long.
+    #[inline]
+    fn push_keyed(&mut self, key: &[u8], step_of: impl FnOnce(Bytes) -> Step) -> &mut Self {
+        if let Err(error) = check_write(key, 0) {
+            return self.refuse(key, error);
+        }
+        let key = self.copy(key);
+        self.push(step_of(key))
+    }
+
+    /// Makes the commit fail with `error`. The refusal has the beginning of `key`, so that a token with the
+    /// right to that key gets this error too.
+    #[cold]
+    pub(crate) fn refuse(&mut self, key: &[u8], error: Error) -> &mut Self {
+        let key = self.copy(&key[..key.len().min(KEY_BYTES_MAX)]);
+        let value = Staged::new(0, Refusal(error)).into();
+        self.push(Step::Put { key, value, expiry: Expiry::Never })
+    }
+
     /// Applies the following steps to the namespace `name`, which must exist. The empty name means the main
     /// keyspace. Steps before the first call go to the keyspace that commits the batch.
     pub fn in_namespace(&mut self, name: &str) -> &mut Self {
@@ -273,8 +312,7 @@ impl Batch {
 
     /// Applies the batch only if `key` is in the state `expect`. [`Outcome::applied`] tells whether it was.
     pub fn when(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
-        let key = self.copy(key);
-        self.push(Step::When { key, expect })
+        self.push_keyed(key.as_ref(), |key| Step::When { key, expect })
     }
 
     /// Like [`Batch::when`], but the commit fails with [`ErrorKind::ConditionFailed`] if any condition of the
@@ -303,6 +341,10 @@ impl Batch {
         value: impl AsRef<[u8]>,
         expiry: impl Into<Expiry>,
     ) -> &mut Self {
+        let (key, value) = (key.as_ref(), value.as_ref());
+        if let Err(error) = check_write(key, value.len()) {
+            return self.refuse(key, error);
+        }
         let value = self.copy(value);
         self.put_content(key, value, expiry)
     }
@@ -314,8 +356,7 @@ impl Batch {
         value: impl Into<Content>,
         expiry: impl Into<Expiry>,
     ) -> &mut Self {
-        let key = self.copy(key);
-        self.push(Step::Put { key, value: value.into(), expiry: expiry.into() })
+        self.push_keyed(key.as_ref(), |key| Step::Put { key, value: value.into(), expiry: expiry.into() })
     }
 
     /// Stores `value` under a key hash, without the key. Ranges, watches and the batch log do not show such
@@ -326,14 +367,12 @@ impl Batch {
 
     /// Deletes `key` if it exists.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        let key = self.copy(key);
-        self.push(Step::Delete { key })
+        self.push_keyed(key.as_ref(), |key| Step::Delete { key })
     }
 
     /// Deletes `key`, and the entry that was stored under its hash without a key.
     pub fn delete_with_hashed(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        let key = self.copy(key);
-        self.push(Step::DeleteWithHashed { key })
+        self.push_keyed(key.as_ref(), |key| Step::DeleteWithHashed { key })
     }
 
     /// Deletes every entry with this hash, with or without a key.
@@ -354,22 +393,23 @@ impl Batch {
     /// Adds `delta` to the decimal number at `key`, and clears its deadline. A missing key counts as 0, and
     /// the sum saturates.
     pub fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> &mut Self {
-        let key = self.copy(key);
-        self.push(Step::Increment { key, delta })
+        self.push_keyed(key.as_ref(), |key| Step::Increment { key, delta })
     }
 
     /// Changes the deadline of `key` and keeps its value. A missing key stays absent.
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> &mut Self {
-        let key = self.copy(key);
-        self.push(Step::SetExpiry { key, expiry: expiry.into() })
+        self.push_keyed(key.as_ref(), |key| Step::SetExpiry { key, expiry: expiry.into() })
     }
 
     /// Moves an entry with its deadline, and replaces the entry of `to`. The commit fails with
     /// [`ErrorKind::KeyNotFound`] if `from` is absent.
     pub fn rename(&mut self, from: impl AsRef<[u8]>, to: impl AsRef<[u8]>) -> &mut Self {
-        let from = self.copy(from);
+        let to = to.as_ref();
+        if let Err(error) = check_write(to, 0) {
+            return self.refuse(to, error);
+        }
         let to = self.copy(to);
-        self.push(Step::Rename { from, to })
+        self.push_keyed(from.as_ref(), |from| Step::Rename { from, to })
     }
 
     /// Drops a namespace with its contents. If it existed, it counts as one in [`Outcome::deleted`].

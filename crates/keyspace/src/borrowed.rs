@@ -8,6 +8,7 @@ use bytes::Bytes;
 use pentad_traits::BatchOp;
 
 use crate::batch::{Batch, Expiry};
+use crate::limits::{BATCH_BYTES_MAX, VALUE_BYTES_MAX, too_long};
 
 /// A batch without conditions. Its options are those of [`Batch`].
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +58,23 @@ impl Writes<'_> {
             Self::Mixed(operations) => operations.len(),
         }
     }
+
+    /// The length of all keys and values.
+    fn bytes(&self) -> usize {
+        let bytes_of = |operation: &BatchOp| match operation {
+            BatchOp::Insert { key, value } => key.len() + value.len(),
+            BatchOp::Delete { key } => key.len(),
+        };
+        match self {
+            Self::Put { key, value, .. } => key.len() + value.len(),
+            Self::PutSlices(rows) => rows.iter().map(|(key, value)| key.len() + value.len()).sum(),
+            Self::PutBytes(rows) => rows.iter().map(|(key, value)| key.len() + value.len()).sum(),
+            Self::PutHashed(rows) => rows.iter().map(|(_, value)| value.len()).sum(),
+            Self::Delete(keys) | Self::DeleteWithHashed(keys) => keys.iter().map(|key| key.len()).sum(),
+            Self::DeleteHashed(_) => 0,
+            Self::Mixed(operations) => operations.iter().map(bytes_of).sum(),
+        }
+    }
 }
 
 impl<'a> BorrowedBatch<'a> {
@@ -72,6 +90,11 @@ impl<'a> BorrowedBatch<'a> {
         batch.always = self.always;
         batch.merges_hashes = self.merges_hashes;
         batch.keys_max = self.keys_max;
+        // The writes may share their bytes, so their copies could take far more memory than the caller has.
+        if self.writes.count() > 1 && self.writes.bytes() > BATCH_BYTES_MAX {
+            batch.refuse(b"", too_long("the batch", self.writes.bytes(), BATCH_BYTES_MAX));
+            return batch;
+        }
         batch.steps.reserve_exact(self.writes.count());
         match self.writes {
             Writes::Put { key, value, expiry } => {
@@ -86,6 +109,9 @@ impl<'a> BorrowedBatch<'a> {
                 for (key, value) in rows {
                     batch.put(key, value);
                 }
+            }
+            Writes::PutHashed([(_, value)]) if value.len() > VALUE_BYTES_MAX => {
+                batch.refuse(b"", too_long("the value", value.len(), VALUE_BYTES_MAX));
             }
             Writes::PutHashed(rows) => {
                 for (hash, value) in rows {

@@ -19,7 +19,7 @@
 
 use std::ops::Bound;
 
-use pentad_turns::{Cut, KeySet, Span};
+use pentad_turns::{Cut, KeySet, Span, clip_key};
 
 use crate::batch::{Batch, Content, Expect, Step};
 use crate::direct::Drafts;
@@ -174,7 +174,7 @@ impl<'a> Effect<'a> {
             return None;
         }
         match self.target {
-            Target::Key(key) | Target::KeyAndHash(key) => Some(Cut::around(key.to_vec().into())),
+            Target::Key(key) | Target::KeyAndHash(key) => Some(Cut::around(clip_key(key).to_vec().into())),
             Target::Prefix(prefix) => Some(Cut::span(&KeyRange::prefix(prefix))),
             Target::Range(start, end) => Some(Cut::span::<&[u8]>(&(start, end))),
             Target::All => Some(Cut::START..Cut::END),

@@ -50,6 +50,7 @@ use crate::blocking::wait;
 use crate::borrowed::BorrowedBatch;
 use crate::error::{Error, ErrorKind, Result};
 use crate::extended::{ExtendedStatus, ExtendedStep};
+use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::range::KeyRange;
 use crate::view::{Info, Items, Lookup, Row, Scan, View};
 use crate::watch::{Commit, Watch, WatchRequest};
@@ -101,8 +102,8 @@ impl Default for Capabilities {
         Self {
             history: true,
             estimates: true,
-            key_bytes_max: 65_535,
-            kv_value_bytes_max: 1 << 30,
+            key_bytes_max: KEY_BYTES_MAX,
+            kv_value_bytes_max: VALUE_BYTES_MAX as u64,
             kv_keys_max: None,
         }
     }

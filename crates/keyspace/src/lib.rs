@@ -64,6 +64,8 @@ mod handoff;
 mod hash;
 mod interfaces;
 mod keyspace;
+#[doc(hidden)]
+pub mod limits;
 mod page;
 mod range;
 #[doc(hidden)]

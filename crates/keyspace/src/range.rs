@@ -7,7 +7,7 @@
 use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
-use pentad_turns::{Cut, Span};
+use pentad_turns::{Cut, Span, clip_key};
 
 /// A range of keys. It is empty if its start is after its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ impl KeyRange {
 
     /// The keys in `bounds`.
     pub fn new<K: AsRef<[u8]>>(bounds: impl RangeBounds<K>) -> Self {
-        let owned = |bound: Bound<&K>| bound.map(|key| Bytes::copy_from_slice(key.as_ref()));
+        let owned = |bound: Bound<&K>| bound.map(|key| Bytes::copy_from_slice(clip_key(key.as_ref())));
         Self { start: owned(bounds.start_bound()), end: owned(bounds.end_bound()) }
     }
 
@@ -61,7 +61,7 @@ impl KeyRange {
 
     /// The keys that start with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
-        let prefix = prefix.as_ref();
+        let prefix = clip_key(prefix.as_ref());
         // The end is the prefix up to its last byte below 0xff, with that byte increased by one. For example,
         // `ab` ends before `ac`, and `a\xff` ends before `b`. A prefix without such a byte has no end.
         let end = match prefix.iter().rposition(|byte| *byte < u8::MAX) {

@@ -47,7 +47,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use pentad_draft::{Dependency, End, Value, Write, prefix_span};
-use pentad_turns::{KeySet, Retries, Span};
+use pentad_turns::{KeySet, Retries, Span, clip_key};
 
 use self::part::{Part, own_value};
 pub use self::rows::Rows;
@@ -104,8 +104,6 @@ pub struct Transaction {
     has_renewals: bool,
     /// Puts that record the types of tables in their catalog. The commit adds them, and no turn covers them.
     catalog_steps: Vec<Step>,
-    /// The beginning of a written key that is too long for any store. The error of the commit names it.
-    long_key: Option<String>,
 }
 
 #[derive(Debug)]
@@ -114,7 +112,7 @@ enum Stage {
     Running,
     /// A commit has begun. A later call finds this stage only if the future of the commit was dropped.
     Committing,
-    /// The commit has failed with this error.
+    /// The commit has failed with this error, or a write beyond a limit was refused with it.
     Failed(Error),
 }
 
@@ -168,7 +166,6 @@ impl Transaction {
             turn: None,
             has_renewals: false,
             catalog_steps: Vec::new(),
-            long_key: None,
         }
     }
 
@@ -278,7 +275,8 @@ impl Transaction {
         &self.part().view
     }
 
-    /// Fails if an earlier commit has failed or was cancelled. That commit may have used up the writes.
+    /// Fails if a write was refused, or if an earlier commit has failed or was cancelled. That commit may have
+    /// used up the writes.
     fn check_running(&self) -> Result<()> {
         match &self.stage {
             Stage::Running => Ok(()),
@@ -312,7 +310,7 @@ impl Transaction {
     #[doc(hidden)]
     pub async fn get_shared(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         let _call = self.begin_call().await?;
-        let key = key.as_ref();
+        let key = clip_key(key.as_ref());
         let part = self.part();
         {
             let mut draft = part.lock();
@@ -355,7 +353,7 @@ impl Transaction {
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<Option<Bytes>>> {
         let _call = self.begin_call().await?;
-        let keys = Vec::from_iter(keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())));
+        let keys = Vec::from_iter(keys.into_iter().map(|key| Bytes::copy_from_slice(clip_key(key.as_ref()))));
         // One item for each key: its value if a write of the transaction decides it, and otherwise `None`.
         let own_values = Vec::from_iter(keys.iter().map(|key| own_value(&mut self.part().lock(), key)));
         // One read of the view gets the values of the other keys.
@@ -399,7 +397,7 @@ impl Transaction {
     #[doc(hidden)]
     pub async fn info_shared(&self, key: impl AsRef<[u8]>) -> Result<Option<Pending>> {
         let _call = self.begin_call().await?;
-        let key = key.as_ref();
+        let key = clip_key(key.as_ref());
         // A put or a delete decides the answer. A renewal only replaces the expiry of the stored entry.
         let new_expiry = match self.part().lock().writes.get(key) {
             Some(Write::Delete) => return Ok(None),
@@ -454,7 +452,7 @@ impl Transaction {
         let unread = keys
             .iter()
             .filter(|key| !part.infos().contains_key(*key) && part.lock().writes.get(key).is_none());
-        let unread_keys = Vec::from_iter(unread.map(|key| Bytes::copy_from_slice(key)));
+        let unread_keys = Vec::from_iter(unread.map(|key| Bytes::copy_from_slice(clip_key(key))));
         let read = part.read_infos(unread_keys).await;
         self.checked(read)
     }

@@ -17,6 +17,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use pentad_turns::clip_key;
 
 use crate::blocking::wait;
 use crate::error::{Error, ErrorKind, Result, escape_key};
@@ -106,7 +107,7 @@ impl ValueReader {
     /// As [`View::get`].
     pub async fn open(view: Arc<dyn View>, key: &[u8]) -> Result<Option<Self>> {
         let Some(pieces) = view.pieces(Lookup::Key(key)).await? else { return Ok(None) };
-        let source = EntryInView { view, key: Bytes::copy_from_slice(key) };
+        let source = EntryInView { view, key: Bytes::copy_from_slice(clip_key(key)) };
         Ok(Some(Self::with_source(pieces, source)))
     }
 

@@ -11,6 +11,7 @@
 
 use bytes::Bytes;
 use futures_util::Stream;
+use pentad_turns::clip_key;
 
 use crate::error::Result;
 use crate::range::KeyRange;
@@ -30,12 +31,12 @@ pub enum WatchFilter {
 impl WatchFilter {
     /// One key.
     pub fn key(key: impl AsRef<[u8]>) -> Self {
-        Self::Key(Bytes::copy_from_slice(key.as_ref()))
+        Self::Key(Bytes::copy_from_slice(clip_key(key.as_ref())))
     }
 
     /// The keys that start with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
-        Self::Prefix(Bytes::copy_from_slice(prefix.as_ref()))
+        Self::Prefix(Bytes::copy_from_slice(clip_key(prefix.as_ref())))
     }
 
     /// The watched keys as a range.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_engine::{Batch, Expect, Expiry};
+use pentad_keyspace::limits::{self, clip_key};
 use pentad_traits::{
     BatchOp, ClientApi, ClientApiResult, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy, ScanResult,
     async_trait,
@@ -74,7 +75,7 @@ impl ClientApi for LocalBackend {
 
     async fn batch(&self, ops: Vec<BatchOp>) -> ClientApiResult<()> {
         let key_length = |op: &BatchOp| match op {
-            BatchOp::Insert { key, .. } | BatchOp::Delete { key } => key.len(),
+            BatchOp::Insert { key, .. } | BatchOp::Delete { key } => clip_key(key).len(),
         };
         let key_bytes = ops.iter().map(key_length).sum();
         let mut batch = Batch::with_capacity(ops.len(), key_bytes);
@@ -94,8 +95,10 @@ impl ClientApi for LocalBackend {
         expected_value: Option<impl AsRef<[u8]> + Send>,
         new_value: impl AsRef<[u8]> + Send,
     ) -> ClientApiResult<bool> {
-        let expect = expected_value
-            .map_or(Expect::Absent, |value| Expect::Value(Bytes::copy_from_slice(value.as_ref())));
+        let expect = match expected_value {
+            Some(value) => Expect::Value(limits::expected_value(value.as_ref())?),
+            None => Expect::Absent,
+        };
         let commit = self.commit(|batch| {
             batch.when(&key, expect).put(&key, new_value.as_ref());
         });

@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use pentad_engine::{Batch, CommitFuture, Expect, Expiry};
+use pentad_keyspace::limits::expected_value;
 use pentad_traits::{KvBackend, KvError, async_trait};
 
 use crate::backend::LocalBackend;
@@ -111,7 +111,10 @@ impl KvBackend for LocalBackend {
         new: &[u8],
     ) -> Result<bool, KvError> {
         self.check_kv_pair(key, new)?;
-        let expect = expected.map_or(Expect::Absent, |value| Expect::Value(Bytes::copy_from_slice(value)));
+        let expect = match expected {
+            Some(value) => Expect::Value(expected_value(value).map_err(|_| KvError::ValueTooLarge)?),
+            None => Expect::Absent,
+        };
         let commit = self.commit_within_quota(|batch| {
             batch.when(key, expect).put(key, new);
         });

@@ -11,8 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_keyspace as keyspace;
+use pentad_keyspace::limits::clip_key;
 
-use crate::wire::{self, Condition, Operation, Write, condition, expiry::When, operation};
+use crate::limits::{KEY_BYTES_MAX, check_expected_value, check_key, check_value};
+use crate::wire::{self, Condition, Failure, Operation, Write, condition, expiry::When, operation};
 
 /// The state of a key that a condition requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +65,8 @@ impl Expiry {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batch {
     write: Write,
+    /// The failure for the first key or value that no message can hold. The batch has not copied it.
+    refusal: Option<Failure>,
 }
 
 impl Batch {
@@ -74,11 +78,11 @@ impl Batch {
     /// A compare-and-swap: sets `key` to `new` if its value is `expected`. If `expected` is `None`, the key
     /// must be absent or expired.
     pub fn swapping(key: &[u8], expected: Option<&[u8]>, new: &[u8]) -> Self {
+        let mut batch = Self::new();
         let expect = match expected {
-            Some(value) => Expect::Value(bytes(value)),
+            Some(value) => Expect::Value(batch.copy(value, check_expected_value)),
             None => Expect::Absent,
         };
-        let mut batch = Self::new();
         batch.require(key, expect).put(key, new);
         batch
     }
@@ -95,7 +99,9 @@ impl Batch {
         value: impl AsRef<[u8]>,
         expiry: Expiry,
     ) -> &mut Self {
-        self.put_bytes(bytes(key), bytes(value), expiry.to_keyspace())
+        let key = self.copy(key, check_key);
+        let value = self.copy(value, check_value);
+        self.put_bytes(key, value, expiry.to_keyspace())
     }
 
     /// Adds a put without copying the key or the value.
@@ -105,7 +111,8 @@ impl Batch {
 
     /// Deletes `key` if it exists.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        self.push_operation(operation::Kind::Delete(wire::Delete { key: bytes(key) }))
+        let key = self.copy(key, check_key);
+        self.push_operation(operation::Kind::Delete(wire::Delete { key }))
     }
 
     /// Deletes every key in `bounds`.
@@ -121,18 +128,22 @@ impl Batch {
     /// Adds `delta` to the decimal number at `key`, saturating. A missing key counts as 0. The result has the
     /// sum in `counter`.
     pub fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> &mut Self {
-        self.push_operation(operation::Kind::Increment(wire::Increment { key: bytes(key), delta }))
+        let key = self.copy(key, check_key);
+        self.push_operation(operation::Kind::Increment(wire::Increment { key, delta }))
     }
 
     /// Sets the deadline of `key` and keeps its value.
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
-        let set = wire::SetExpiry { key: bytes(key), expiry: expiry_of(expiry.to_keyspace()) };
+        let key = self.copy(key, check_key);
+        let set = wire::SetExpiry { key, expiry: expiry_of(expiry.to_keyspace()) };
         self.push_operation(operation::Kind::SetExpiry(set))
     }
 
     /// Moves the entry of `from` to `to` with its deadline, and replaces an existing entry at `to`.
     pub fn rename(&mut self, from: impl AsRef<[u8]>, to: impl AsRef<[u8]>) -> &mut Self {
-        self.push_operation(operation::Kind::Rename(wire::Rename { from: bytes(from), to: bytes(to) }))
+        let from = self.copy(from, check_key);
+        let to = self.copy(to, check_key);
+        self.push_operation(operation::Kind::Rename(wire::Rename { from, to }))
     }
 
     /// Applies the following operations and conditions to the namespace `name`, which must exist; an empty
@@ -168,7 +179,8 @@ impl Batch {
             Expect::Value(value) => keyspace::Expect::Value(value),
             Expect::Unmodified(sequence) => keyspace::Expect::Unmodified(sequence),
         };
-        self.condition(bytes(key), expect)
+        let key = self.copy(key, check_key);
+        self.condition(key, expect)
     }
 
     /// Adds a condition without copying the key.
@@ -206,6 +218,25 @@ impl Batch {
         self.len() == 0
     }
 
+    /// Copies a key or a value. If `check` refuses it, this notes the failure and returns no bytes.
+    fn copy(&mut self, bytes: impl AsRef<[u8]>, check: impl Fn(&[u8]) -> Result<(), Failure>) -> Bytes {
+        match check(bytes.as_ref()) {
+            Ok(()) => Bytes::copy_from_slice(bytes.as_ref()),
+            Err(failure) => {
+                self.refusal.get_or_insert(failure);
+                Bytes::new()
+            }
+        }
+    }
+
+    /// The message, unless a key or a value was too long for it.
+    pub(crate) fn into_write(self) -> Result<Write, Failure> {
+        match self.refusal {
+            Some(failure) => Err(failure),
+            None => Ok(self.write),
+        }
+    }
+
     fn push_operation(&mut self, kind: operation::Kind) -> &mut Self {
         self.write.operations.push(Operation { kind: Some(kind) });
         self
@@ -214,7 +245,12 @@ impl Batch {
 
 impl From<Batch> for Write {
     fn from(batch: Batch) -> Self {
-        batch.write
+        batch.into_write().unwrap_or_else(|_| {
+            // The conversion cannot fail, so it makes a write that every client and node refuses.
+            let key = vec![0; KEY_BYTES_MAX + 1].into();
+            let delete = operation::Kind::Delete(wire::Delete { key });
+            Self { operations: vec![Operation { kind: Some(delete) }], ..Self::default() }
+        })
     }
 }
 
@@ -226,7 +262,7 @@ impl wire::Bounds {
 
     /// Every key that starts with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
-        Self { start: bytes(prefix), prefix: true, ..Self::default() }
+        Self { start: searched_key(prefix), prefix: true, ..Self::default() }
     }
 
     /// The keys from `start` to `end`, both inclusive. Without `end` there is no upper bound.
@@ -234,8 +270,8 @@ impl wire::Bounds {
         // In the message, an empty end that is not inclusive means no upper bound.
         let end_inclusive = end.is_some();
         Self {
-            start: bytes(start),
-            end: end.map(bytes).unwrap_or_default(),
+            start: searched_key(start),
+            end: end.map(searched_key).unwrap_or_default(),
             end_inclusive,
             ..Self::default()
         }
@@ -262,7 +298,7 @@ pub(crate) fn expiry_of(expiry: keyspace::Expiry) -> Option<wire::Expiry> {
     Some(wire::Expiry { when: Some(when) })
 }
 
-/// Copies a key or a value for a message.
-pub(crate) fn bytes(bytes: impl AsRef<[u8]>) -> Bytes {
-    Bytes::copy_from_slice(bytes.as_ref())
+/// Copies the key of a read, or the bound of a range, for a message.
+pub(crate) fn searched_key(key: impl AsRef<[u8]>) -> Bytes {
+    Bytes::copy_from_slice(clip_key(key.as_ref()))
 }

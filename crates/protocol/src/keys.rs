@@ -30,7 +30,7 @@ use futures_util::future::try_join;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use pentad_traits::ScanResult;
 
-use crate::batch::{Batch, bytes};
+use crate::batch::{Batch, searched_key};
 use crate::caller::Caller;
 use crate::namespace::Within;
 use crate::view::View;
@@ -229,7 +229,7 @@ impl<C: Caller> Keys<C> {
     ///
     /// The failure that the [`Caller`] reports, as for all methods here.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Failure> {
-        let key = bytes(key);
+        let key = searched_key(key);
         if !self.view_has_own_time() {
             return self.get_at_commit(key).await;
         }
@@ -291,7 +291,7 @@ impl<C: Caller> Keys<C> {
     ///
     /// As [`Keys::get`]. A failed commit changed nothing, unless `outcome_unknown` is set.
     pub async fn commit(&self, batch: Batch) -> Result<WriteResult, Failure> {
-        let write = WriteRequest { write: Some(batch.into()), request: None };
+        let write = WriteRequest { write: Some(batch.into_write()?), request: None };
         ask!(self, Write(write))
     }
 
@@ -429,7 +429,7 @@ impl<C: Caller> Keys<C> {
     ///
     /// As [`Keys::get`].
     pub async fn describe(&self, key: impl AsRef<[u8]>) -> Result<Option<DescribeResponse>, Failure> {
-        let mut answer = self.describe_at_commit(bytes(key)).await?;
+        let mut answer = self.describe_at_commit(searched_key(key)).await?;
         if let Some(view) = self.view {
             answer.found &= view.is_live(answer.deadline_ns);
             answer.now_ns = answer.now_ns.max(view.time_ns());

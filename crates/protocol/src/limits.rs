@@ -88,7 +88,7 @@ fn check_condition(condition: &wire::Condition) -> Result<usize, Failure> {
     check_key(&condition.key)?;
     let mut bytes = condition.key.len();
     if let Some(condition::Expect::Value(value)) = &condition.expect {
-        check("bytes in the value that is expected", value.len(), VALUE_BYTES_MAX)?;
+        check_expected_value(value)?;
         bytes += value.len();
     }
     Ok(bytes)
@@ -101,7 +101,7 @@ fn check_operation(kind: &operation::Kind) -> Result<usize, Failure> {
     match kind {
         Kind::Put(put) => {
             check_key(&put.key)?;
-            check("bytes in a value", put.value.len(), VALUE_BYTES_MAX)?;
+            check_value(&put.value)?;
             Ok(put.key.len() + put.value.len())
         }
         Kind::Delete(wire::Delete { key })
@@ -121,7 +121,7 @@ fn check_operation(kind: &operation::Kind) -> Result<usize, Failure> {
             Ok(namespace.name.len())
         }
         Kind::PutHashed(put) => {
-            check("bytes in a value", put.value.len(), VALUE_BYTES_MAX)?;
+            check_value(&put.value)?;
             Ok(put.value.len())
         }
         Kind::DeleteRange(_)
@@ -132,7 +132,15 @@ fn check_operation(kind: &operation::Kind) -> Result<usize, Failure> {
     }
 }
 
-fn check_key(key: &[u8]) -> Result<(), Failure> {
+pub(crate) fn check_value(value: &[u8]) -> Result<(), Failure> {
+    check("bytes in a value", value.len(), VALUE_BYTES_MAX)
+}
+
+pub(crate) fn check_expected_value(value: &[u8]) -> Result<(), Failure> {
+    check("bytes in the value that is expected", value.len(), VALUE_BYTES_MAX)
+}
+
+pub(crate) fn check_key(key: &[u8]) -> Result<(), Failure> {
     check("bytes in a key", key.len(), KEY_BYTES_MAX)
 }
 
@@ -154,7 +162,8 @@ mod tests {
     fn refusal(fill: impl FnOnce(&mut Batch) -> &mut Batch) -> String {
         let mut batch = Batch::new();
         fill(&mut batch);
-        Write::from(batch).check_limits().unwrap_err().message
+        assert!(Write::from(batch.clone()).check_limits().is_err());
+        batch.into_write().and_then(|write| write.check_limits()).unwrap_err().message
     }
 
     #[test]

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::complete::CompleteCaller;
-use crate::limits::{STAGED_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{STAGED_BYTES_MAX, VALUE_BYTES_MAX, check_key};
 use crate::security::random_bytes;
 use crate::wire::complete::{
     self as wire, Failure, FailureKind, Write, WriteRequest, WriteResult, call, condition::Expect,
@@ -175,18 +175,25 @@ async fn write_staged(
 fn check_totals(write: &Write) -> Result<(), Failure> {
     write.check_operations()?;
     let mut longest_value = 0;
+    for condition in &write.conditions {
+        check_key(&condition.key)?;
+        if let Some(Expect::Value(value)) = &condition.expect {
+            longest_value = longest_value.max(value.len());
+        }
+    }
+    let checked_length = |key: &[u8]| check_key(key).map(|()| key.len());
     let mut total_bytes = 0;
     let mut operation_count = 0;
     for kind in write.kinds() {
         let (key_bytes, value_bytes) = match kind {
-            Kind::Put(put) => (put.key.len(), put.value.len()),
+            Kind::Put(put) => (checked_length(&put.key)?, put.value.len()),
             Kind::PutHashed(put) => (HASH_BYTES, put.value.len()),
             Kind::Delete(wire::Delete { key })
             | Kind::DeleteWithHashed(wire::Delete { key })
             | Kind::PutStaged(wire::PutStaged { key, .. })
             | Kind::Increment(wire::Increment { key, .. })
-            | Kind::SetExpiry(wire::SetExpiry { key, .. }) => (key.len(), 0),
-            Kind::Rename(rename) => (rename.from.len() + rename.to.len(), 0),
+            | Kind::SetExpiry(wire::SetExpiry { key, .. }) => (checked_length(key)?, 0),
+            Kind::Rename(rename) => (checked_length(&rename.from)? + checked_length(&rename.to)?, 0),
             Kind::DeleteHashed(_) => (HASH_BYTES, 0),
             Kind::DeleteRange(_) | Kind::DropNamespace(_) => (0, 0),
             Kind::Within(_)

@@ -8,6 +8,7 @@
 //! | [`Retries`] | decides which [`Claim`] a transaction makes after a conflict |
 //! | [`Queue`] | grants the turns of one store, and holds back other writes to their keys |
 //! | [`KeySet`], [`Span`] | the keys of a turn or of a write |
+//! | `clip_key` | cuts a searched key that is longer than any stored key |
 //! | [`holding`] | keeps a thread from waiting for its own turn |
 //! | `Lease` | lets the calls of an exclusive transaction renew its lock |
 //! | `Watchdog` | takes the turn from a future that nobody polls |
@@ -17,6 +18,7 @@
 
 #![forbid(unsafe_code)]
 
+mod clip;
 mod key_set;
 mod lease;
 mod queue;
@@ -27,6 +29,8 @@ mod thread;
 pub mod warnings;
 mod watchdog;
 
+#[doc(hidden)]
+pub use clip::{KEY_BYTES_MAX, clip_key};
 pub use key_set::KeySet;
 #[doc(hidden)]
 pub use lease::{Call, Lease, Observer, Renewals};

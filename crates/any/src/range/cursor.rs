@@ -31,6 +31,7 @@ use std::future::poll_fn;
 use std::ops::Bound;
 use std::task::{Context, Poll, ready};
 
+use pentad_keyspace::limits::clip_key;
 use pentad_keyspace::turns::{Cut, Span};
 use pentad_keyspace::{Bytes, KeyRange, Result, wait};
 
@@ -142,7 +143,7 @@ impl AsyncCursor {
 
     /// Moves to just before `key`, which need not exist. It reads nothing; see [`Cursor::seek`].
     pub fn seek(&mut self, key: impl AsRef<[u8]>) {
-        let key = Bytes::copy_from_slice(key.as_ref());
+        let key = Bytes::copy_from_slice(clip_key(key.as_ref()));
         // In a reversed range, "before `key`" is on the side of the greater keys.
         let cut = if self.range.is_reverse { Cut::after(key) } else { Cut::before(key) };
         self.anchor().position = Some(cut.clone()..cut);

@@ -22,11 +22,12 @@
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Deref, RangeBounds};
 use std::task::{Context, Poll};
 use std::thread::LocalKey;
 
 use pentad_engine::{TableDefinition, TableKey};
+use pentad_keyspace::limits::VALUE_BYTES_MAX;
 use pentad_keyspace::tables::TableId;
 use pentad_keyspace::{Bytes, Error, ErrorKind, KeyRange, Result, escape_key};
 use serde::Serialize;
@@ -211,6 +212,20 @@ impl<K: TableKey, V: Serialize> Layout<K, V> {
         let key = self.transient_key(key);
         let value = self.values.write_value(&key.0, value);
         Ok((key, value.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?))
+    }
+
+    /// Converts a borrowed value to a `V`. Text or bytes beyond the limit are refused before that copy.
+    pub(super) fn owned_value(&self, key: &K::Given<'_>, value: &V::Target) -> Result<V>
+    where
+        V: Deref<Target: ToOwned<Owned: Into<V>>>,
+    {
+        // No codec shortens text or bytes, whereas wider numbers may shrink.
+        let is_bytes = align_of_val(value) == 1;
+        if is_bytes && size_of_val(value) > VALUE_BYTES_MAX {
+            let checked = self.values.check_value_length(&self.key(key), size_of_val(value));
+            checked.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?;
+        }
+        Ok(value.to_owned().into())
     }
 
     /// Encodes a row in the spare buffers of this thread, and lends it to `copy`.

@@ -34,7 +34,8 @@ with_blocking!(
         ///
         /// # Errors
         ///
-        /// - [`ErrorKind::InvalidInput`] if the key is too long, or the codec refuses the value.
+        /// - [`ErrorKind::InvalidInput`] if the key or the value is too long, or the codec refuses the
+        ///   value.
         /// - [`ErrorKind::WrongType`] if the table has another key type.
         /// - The other errors of [`Store::put`].
         #[blocking_example]
@@ -148,7 +149,7 @@ impl<K, V> Table<&AsyncStore, K, V> {
 impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&AsyncStore, K, V> {
     /// Like `put`, with a borrowed value: a `&str` for a `String`, or a slice for a `Vec` or `Bytes`.
     pub async fn put_ref(&self, key: K::Given<'_>, value: &V::Target) -> Result<Outcome> {
-        let row = self.layout.row(&key, &value.to_owned().into())?;
+        let row = self.layout.row(&key, &self.layout.owned_value(&key, value)?)?;
         drop(key);
         self.put_row(row, Expiry::Never).await
     }
@@ -170,7 +171,8 @@ macro_rules! buffered_writes {
         impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&mut $place, K, V> {
             /// Like `put`, with a borrowed value: a `&str` for a `String`, or a slice for a `Vec` or `Bytes`.
             pub fn put_ref(&mut self, key: K::Given<'_>, value: &V::Target) -> Result<&mut Self> {
-                self.put(key, Into::<V>::into(value.to_owned()))
+                let value = self.layout.owned_value(&key, value)?;
+                self.put(key, value)
             }
         }
 
@@ -179,9 +181,9 @@ macro_rules! buffered_writes {
             ///
             /// # Errors
             ///
-            /// [`ErrorKind::InvalidInput`] if the key is too long, or the codec refuses the value. The other
-            /// writes then stay in the batch or the transaction. If the table has another key type, only the
-            /// commit fails.
+            /// [`ErrorKind::InvalidInput`] if the key or the value is too long, or the codec refuses the
+            /// value. The other writes then stay in the batch or the transaction. If the table has another
+            /// key type, only the commit fails.
             pub fn put(&mut self, key: K::Given<'_>, value: impl Borrow<V>) -> Result<&mut Self> {
                 self.put_expiring(key, value, Expiry::Never)
             }

@@ -20,7 +20,8 @@ macro_rules! buffered {
                 self$(.$inner)?.core.view().sequence()
             }
 
-            /// Stores `value` under `key` at the commit.
+            /// Stores `value` under `key` at the commit. If either is too long for any store, all later reads
+            /// and the commit fail with [`ErrorKind::InvalidInput`].
             pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> &mut Self {
                 self.put_expiring(key, value, Expiry::Never)
             }

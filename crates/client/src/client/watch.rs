@@ -30,6 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, stream};
+use pentad_keyspace::limits::clip_key;
 use pentad_protocol::wire::complete::{
     Call, Consistency, Failure, FailureKind, GetMultiRequest, WatchRequest, WatchResponse,
     WatchWithinRequest, WatchedCommit, WatchedExpiry, WithinRequest, call, watch_request, watch_response,
@@ -91,12 +92,12 @@ pub enum WatchFilter {
 impl WatchFilter {
     /// One key.
     pub fn key(key: impl AsRef<[u8]>) -> Self {
-        Self::Key(Bytes::copy_from_slice(key.as_ref()))
+        Self::Key(Bytes::copy_from_slice(clip_key(key.as_ref())))
     }
 
     /// The keys that start with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
-        Self::Prefix(Bytes::copy_from_slice(prefix.as_ref()))
+        Self::Prefix(Bytes::copy_from_slice(clip_key(prefix.as_ref())))
     }
 }
 

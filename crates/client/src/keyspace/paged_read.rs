@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use pentad_keyspace::limits::{KEY_BYTES_MAX, clip_key};
 use pentad_keyspace::{Consistency, Error, ErrorKind, Items, Lookup, Result};
 use pentad_protocol::wire::complete::view_request::Kind;
 use pentad_protocol::wire::complete::{
@@ -298,7 +299,9 @@ pub(super) fn lookups_request(fetch: Fetch) -> Kind {
 
 fn wire_lookup(lookup: &Lookup<'_>) -> ViewLookup {
     let by = match *lookup {
-        Lookup::Key(key) => By::Key(Bytes::copy_from_slice(key)),
+        Lookup::Key(key) => By::Key(Bytes::copy_from_slice(clip_key(key))),
+        // No entry has such a key, but an entry may be stored under its hash.
+        Lookup::KeyOrHash(key) if key.len() > KEY_BYTES_MAX => By::Hash(pentad_keyspace::key_hash(key)),
         Lookup::KeyOrHash(key) => By::KeyOrHash(Bytes::copy_from_slice(key)),
         Lookup::Hash(hash) => By::Hash(hash),
     };

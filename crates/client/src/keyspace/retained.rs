@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_keyspace::limits::clip_key;
 use pentad_keyspace::{
     Aged, At, Consistency, Error, ErrorKind, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan,
     Values, View, async_trait,
@@ -71,7 +72,7 @@ impl HistoryView {
 /// can match only by its key.
 pub(super) fn key_of(lookup: Lookup<'_>) -> Result<&[u8]> {
     match lookup {
-        Lookup::Key(key) | Lookup::KeyOrHash(key) => Ok(key),
+        Lookup::Key(key) | Lookup::KeyOrHash(key) => Ok(clip_key(key)),
         Lookup::Hash(_) => Err(too_old("read by hash")),
     }
 }

@@ -10,6 +10,7 @@ mod key;
 mod key_text;
 mod key_type;
 mod open;
+mod output;
 
 pub use codec::Codec;
 pub use definition::TableDefinition;

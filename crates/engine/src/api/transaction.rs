@@ -284,7 +284,7 @@ impl Transaction {
     }
 
     /// Stores `value` under `key` when the transaction commits, and clears a deadline that the key had.
-    /// Borrowed values are copied.
+    /// Borrowed values are copied. A key or a value beyond its limit is left out, and makes the commit fail.
     pub fn put<'v>(&mut self, key: impl AsRef<[u8]>, value: impl Into<Payload<'v>>) -> &mut Self {
         self.put_expiring(key, value, Expiry::Never)
     }
@@ -297,19 +297,20 @@ impl Transaction {
         expiry: impl Into<Expiry>,
     ) -> &mut Self {
         let payload = value.into();
+        let value_bytes = payload.limited_bytes();
         // The draft copies a borrowed value, and takes over a held one. `Value::of` chooses the cheaper way.
         let value = match &payload.0 {
             PayloadSource::Borrowed(bytes) => Value::Borrowed(bytes),
             PayloadSource::Bytes(bytes) => Value::of(bytes),
             _ => Value::Held(payload.into_owned()),
         };
-        self.scope().draft.write(key.as_ref(), Write::Put(value, expiry.into()));
+        self.scope().write(key.as_ref(), Write::Put(value, expiry.into()), value_bytes);
         self
     }
 
     /// Deletes `key`, if it exists, when the transaction commits.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        self.scope().draft.write(key.as_ref(), Write::Delete);
+        self.scope().write(key.as_ref(), Write::Delete, 0);
         self
     }
 

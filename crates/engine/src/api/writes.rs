@@ -105,6 +105,7 @@ impl Store {
     #[inline]
     fn job(&self, fill: impl FnOnce(&mut Batch)) -> Job {
         let mut batch = Batch::spare();
+        batch.contents.value_bytes_max = Some(self.handle.options().value_bytes_max);
         fill(&mut batch);
         self.job_of(batch)
     }

@@ -11,6 +11,8 @@
 use std::borrow::Cow;
 use std::ops::{Bound, RangeBounds};
 
+use pentad_turns::clip_key;
+
 /// The 64-bit XXH3 hash (seed 0) of a key. It never changes, because entries can be stored under the hash
 /// alone.
 ///
@@ -110,13 +112,14 @@ impl Keyspace {
 
     /// The number of this keyspace, followed by `key`.
     fn prefixed(self, key: &[u8]) -> Vec<u8> {
-        [&self.0.to_be_bytes(), key].concat()
+        [&self.0.to_be_bytes(), clip_key(key)].concat()
     }
 }
 
 /// The bounds of all keys that start with `prefix`: from `prefix` to the least key that is greater than all
 /// of them.
 pub(crate) fn prefix_bounds(prefix: &[u8]) -> Bounds {
+    let prefix = clip_key(prefix);
     // Drop the trailing `0xff` bytes, and increment the last remaining byte: `[1, 2, 0xff]` ends at `[1, 3]`.
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -131,7 +134,7 @@ pub(crate) fn prefix_bounds(prefix: &[u8]) -> Bounds {
 
 /// Copies the bounds of a range into owned bytes.
 pub(crate) fn bounds_of<K: AsRef<[u8]>>(bounds: &impl RangeBounds<K>) -> Bounds {
-    let owned = |bound: Bound<&K>| bound.map(|key| key.as_ref().to_vec());
+    let owned = |bound: Bound<&K>| bound.map(|key| clip_key(key.as_ref()).to_vec());
     (owned(bounds.start_bound()), owned(bounds.end_bound()))
 }
 

@@ -275,6 +275,15 @@ impl Handle {
         })
     }
 
+    /// The options with which the handle was opened.
+    #[inline]
+    pub(crate) fn options(&self) -> &Options {
+        match self {
+            Self::Locked(store) => &store.state.options,
+            Self::Following(follower, _) => &follower.options,
+        }
+    }
+
     /// Refuses a job that exceeds the limits of this handle.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn check(&self, job: &Job) -> Result<()> {

@@ -317,10 +317,7 @@ impl Batch {
         keys: u64,
         since: Sequence,
     ) -> &mut Self {
-        let to_owned = |bound: std::ops::Bound<&K>| bound.map(|key| key.as_ref().to_vec());
-        let lower = to_owned(bounds.start_bound());
-        let upper = to_owned(bounds.end_bound());
-        self.contents.require_range((lower, upper), keys, since);
+        self.contents.require_range(crate::format::keyspace::bounds_of(&bounds), keys, since);
         self
     }
 

@@ -72,12 +72,6 @@ fn only_deletes(batch: &Batch) -> bool {
 /// Refuses a batch that exceeds the limits, before it is queued.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn check_limits(batch: &Batch, options: &Options) -> Result<()> {
-    let limit_error = |what: &str, actual: u64, limit: u64| {
-        Err(Error::new(
-            ErrorKind::InvalidInput,
-            format!("{what} is {actual}, and the limit is {limit}; nothing was written"),
-        ))
-    };
     let summary = &batch.contents.summary;
     if summary.is_reserved {
         let text = "system entries whose keys begin with `pentad/` are the store's own; nothing was written";
@@ -91,18 +85,30 @@ pub(crate) fn check_limits(batch: &Batch, options: &Options) -> Result<()> {
         let limit = batch.operations_max(options) as u64;
         return limit_error("the number of operations in the batch", operations as u64, limit);
     }
-    if summary.longest_key > options.key_bytes_max {
-        let limit = options.key_bytes_max as u64;
-        return limit_error("the key's length in bytes", summary.longest_key as u64, limit);
-    }
-    if summary.longest_value > options.value_bytes_max {
-        return limit_error("the value's length in bytes", summary.longest_value, options.value_bytes_max);
-    }
+    check_lengths(summary.longest_key, summary.longest_value, options)?;
     // A batch of one operation is exempt, so that a value of the greatest length fits with any key.
     if operations > 1 && summary.bytes > BATCH_BYTES_MAX {
         return limit_error("the batch's length in bytes", summary.bytes, BATCH_BYTES_MAX);
     }
     Ok(())
+}
+
+/// Refuses a key or a value that is longer than the store takes.
+#[cfg_attr(optimized, inline(always))]
+pub(crate) fn check_lengths(key_bytes: usize, value_bytes: u64, options: &Options) -> Result<()> {
+    if key_bytes > options.key_bytes_max {
+        return limit_error("the key's length in bytes", key_bytes as u64, options.key_bytes_max as u64);
+    }
+    if value_bytes > options.value_bytes_max {
+        return limit_error("the value's length in bytes", value_bytes, options.value_bytes_max);
+    }
+    Ok(())
+}
+
+#[cfg_attr(optimized, inline(always))]
+fn limit_error(what: &str, actual: u64, limit: u64) -> Result<()> {
+    let text = format!("{what} is {actual}, and the limit is {limit}; nothing was written");
+    Err(Error::new(ErrorKind::InvalidInput, text))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use super::{Adapter, Primitives};
 use crate::batch::{Batch, Expect, Expiry};
 use crate::borrowed::{BorrowedBatch, Writes};
 use crate::keyspace::Consistency;
+use crate::limits;
 use crate::view::{Row, Values};
 
 impl<P: Primitives> Adapter<P> {
@@ -73,8 +74,10 @@ impl<P: Primitives> ClientApi for Adapter<P> {
         new_value: impl AsRef<[u8]> + Send,
     ) -> ClientApiResult<bool> {
         // Without an expected value, the key must be absent.
-        let expect =
-            expected_value.map_or(Expect::Absent, |value| Expect::Value(value.as_ref().to_vec().into()));
+        let expect = match expected_value {
+            Some(value) => Expect::Value(limits::expected_value(value.as_ref())?),
+            None => Expect::Absent,
+        };
         let mut batch = Batch::new();
         batch.when(&key, expect).put(&key, new_value);
         Ok(self.0.commit(batch).await?.applied)

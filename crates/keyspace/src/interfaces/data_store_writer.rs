@@ -28,6 +28,7 @@ use crate::borrowed::{BorrowedBatch, Writes};
 use crate::error::escape_key;
 use crate::handoff::on_thread;
 use crate::keyspace::Upload;
+use crate::limits::BATCH_BYTES_MAX;
 
 /// The size of the buffer for the first read of a stream. The buffer starts small, because zeroing a long
 /// buffer would cost half as much as a whole short write.
@@ -38,8 +39,6 @@ const BUFFER_GROWTH: usize = 4;
 const PIECE_BYTES: usize = 64 << 10;
 /// The most entries in a batch.
 pub(super) const BATCH_OPERATIONS_MAX: usize = 1 << 20;
-/// The most bytes of keys and payloads in a batch with more than one entry.
-const BATCH_BYTES_MAX: usize = 1 << 30;
 
 fn refused(attempted: impl Display, cause: impl Display) -> io::Error {
     io::Error::new(ErrorKind::InvalidInput, format!("{attempted}: {cause}; nothing was written"))

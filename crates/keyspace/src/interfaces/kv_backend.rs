@@ -18,6 +18,7 @@ use super::{Adapter, Primitives};
 use crate::batch::{Batch, Expect, Expiry, Outcome};
 use crate::borrowed::{BorrowedBatch, Writes};
 use crate::keyspace::Consistency::Linearizable;
+use crate::limits::expected_value;
 use crate::view::Values;
 
 impl<P: Primitives> Adapter<P> {
@@ -106,7 +107,10 @@ impl<P: Primitives> KvBackend for Adapter<P> {
         expected: Option<&[u8]>,
         new: &[u8],
     ) -> Result<bool, KvError> {
-        let expect = expected.map_or(Expect::Absent, |value| Expect::Value(Bytes::copy_from_slice(value)));
+        let expect = match expected {
+            Some(value) => Expect::Value(expected_value(value).map_err(|_| KvError::ValueTooLarge)?),
+            None => Expect::Absent,
+        };
         let outcome = self.commit_kv(key, new, |batch| batch.when(key, expect).put(key, new)).await?;
         Ok(outcome.applied)
     }

@@ -141,7 +141,6 @@ impl Transaction {
         }
         self.parts.extend(other.parts);
         self.has_renewals |= other.has_renewals;
-        self.long_key = self.long_key.take().or(other.long_key);
         Ok(())
     }
 
@@ -313,12 +312,6 @@ impl Transaction {
             // while it has its lock.
             Ok(_) if self.exclusive_claim().is_some() => lock_lost(),
             Ok(_) => Error::new(ErrorKind::Conflict, text),
-            Err(error)
-                if error.kind() == ErrorKind::InvalidInput
-                    && let Some(key) = &self.long_key =>
-            {
-                error.context(format!("cannot write {key}"))
-            }
             Err(error) => error,
         };
         self.stage = Stage::Failed(error.clone());

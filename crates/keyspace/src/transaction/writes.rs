@@ -8,10 +8,10 @@ use bytes::Bytes;
 use pentad_draft::{Value, Write};
 use pentad_turns::Cut;
 
-use super::Transaction;
+use super::{Stage, Transaction};
 use crate::batch::{Content, Durability, Expiry};
 use crate::error::{Error, ErrorKind, Result, escape_key};
-use crate::keyspace::Capabilities;
+use crate::limits::check_write;
 use crate::range::KeyRange;
 
 impl Transaction {
@@ -36,12 +36,15 @@ impl Transaction {
     /// For the front ends: [`Transaction::put`] with a copy of `value`. A short value needs no allocation.
     #[doc(hidden)]
     pub fn put_copy(&mut self, key: &[u8], value: &[u8], expiry: Expiry) -> &mut Self {
-        self.write(key, Write::Put(Value::Borrowed(value), expiry))
+        self.write(key, Write::Put(Value::Borrowed(value), expiry), value.len())
     }
 
     /// Stores `value` under `key` at the commit. A time to live begins then.
+    ///
+    /// After a write whose key or value is too long for any store, all reads and the commit fail with
+    /// [`ErrorKind::InvalidInput`].
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: Bytes, expiry: Expiry) -> &mut Self {
-        self.write(key.as_ref(), Write::Put(Value::of(&value), expiry))
+        self.write(key.as_ref(), Write::Put(Value::of(&value), expiry), value.len())
     }
 
     /// Like [`Transaction::put`], and also takes a finished [upload](crate::Upload). The transaction sees
@@ -57,7 +60,7 @@ impl Transaction {
             staged @ Content::Staged(_) => {
                 // A draft with an upload cannot be committed directly in the engine, so the commit must know.
                 self.part_mut().has_streams = true;
-                self.write(key.as_ref(), Write::Put(Value::Held(staged), expiry))
+                self.write(key.as_ref(), Write::Put(Value::Held(staged), expiry), 0)
             }
         }
     }
@@ -80,12 +83,12 @@ impl Transaction {
         // A *renewal* changes only a deadline. The commit of an exclusive transaction treats renewals
         // specially.
         self.has_renewals = true;
-        self.write(key.as_ref(), write)
+        self.write(key.as_ref(), write, 0)
     }
 
     /// Deletes `key` at the commit, if it exists.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        self.write(key.as_ref(), Write::Delete)
+        self.write(key.as_ref(), Write::Delete, 0)
     }
 
     /// Deletes the keys that `range` has at the commit, except those that the transaction puts after this
@@ -107,12 +110,15 @@ impl Transaction {
         self
     }
 
-    /// Buffers `write` in the draft of the selected namespace.
-    fn write(&mut self, key: &[u8], write: Write<'_, Content, Expiry>) -> &mut Self {
-        // A write cannot fail, so the commit refuses a key that is too long. Its error names the key noted
-        // here.
-        if key.len() > Capabilities::default().key_bytes_max {
-            self.long_key = Some(escape_key(key));
+    /// Buffers `write`, whose value has `value_bytes` in memory, in the draft of the selected namespace.
+    fn write(&mut self, key: &[u8], write: Write<'_, Content, Expiry>, value_bytes: usize) -> &mut Self {
+        // A write cannot fail, so the later calls report its error. Reads must fail too, because they would
+        // miss this write.
+        if let Err(error) = check_write(key, value_bytes) {
+            if matches!(self.stage, Stage::Running) {
+                self.stage = Stage::Failed(error);
+            }
+            return self;
         }
         self.touch();
         self.part_mut().draft().write(key, write);

@@ -7,6 +7,7 @@
 
 use pentad_engine::{self as engine, Payload, Sequence, StagedStream, Store, Timestamp};
 use pentad_keyspace::borrowed::{BorrowedBatch, Writes};
+use pentad_keyspace::limits::clip_key;
 use pentad_keyspace::{
     Batch, Bytes, Content, Durability, Error, ErrorKind, Expect, Expiry, Outcome, Result, Step, escape_key,
 };
@@ -26,7 +27,7 @@ pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
 
 /// Converts `batch` to a batch of the engine.
 pub(super) fn to_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
-    let put_key_length = |step: &Step| if let Step::Put { key, .. } = step { key.len() } else { 0 };
+    let put_key_length = |step: &Step| if let Step::Put { key, .. } = step { clip_key(key).len() } else { 0 };
     let key_bytes = batch.steps.iter().map(put_key_length).sum();
     let mut engine_batch = engine::Batch::with_capacity(batch.steps.len(), key_bytes);
     add_steps(&mut engine_batch, store, batch.steps, batch.is_ensured)?;

@@ -121,11 +121,6 @@ impl Batch {
         Self::default()
     }
 
-    fn add(&mut self, step: Step) -> &mut Self {
-        self.inner.push(step);
-        self
-    }
-
     /// How many operations it has.
     pub fn len(&self) -> usize {
         self.inner.steps.len() - self.conditions
@@ -139,7 +134,8 @@ impl Batch {
     /// Applies the batch only if the condition on `key` holds. [`Outcome::applied`] tells whether it did.
     pub fn when(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
         self.conditions += 1;
-        self.add(Step::When { key: copied(key), expect: expect.into() })
+        self.inner.when(key, expect.into());
+        self
     }
 
     /// Stores `value` under `key` without a deadline.
@@ -154,44 +150,52 @@ impl Batch {
         value: impl Into<Bytes>,
         expiry: Expiry,
     ) -> &mut Self {
-        self.add(Step::Put { key: copied(key), value: Content::Bytes(value.into()), expiry: expiry.into() })
+        self.inner.put_content(key, Content::Bytes(value.into()), expiry);
+        self
     }
 
     /// Stores the value of a [`Stream`](crate::Stream) under `key` until it expires.
     pub fn put_staged(&mut self, key: impl AsRef<[u8]>, value: Staged, expiry: Expiry) -> &mut Self {
-        self.add(Step::Put { key: copied(key), value: value.into_receipt().into(), expiry: expiry.into() })
+        self.inner.put_content(key, value.into_receipt(), expiry);
+        self
     }
 
     /// Deletes `key`; a missing one is no error.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        self.add(Step::Delete { key: copied(key) })
+        self.inner.delete(key);
+        self
     }
 
     /// Deletes every key in `bounds`, 1,048,576 at most.
     pub fn delete_range(&mut self, bounds: super::KeyBounds) -> &mut Self {
-        self.add(Step::DeleteRange { range: KeyRange::new(bounds) })
+        self.inner.delete_range(KeyRange::new(bounds));
+        self
     }
 
     /// Deletes every key that begins with `prefix`, 1,048,576 at most.
     pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> &mut Self {
-        self.add(Step::DeleteRange { range: KeyRange::prefix(prefix) })
+        self.inner.delete_prefix(prefix);
+        self
     }
 
     /// Moves the entry of `from` to `to`, with its deadline. The whole batch fails if `from` does not exist,
     /// or equals `to`.
     pub fn rename(&mut self, from: impl AsRef<[u8]>, to: impl AsRef<[u8]>) -> &mut Self {
-        self.add(Step::Rename { from: copied(from), to: copied(to) })
+        self.inner.rename(from, to);
+        self
     }
 
     /// Adds `by` to the decimal number at `key`, and clears its deadline. A missing key counts as 0, and the
     /// sum saturates.
     pub fn increment(&mut self, key: impl AsRef<[u8]>, by: i64) -> &mut Self {
-        self.add(Step::Increment { key: copied(key), delta: by })
+        self.inner.increment(key, by);
+        self
     }
 
     /// Changes the deadline of `key`, and keeps its value.
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
-        self.add(Step::SetExpiry { key: copied(key), expiry: expiry.into() })
+        self.inner.set_expiry(key, expiry);
+        self
     }
 
     /// Makes the commit take a sequence even if the batch changes nothing.
@@ -253,6 +257,9 @@ pub(super) fn check(batch: &keyspace::Batch, limits: &Limits) -> Result<()> {
     }
     let mut bytes = 0;
     for (key, value) in batch.steps.iter().filter_map(stored_by) {
+        if let Some(Content::Staged(staged)) = value {
+            staged.check().map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))?;
+        }
         check_length("the key", key, key.len() as u64, limits.key_bytes_max as u64)?;
         check_length("the value of", key, bytes_in_memory(value), limits.value_bytes_max)?;
         bytes += key.len() as u64 + bytes_in_memory(value);
@@ -280,10 +287,6 @@ fn key_and_value_bytes(step: &Step) -> u64 {
         | Step::SetExpiry { key, .. } => key.len() as u64,
         step => stored_by(step).map_or(0, |(key, value)| key.len() as u64 + bytes_in_memory(value)),
     }
-}
-
-fn copied(bytes: impl AsRef<[u8]>) -> Bytes {
-    Bytes::copy_from_slice(bytes.as_ref())
 }
 
 /// Refuses a `length` above `limit`. The message begins with `what` and the key.

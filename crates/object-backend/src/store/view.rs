@@ -14,6 +14,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pentad_keyspace::limits::clip_key;
 use pentad_keyspace::{Change, Lookup, escape_key};
 use slatedb::{DbIterator, IterationOrder};
 use tokio::sync::Mutex;
@@ -95,7 +96,7 @@ impl View {
 
     /// The live entry that `lookup` finds. If several entries match, this is the entry that was written last.
     pub(crate) async fn find(&self, lookup: Lookup<'_>) -> Result<Option<Entry>> {
-        let keyed = |key| EntryKey::Key(self.space, Bytes::copy_from_slice(key));
+        let keyed = |key| EntryKey::Key(self.space, Bytes::copy_from_slice(clip_key(key)));
         // A lookup that has one entry key, or gets several from the index in the order of their age, takes
         // the first live entry in the loop below. The other lookups have unordered candidates, so `newest_of`
         // reads them all.

@@ -86,9 +86,9 @@ fn the_traits_of_a_caller_write_in_one_call_and_within_its_limits() {
 
 #[test]
 fn a_listing_begins_again_when_its_view_is_dropped() {
-    let page = |key, token| {
-        let rows = vec![Row { key: bytes(key), ..Row::default() }];
-        reply::Kind::Range(RangeResponse { rows, token: bytes(token), ..RangeResponse::default() })
+    let page = |key: &'static str, token: &'static str| {
+        let rows = vec![Row { key: key.into(), ..Row::default() }];
+        reply::Kind::Range(RangeResponse { rows, token: token.into(), ..RangeResponse::default() })
     };
     let pruned = reply::Kind::Failure(Failure::new(FailureKind::Pruned, "gone"));
 

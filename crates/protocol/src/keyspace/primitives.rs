@@ -46,6 +46,9 @@ impl<C: Caller> Primitives for Keys<C> {
                 Step::Put { key, value: Content::Bytes(value), expiry } => {
                     write.put_bytes(key, value, expiry)
                 }
+                Step::Put { value: Content::Staged(staged), .. } if let Err(error) = staged.check() => {
+                    return Err(error);
+                }
                 Step::Delete { key } => write.delete(key),
                 Step::Increment { key, delta } => write.increment(key, delta),
                 _ => return Err(Failure::invalid("this batch needs a keyspace").into()),

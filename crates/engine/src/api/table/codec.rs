@@ -15,11 +15,17 @@ use serde::de::DeserializeOwned;
 use serde::de::value::SeqDeserializer;
 
 use super::json;
+use super::output::Output;
 
 /// The first byte of a value in postcard. UTF-8 never has this byte, so JSON cannot begin with it.
 const POSTCARD: u8 = 0xf5;
 /// The first byte of a raw value, which `TableDefinition` writes itself. UTF-8 never has this byte either.
 pub(super) const RAW: u8 = 0xf6;
+/// The longest stored value, with its first byte.
+#[expect(clippy::cast_possible_truncation, reason = "the limit fits into 32 bits")]
+pub(super) const STORED_BYTES_MAX: usize = crate::VALUE_BYTES_MAX as usize;
+/// The capacity with which the buffer for JSON begins.
+const JSON_CAPACITY_BYTES: usize = 128;
 
 /// The encoding in which a table writes its values. Every table reads all of them, so you can change the
 /// codec of a table that has rows.
@@ -60,7 +66,11 @@ pub(super) fn encode<V: Serialize>(
 
 fn encode_json<V: Serialize>(value: &V, decoder: Option<Decoder<V>>) -> Result<Vec<u8>, String> {
     let refused = |error| format!("cannot be written as JSON: {error}");
-    let bytes = json::write(value).map_err(refused)?;
+    let mut output = Output::new(Vec::with_capacity(JSON_CAPACITY_BYTES), STORED_BYTES_MAX);
+    let written = json::write(value, &mut output);
+    // If the value is too long, that has also failed the encoder, and only the output knows the reason.
+    let bytes = output.finish()?;
+    written.map_err(refused)?;
     let decoded = decoder.map(|decode| decode(&bytes));
 
     // JSON writes some parts, such as NaN and `Some(None)`, as `null`, and so loses them.
@@ -87,8 +97,10 @@ fn encode_postcard<V: Serialize>(
     mut buffer: Vec<u8>,
 ) -> Result<Vec<u8>, String> {
     buffer.push(POSTCARD);
-    let bytes = postcard::to_extend(value, buffer)
-        .map_err(|error| format!("cannot be written as postcard: {error}"))?;
+    let mut output = Output::new(buffer, STORED_BYTES_MAX);
+    let written = postcard::serialize_with_flavor(value, &mut output);
+    let bytes = output.finish()?;
+    written.map_err(|error| format!("cannot be written as postcard: {error}"))?;
     if let Some(decode) = decoder {
         decode(&bytes).map_err(|why| format!("needs `Codec::Json` to be read back: {why}"))?;
     }

@@ -18,9 +18,10 @@ use bytes::{Buf as _, Bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::codec::{Codec, Decoder, RAW, decode, encode};
-use super::key::TableKey;
+use super::codec::{Codec, Decoder, RAW, STORED_BYTES_MAX, decode, encode};
+use super::key::{PART_BYTES_MAX, TableKey};
 use super::key_text::describe_row;
+use super::output::too_long;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::prefix_bounds;
 
@@ -204,7 +205,7 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] if the key is too long, or the codec cannot store the value.
+    /// [`ErrorKind::InvalidInput`] if the key or the value is too long, or the codec cannot store the value.
     pub fn row(self, key: &K::Given<'_>, value: &V) -> Result<(Vec<u8>, Vec<u8>)> {
         let key = self.key(key);
         let value = self.write_value(&key, value)?;
@@ -224,8 +225,9 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
         if key.len() <= limit {
             return Ok(());
         }
+        let or_more = if key.len() > PART_BYTES_MAX { " or more" } else { "" };
         let text = format!(
-            "cannot put {}: with the name of its table, the key's length in bytes is {}, and the limit is {limit}",
+            "cannot put {}: with the name of its table, the key's length in bytes is {}{or_more}, and the limit is {limit}",
             self.describe(key),
             key.len()
         );
@@ -245,14 +247,29 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
         buffer.clear();
         if let Some(RawCodec { as_bytes, .. }) = self.raw {
             let bytes = as_bytes(value);
+            self.check_value_length(key, 1 + bytes.len())?;
             buffer.reserve_exact(1 + bytes.len());
             buffer.push(RAW);
             buffer.extend_from_slice(bytes);
             return Ok(buffer);
         }
-        encode(self.codec, value, self.decoder, buffer).map_err(|why| {
-            Error::new(ErrorKind::InvalidInput, format!("the value for {} {why}", self.describe(key)))
-        })
+        encode(self.codec, value, self.decoder, buffer).map_err(|why| self.refused_value(key, &why))
+    }
+
+    /// For `pentad-any`: refuses a value for the stored key `key` that takes at least `bytes`, if no store
+    /// takes that many.
+    #[doc(hidden)]
+    #[inline]
+    pub fn check_value_length(self, key: &[u8], bytes: usize) -> Result<()> {
+        if bytes <= STORED_BYTES_MAX {
+            return Ok(());
+        }
+        Err(self.refused_value(key, &too_long(bytes, STORED_BYTES_MAX)))
+    }
+
+    #[cold]
+    fn refused_value(self, key: &[u8], why: &str) -> Error {
+        Error::new(ErrorKind::InvalidInput, format!("the value for {} {why}", self.describe(key)))
     }
 }
 

@@ -113,8 +113,13 @@ const ESCAPED_NUL: [u8; 2] = [0, 0xff];
 /// so `"a"` comes before `"a\0"` and `"ab"`, whatever the next part is.
 const END: [u8; 2] = [0, 1];
 
+/// Longer text or bytes are cut here. The key is then still far too long for a store, and sorts as before
+/// among the stored keys. Up to this length, a refusal can name the exact length of the key.
+pub(super) const PART_BYTES_MAX: usize = 1 << 20;
+
 /// Appends text or bytes. The last part of a key needs neither escapes nor an end.
 fn write_bytes(bytes: &[u8], is_last: bool, out: &mut Vec<u8>) {
+    let bytes = &bytes[..bytes.len().min(PART_BYTES_MAX)];
     if is_last {
         return out.extend_from_slice(bytes);
     }

@@ -7,7 +7,7 @@
 //! Invariant: a read of the snapshot is recorded for the commit, and so is its failure.
 
 use bytes::Bytes;
-use pentad_draft::{Dependency, Draft, End, Memory, OwnValue};
+use pentad_draft::{Dependency, Draft, End, Memory, OwnValue, Write};
 use pentad_turns::Span;
 
 use super::Transaction;
@@ -15,6 +15,7 @@ use super::rows::{Failure, Rows, StoredRows, own_value};
 use crate::error::Result;
 use crate::read::snapshot::Snapshot;
 use crate::write::batch::{Expiry, Payload, StoreKeyspace};
+use crate::write::job::check_lengths;
 
 #[derive(Debug)]
 pub(super) struct Scope {
@@ -34,6 +35,15 @@ impl Scope {
     /// The keyspace of this scope, together with the identity of its store.
     pub(super) fn place(&self) -> StoreKeyspace {
         StoreKeyspace::of(&self.snapshot)
+    }
+
+    /// Buffers a write whose value has `value_bytes`. A write beyond a limit only makes the commit fail.
+    #[inline]
+    pub(super) fn write(&mut self, key: &[u8], write: Write<'_, Payload<'static>, Expiry>, value_bytes: u64) {
+        match check_lengths(key.len(), value_bytes, &self.snapshot.pinned.state.options) {
+            Ok(()) => self.draft.write(key, write),
+            Err(error) => self.failure.record(|| error),
+        }
     }
 
     pub(super) fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {

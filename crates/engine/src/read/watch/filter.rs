@@ -3,6 +3,7 @@
 use std::ops::Bound::Unbounded;
 
 use bytes::Bytes;
+use pentad_turns::clip_key;
 
 use crate::format::keyspace::Keyspace;
 use crate::state::watched_keys::WatchedKeys;
@@ -23,12 +24,12 @@ pub enum WatchFilter {
 impl WatchFilter {
     /// One key.
     pub fn key(key: impl AsRef<[u8]>) -> Self {
-        Self::Key(Bytes::copy_from_slice(key.as_ref()))
+        Self::Key(Bytes::copy_from_slice(clip_key(key.as_ref())))
     }
 
     /// The keys that start with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
-        Self::Prefix(Bytes::copy_from_slice(prefix.as_ref()))
+        Self::Prefix(Bytes::copy_from_slice(clip_key(prefix.as_ref())))
     }
 
     pub(super) fn into_keys(self, keyspace: Keyspace) -> WatchedKeys {

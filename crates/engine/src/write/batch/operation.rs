@@ -8,7 +8,8 @@
 //! 2. It updates the `Summary`, so that nobody has to iterate over the operations to check a limit.
 //! 3. It pushes an `Operation`, which refers to the buffer with `Span`s.
 //!
-//! The methods that take a `Span` skip the copy of the key, which is in the buffer already.
+//! The methods that take a `Span` skip the copy of the key, which is in the buffer already. Bytes beyond
+//! a limit are not copied either ([`omission`]).
 //!
 //! One batch can write to several keyspaces. A `place` names one of them, and `None` stands for the keyspace
 //! of the handle that commits the batch. An `Enter` operation switches the place of the operations after it.
@@ -17,13 +18,16 @@
 //! Invariant: a [`Span`] is only valid for the [`Contents`] that created it.
 
 mod loads;
+mod omission;
 
 use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pentad_turns::clip_key;
 
+use self::omission::is_short_row;
 use super::buffer_pool::{self, POOLED_BYTES_MIN};
 use super::payload::{Payload, PayloadSource};
 use super::reads::{RangeCondition, bytes_of};
@@ -31,6 +35,7 @@ use super::{Expect, Expiry, Outcome};
 use crate::env::reserve_large;
 use crate::format::keyspace::Bounds;
 use crate::format::keyspace::Keyspace;
+use crate::format::limits::KEY_BYTES_MAX;
 use crate::numbers::Sequence;
 use crate::record_log::share::SharedValue;
 use crate::value::Value;
@@ -195,6 +200,8 @@ pub(crate) struct Contents {
     /// The keyspace of the next operation, if one was named.
     pub(super) place: Option<StoreKeyspace>,
     pub(crate) summary: Summary,
+    /// The store's limit on the length of a value, if the batch is filled for a known store.
+    pub(crate) value_bytes_max: Option<u64>,
 }
 
 /// Facts about the whole batch. They are kept up to date, so that nobody has to iterate over the operations.
@@ -248,7 +255,16 @@ impl Contents {
     #[inline]
     pub(super) fn clear(&mut self) {
         let Self {
-            buffer, full_keys, operations, conditions, range_conditions, system, place, summary, ..
+            buffer,
+            full_keys,
+            operations,
+            conditions,
+            range_conditions,
+            system,
+            place,
+            summary,
+            value_bytes_max,
+            ..
         } = self;
         let vector_capacity =
             operations.capacity() + conditions.capacity() + range_conditions.capacity() + system.capacity();
@@ -266,6 +282,7 @@ impl Contents {
         range_conditions.clear();
         system.clear();
         *place = None;
+        *value_bytes_max = None;
         *summary = Summary::default();
     }
 
@@ -314,12 +331,12 @@ impl Contents {
     #[inline]
     pub(super) fn put(&mut self, key: &[u8], value: Payload<'_>, expiry: Expiry) {
         match &value.0 {
-            PayloadSource::Borrowed(bytes) if bytes.len() <= COPIED_BORROWED_MAX => {
+            PayloadSource::Borrowed(bytes) if is_short_row(key, bytes) => {
                 self.put_copied(key, bytes, expiry);
             }
             _ => {
-                let key = self.copy(key);
-                self.put_any(key, value, expiry);
+                let key = self.copy_key(key);
+                self.put_counted(key, value, expiry);
             }
         }
     }
@@ -351,6 +368,12 @@ impl Contents {
     #[inline]
     pub(super) fn put_any(&mut self, key: Span, value: Payload<'_>, expiry: Expiry) {
         self.count_key(key.length);
+        self.put_counted(key, value, expiry);
+    }
+
+    /// Adds a put of any kind of value, whose key is in the buffer and in the summary already.
+    #[inline]
+    fn put_counted(&mut self, key: Span, value: Payload<'_>, expiry: Expiry) {
         let value = self.store_value(value);
         self.summary.plain_puts += usize::from(!matches!(value, Content::Stored(_)));
         self.operations.push(Operation::Put { key, value, expiry });
@@ -366,8 +389,9 @@ impl Contents {
     }
 
     pub(super) fn delete(&mut self, key: &[u8]) {
-        let key = self.copy(key);
-        self.delete_buffered(key);
+        let key = self.copy_key(key);
+        self.note_delete();
+        self.operations.push(Operation::Delete { key });
     }
 
     #[inline]
@@ -411,8 +435,9 @@ impl Contents {
     }
 
     pub(super) fn set_expiry(&mut self, key: &[u8], expiry: Expiry) {
-        let key = self.copy(key);
-        self.set_expiry_buffered(key, expiry);
+        let key = self.copy_key(key);
+        self.summary.reads_state = true;
+        self.operations.push(Operation::SetExpiry { key, expiry });
     }
 
     pub(super) fn set_expiry_buffered(&mut self, key: Span, expiry: Expiry) {
@@ -430,7 +455,8 @@ impl Contents {
         };
         self.summary.condition_bytes += (key.len() + expected_value_bytes) as u64;
         self.summary.reads_state = true;
-        let key = self.copy(key);
+        // The lower limit of a store does not apply, because the store may have longer keys from before.
+        let key = if key.len() > KEY_BYTES_MAX { self.copy_key(key) } else { self.copy(key) };
         self.conditions.push(Condition { place: self.place, key, expect, is_ensured });
     }
 
@@ -494,14 +520,14 @@ impl Contents {
     /// Copies the bound of a range. It does not count as a key, because a bound may be longer than any key.
     fn copy_bound(&mut self, bound: &[u8]) -> Span {
         self.summary.bytes += bound.len() as u64;
-        self.copy(bound)
+        self.copy(clip_key(bound))
     }
 
     /// Copies a key into the buffer, and counts it in the summary.
     #[inline]
     fn copy_key(&mut self, key: &[u8]) -> Span {
         self.count_key(key.len());
-        self.copy(key)
+        self.copy(clip_key(key))
     }
 
     #[inline]
@@ -516,6 +542,9 @@ impl Contents {
         let (length, content) = match value.0 {
             PayloadSource::Borrowed(bytes) if bytes.len() <= COPIED_BORROWED_MAX => {
                 (bytes.len(), Content::Copied(self.copy(bytes)))
+            }
+            PayloadSource::Borrowed(bytes) if self.is_refused_with(bytes.len() as u64) => {
+                (bytes.len(), Content::Copied(Span::OMITTED))
             }
             PayloadSource::Borrowed(bytes) => (bytes.len(), Content::Bytes(buffer_pool::copy_of(bytes))),
             PayloadSource::Bytes(bytes) => (bytes.len(), Content::Bytes(bytes)),

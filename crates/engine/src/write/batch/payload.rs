@@ -31,6 +31,19 @@ pub(crate) enum PayloadSource<'a> {
 }
 
 impl Payload<'_> {
+    /// The length to which the limit on values applies: 0 for a stream.
+    #[inline]
+    pub(crate) fn limited_bytes(&self) -> u64 {
+        let length = match &self.0 {
+            PayloadSource::Borrowed(bytes) => bytes.len(),
+            PayloadSource::Bytes(bytes) => bytes.len(),
+            PayloadSource::Value(value) => value.len(),
+            PayloadSource::Shared(value) => value.bytes.len(),
+            PayloadSource::Stream(_) => 0,
+        };
+        length as u64
+    }
+
     /// A payload that borrows nothing. Only borrowed bytes are copied for that.
     pub(crate) fn into_owned(self) -> Payload<'static> {
         Payload(match self.0 {

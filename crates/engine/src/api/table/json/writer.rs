@@ -17,6 +17,7 @@ use serde::Serialize;
 use serde_json::ser::{CompactFormatter, Formatter, Serializer};
 
 use super::reader::is_scalar;
+use crate::api::table::output::Output;
 
 /// The deepest nesting that the parser of `serde_json` accepts.
 const DEPTH_MAX: u32 = 127;
@@ -24,17 +25,16 @@ const DEPTH_MAX: u32 = 127;
 /// number comes back from these two roundings as a neighbouring `f32`. So it is written as an `f64`.
 const ROUNDS_TWICE: f32 = 7.038531e-26;
 
-/// Writes `value` as compact JSON.
-pub(crate) fn write<V: Serialize>(value: &V) -> serde_json::Result<Vec<u8>> {
+/// Writes `value` as compact JSON into the empty `output`.
+pub(in crate::api::table) fn write<V: Serialize>(value: &V, output: &mut Output) -> serde_json::Result<()> {
     let mut format = Format::default();
-    let mut bytes = Vec::with_capacity(128);
-    value.serialize(&mut Serializer::with_formatter(&mut bytes, &mut format))?;
+    value.serialize(&mut Serializer::with_formatter(&mut *output, &mut format))?;
     if format.has_scalar_key && format.has_ambiguous_key {
         format.escapes_ambiguous_keys = true;
-        bytes.clear();
-        value.serialize(&mut Serializer::with_formatter(&mut bytes, &mut format))?;
+        output.clear();
+        value.serialize(&mut Serializer::with_formatter(&mut *output, &mut format))?;
     }
-    Ok(bytes)
+    Ok(())
 }
 
 /// The formatter. It also notes which kinds of keys pass through it.

@@ -8,9 +8,10 @@
 //! *full key* of each put: the number of the namespace, followed by the key. `prepare_full_keys` builds those
 //! beforehand, on the thread of the caller.
 
-use super::{COPIED_BORROWED_MAX, Contents, Operation};
+use super::{COPIED_BORROWED_MAX, Contents, Operation, is_short_row};
 use crate::env::{BURST, prefetch_bytes};
 use crate::format::keyspace::Keyspace;
+use crate::format::limits::BATCH_BYTES_MAX;
 use crate::write::batch::Expiry;
 
 /// How many rows ahead a value is prefetched, and how many cache lines of it. The cache miss then overlaps
@@ -65,19 +66,29 @@ impl Contents {
     }
 
     pub(in crate::write::batch) fn put_all<K: AsRef<[u8]>, V: AsRef<[u8]>>(&mut self, rows: &[(K, V)]) {
-        // Only short values are copied into the buffer.
-        let is_short = |value: &V| value.as_ref().len() <= COPIED_BORROWED_MAX;
         let mut buffer_bytes = 0;
+        let mut other_bytes = 0_u64;
         for (key, value) in rows {
-            let value_bytes = if is_short(value) { value.as_ref().len() } else { 0 };
-            buffer_bytes += key.as_ref().len() + value_bytes;
+            let row_bytes = key.as_ref().len() + value.as_ref().len();
+            if is_short_row(key.as_ref(), value.as_ref()) {
+                buffer_bytes += row_bytes;
+            } else {
+                other_bytes += row_bytes as u64;
+            }
+        }
+        // The rows may share their bytes, so their copies could take far more memory than the caller has.
+        if rows.len() > 1 && buffer_bytes as u64 + other_bytes > BATCH_BYTES_MAX {
+            for (key, value) in rows {
+                self.put_omitted(key.as_ref().len(), value.as_ref().len());
+            }
+            return;
         }
         self.reserve_bytes(buffer_bytes);
         self.operations.reserve(rows.len());
 
         for (at, (key, value)) in rows.iter().enumerate() {
             prefetch_values(rows, at);
-            if is_short(value) {
+            if is_short_row(key.as_ref(), value.as_ref()) {
                 self.put_copied(key.as_ref(), value.as_ref(), Expiry::Never);
             } else {
                 self.put(key.as_ref(), value.as_ref().into(), Expiry::Never);
