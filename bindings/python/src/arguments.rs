@@ -3,11 +3,15 @@
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::time::{Duration, SystemTime};
 
+use pentad_keyspace::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX, too_long};
 use pentad_keyspace::{Batch, Bytes, Durability, Expect, Expiry, KeyRange};
 use pyo3::exceptions::{PyTypeError, PyValueError};
+use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
 use pyo3::types::{PyBytes, PyDateTime, PyDelta, PyMemoryView, PySlice, PyString};
+
+use crate::errors::of_keyspace;
 
 /// A batch borrows values of at least this length from Python until its commit, and copies shorter ones.
 const SHARED_BYTES: usize = 4096;
@@ -37,7 +41,7 @@ impl FromPyObject<'_, '_> for Key {
             return Ok(Self::Text(text.to_owned().try_into()?));
         }
         let wrong = |kind| PyTypeError::new_err(format!("a key must be str or bytes, not {kind}"));
-        Ok(Self::Bytes(buffer(object)?.ok_or_else(|| wrong(kind_of(object)))?))
+        Ok(Self::Bytes(buffer(object, "the key", KEY_BYTES_MAX)?.ok_or_else(|| wrong(kind_of(object)))?))
     }
 }
 
@@ -67,7 +71,7 @@ impl Value {
 
 /// The condition that a key has this value, or that it is absent.
 pub(crate) fn expect_of(value: Option<Value>) -> Expect {
-    value.map_or(Expect::Absent, |value| Expect::Value(Bytes::copy_from_slice(value.as_ref())))
+    value.map_or(Expect::Absent, |value| Expect::Value(value.shared()))
 }
 
 impl FromPyObject<'_, '_> for Value {
@@ -80,19 +84,26 @@ impl FromPyObject<'_, '_> for Value {
         }
         let wrong =
             |kind| PyTypeError::new_err(format!("a value must be bytes or another buffer, not {kind}"));
-        buffer(object)?.map(Self).ok_or_else(|| wrong(kind_of(object)))
+        buffer(object, "the value", VALUE_BYTES_MAX)?.map(Self).ok_or_else(|| wrong(kind_of(object)))
     }
 }
 
-/// The bytes of a buffer; `None` if the object is not a buffer.
-fn buffer(object: Borrowed<'_, '_, PyAny>) -> PyResult<Option<PyBackedBytes>> {
+/// The bytes of a buffer; `None` if the object is not a buffer. Any buffer but `bytes` must be copied, so
+/// it is refused if it has more than `limit` bytes. `subject` names it in that error.
+fn buffer(object: Borrowed<'_, '_, PyAny>, subject: &str, limit: usize) -> PyResult<Option<PyBackedBytes>> {
     if let Ok(bytes) = object.cast::<PyBytes>() {
         return Ok(Some(bytes.to_owned().into()));
     }
     // A memoryview yields the bytes of a buffer of any type and shape, in order.
     let Ok(view) = PyMemoryView::from(&object) else { return Ok(None) };
+    check_length(subject, view.getattr(intern!(object.py(), "nbytes"))?.extract()?, limit)?;
     let bytes = view.call_method0("tobytes")?.cast_into::<PyBytes>()?;
     Ok(Some(bytes.into()))
+}
+
+/// Refuses a `subject`, such as "the value", that has more than `limit` bytes.
+pub(crate) fn check_length(subject: &str, bytes: usize, limit: usize) -> PyResult<()> {
+    if bytes > limit { Err(of_keyspace(too_long(subject, bytes, limit))) } else { Ok(()) }
 }
 
 fn kind_of(object: Borrowed<'_, '_, PyAny>) -> String {

@@ -1,9 +1,12 @@
 //! Values as NumPy arrays. NumPy is imported at the first use, and needed for nothing else.
 
+use pentad_keyspace::limits::BATCH_BYTES_MAX;
 use pyo3::exceptions::{PyKeyError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyByteArray, PyBytes, PyTuple};
+
+use crate::arguments::check_length;
 
 /// The type and shape of the array in each value.
 #[derive(Debug)]
@@ -91,6 +94,7 @@ pub(crate) fn rows_of(array: &Bound<'_, PyAny>, rows: usize) -> PyResult<(PyBack
         let text = format!("there are {rows} keys, but the array has the shape {shape:?}");
         return Err(PyValueError::new_err(text));
     }
+    check_length("the array", array.getattr("nbytes")?.extract()?, BATCH_BYTES_MAX)?;
     let bytes: PyBackedBytes = array.call_method0("tobytes")?.extract().map_err(PyErr::from)?;
     let size = bytes.len().checked_div(rows).unwrap_or(0);
     Ok((bytes, size))

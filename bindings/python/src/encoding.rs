@@ -17,10 +17,12 @@
 //! Invariants: decoding builds only these types, and calls only `loads` and `rebuild`. Caches keep these bytes on
 //! the disk, so a tag never changes its meaning.
 
+use pentad_keyspace::limits::VALUE_BYTES_MAX;
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyString, PyTuple};
 
+use crate::arguments::check_length;
 use crate::errors::WrongTypeError;
 
 /// Bounds the stack, also for a list that contains itself.
@@ -106,9 +108,12 @@ impl<'a, 'py> Encoder<'a, 'py> {
         self.number(b'i', ((integer << 1) ^ (integer >> 63)).cast_unsigned());
     }
 
-    fn string(&mut self, tag: u8, string: &[u8]) {
+    fn string(&mut self, tag: u8, string: &[u8]) -> PyResult<()> {
         self.number(tag, string.len() as u64);
+        // A cache stores a long key in its value, so the limit on values applies to both.
+        check_length("the entry", self.bytes.len() + string.len(), VALUE_BYTES_MAX)?;
         self.bytes.extend_from_slice(string);
+        Ok(())
     }
 
     fn items(&mut self, tag: u8, items: impl Iterator<Item = Object<'py>>, depth: usize) -> PyResult<()> {
@@ -128,19 +133,19 @@ impl<'a, 'py> Encoder<'a, 'py> {
         }
         if let Ok(text) = object.cast_exact::<PyString>() {
             match text.to_str() {
-                Ok(text) => self.string(b's', text.as_bytes()),
+                Ok(text) => self.string(b's', text.as_bytes())?,
                 Err(_) => {
-                    self.string(b's', text.call_method1("encode", ("utf-8", "surrogatepass"))?.extract()?)
+                    self.string(b's', text.call_method1("encode", ("utf-8", "surrogatepass"))?.extract()?)?
                 }
             }
         } else if let Ok(bytes) = object.cast_exact::<PyBytes>() {
-            self.string(b'b', bytes.as_bytes());
+            self.string(b'b', bytes.as_bytes())?;
         } else if object.is_exact_instance_of::<PyInt>() {
             match object.extract() {
                 Ok(integer) => self.integer(integer),
                 Err(_) => {
                     let digits = object.call_method1("__format__", ("#x",))?;
-                    self.string(b'I', digits.extract::<&str>()?.as_bytes());
+                    self.string(b'I', digits.extract::<&str>()?.as_bytes())?;
                 }
             }
         } else if let Ok(float) = object.cast_exact::<PyFloat>() {
