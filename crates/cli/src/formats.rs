@@ -28,7 +28,7 @@ pub(crate) use formulas::Formulas;
 pub(crate) use members::is_object_of_entries;
 pub(crate) use rows::{
     Dialect, Entry, Quoting, ROW_VALUE_BYTES_MAX, ReadRows, Row, RowError, WriteError, WriteRows, reader,
-    shown, writer,
+    shown, undecodable, writer,
 };
 pub(crate) use separator::separator;
 pub(crate) use tsv::{begins_with_header, is_enclosed};

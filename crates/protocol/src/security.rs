@@ -27,6 +27,7 @@ mod identity;
 mod presented;
 mod secrets;
 mod settings;
+mod short_file;
 mod token;
 mod validity;
 
@@ -42,6 +43,8 @@ pub use files::{
 pub use identity::Identity;
 pub use secrets::redact;
 pub use settings::Security;
+#[doc(hidden)]
+pub use short_file::{read_short_file, read_short_text};
 #[doc(hidden)]
 pub use token::random_bytes;
 pub use token::{Grant, Scope, TOKENS, Token, TokenRecord, certificate_id};

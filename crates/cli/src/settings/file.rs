@@ -11,9 +11,9 @@
 //!
 //! Each setting keeps its line number, so that an error can point to it.
 
-use std::fs;
 use std::path::Path;
 
+use pentad_client::security::read_short_text;
 use toml::de::{DeTable, DeValue};
 
 use super::known::{Schema, Setting};
@@ -35,7 +35,7 @@ pub(super) struct FileSetting {
 ///
 /// [`Failure::Usage`], with the line, for invalid TOML, an unknown setting, or a value of the wrong type.
 pub(super) fn read(path: &Path, schema: &Schema) -> Result<Vec<FileSetting>> {
-    let text = fs::read_to_string(path).map_err(|error| Failure::io("read", path, error))?;
+    let text = read_short_text(path).map_err(|error| Failure::io("read", path, error))?;
     parse(&text, schema)
         .map_err(|(line, why)| Failure::Usage(format!("{}, line {line}: {why}", path.display())))
 }

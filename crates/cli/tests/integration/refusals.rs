@@ -82,3 +82,22 @@ fn f31_a_list_of_nodes_opens_only_an_existing_directory() {
     assert!(run(&["copy", "store", &format!("./{nodes}")]).status.success());
     assert_eq!(run(&["--store", nodes, "get", "k"]).stdout.trim_ascii(), b"v");
 }
+
+/// These inputs were read whole, so a wrong path took all the memory of the machine.
+#[test]
+fn f14_an_endless_file_is_refused_before_it_fills_the_memory() {
+    pentad_testkit::needs_linux!("ulimit -v");
+    let sandbox = Sandbox::new();
+    sandbox.write("empty.bin", "");
+    for (arguments, expected) in [
+        ("--store store txn /dev/zero", "line 1: it is not a JSON object"),
+        ("--store store import empty.bin --format simd-r-drive --keys /dev/zero", "limit of 65535 bytes"),
+        ("serve --config /dev/zero", "limit of 16777216 bytes"),
+    ] {
+        let script = format!("ulimit -v 1048576; exec \"$0\" {arguments}");
+        let output =
+            sandbox.program("sh").args(["-c", &script, env!("CARGO_BIN_EXE_pentad")]).output().unwrap();
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && message.contains(expected), "{arguments}: {message}");
+    }
+}

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use super::secrets::redact;
 use super::settings::{Security, TokenSource};
+use super::short_file::read_short_file;
 
 /// The CA for the certificates that nodes present to clients.
 pub const CA: &str = "ca.crt";
@@ -77,7 +78,7 @@ impl ReadError {
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, ReadError> {
-    fs::read(path).map_err(|error| ReadError { kind: error.kind(), message: error.to_string() })
+    read_short_file(path).map_err(|error| ReadError { kind: error.kind(), message: error.to_string() })
 }
 
 impl Default for CertFile {

@@ -1,13 +1,17 @@
 //! Maps hashes to keys, given a file with one key per line.
 
 use std::collections::HashMap;
+use std::io::{BufRead, Read as _};
 use std::path::Path;
 
-use pentad_engine::key_hash;
+use pentad_engine::{KEY_BYTES_MAX, key_hash};
 
 use crate::error::{Failure, Result};
 use crate::text::escape::{escape, unescape};
 use crate::text::human::count;
+
+/// The longest key, with the escape `\xNN` for each byte.
+const LINE_BYTES_MAX: u64 = 4 * KEY_BYTES_MAX as u64;
 
 /// Keys by their hashes.
 #[derive(Debug, Default)]
@@ -19,17 +23,23 @@ impl Names {
     ///
     /// # Errors
     ///
-    /// [`Failure::Input`] for a backslash that begins no escape, and for two keys with one hash.
-    pub(crate) fn read(path: &Path, text: &[u8], raw: bool) -> Result<Self> {
-        if text.is_empty() {
-            return Ok(Self::default());
-        }
+    /// [`Failure::Input`] for a line that is too long for a key, for a backslash that begins no escape, and
+    /// for two keys with one hash.
+    pub(crate) fn read(path: &Path, mut text: impl BufRead, raw: bool) -> Result<Self> {
         let mut names = HashMap::new();
-        let lines = text.strip_suffix(b"\n").unwrap_or(text).split(|&byte| byte == b'\n');
-        for (line, number) in lines.zip(1..) {
+        for number in 1.. {
             let refused =
                 |what: String| Failure::Input(format!("{} line {}: {what}", path.display(), count(number)));
-            let key = if raw { line.to_vec() } else { unescape(line).map_err(refused)? };
+            let mut line = Vec::new();
+            let read = text.by_ref().take(LINE_BYTES_MAX + 1).read_until(b'\n', &mut line);
+            if read.map_err(|error| Failure::io("read", path, error))? == 0 {
+                break;
+            }
+            line.pop_if(|last| *last == b'\n');
+            if line.len() as u64 > LINE_BYTES_MAX {
+                return Err(refused(format!("the key is longer than the limit of {KEY_BYTES_MAX} bytes")));
+            }
+            let key = if raw { line } else { unescape(&line).map_err(refused)? };
             let hash = key_hash(&key);
             let replaced = names.insert(hash, key);
             if let Some(other) = replaced

@@ -9,7 +9,8 @@
 //! Invariant: a value is stored only if it passes its checksum. If the newest value of a key is damaged, no
 //! older value takes its place.
 
-use std::fs::{self, File};
+use std::fs::File;
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Failure, Result};
@@ -57,8 +58,8 @@ impl Container {
     /// escaped.
     pub(crate) fn check(&mut self, raw: bool) -> Result<()> {
         if let Some(path) = &self.keys {
-            let text = fs::read(path).map_err(|error| Failure::io("read", path, error))?;
-            self.names = Names::read(path, &text, raw)?;
+            let file = File::open(path).map_err(|error| Failure::io("read", path, error))?;
+            self.names = Names::read(path, BufReader::new(file), raw)?;
         }
         let progress = Progress::new("checking", Some(self.length));
         let contents = Contents::read(&self.file, self.length, &progress);

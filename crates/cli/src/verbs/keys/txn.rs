@@ -7,19 +7,20 @@
 //! afterwards the command that undoes the delete.
 
 mod parse;
+mod read;
 
 use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io;
 use std::path::Path;
 
 use pentad_keyspace::{Batch, KeyRange, Outcome, Step};
 use serde_json::json;
 
-use self::parse::batch_of;
+use self::read::{Limits, batch_of};
 use super::range_delete::{Undo, confirm, holds_all};
 use crate::args::{Global, TxnArgs};
-use crate::decode::{Coding, Decoded};
 use crate::error::{Failure, Result};
+use crate::formats::RowError;
 use crate::output::Output;
 use crate::session::{self, Access};
 use crate::text::human;
@@ -91,31 +92,17 @@ fn write_outcome(global: &Global, outcome: &Outcome, output: &mut Output) -> Res
 /// Reads and parses the whole input. The path `-` means standard input.
 fn read_batch(path: &Path) -> Result<Batch> {
     let name = input_name(path);
-    let text = to_utf8(&read_bytes(path)?)
-        .map_err(|what| Failure::Input(format!("{name}: {what}; nothing was changed")))?;
-    batch_of(&text)
-        .map_err(|(line, what)| Failure::Input(format!("{name} line {line}: {what}; nothing was changed")))
-}
-
-fn read_bytes(path: &Path) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let result = if path == Path::new("-") {
-        io::stdin().lock().read_to_end(&mut bytes)
+    let batch = if path == Path::new("-") {
+        batch_of(io::stdin().lock(), Limits::COMMIT)
     } else {
-        File::open(path).and_then(|file| BufReader::new(file).read_to_end(&mut bytes))
+        File::open(path).map_err(RowError::Io).and_then(|file| batch_of(file, Limits::COMMIT))
     };
-    result.map_err(|error| Failure::io("read", Path::new(&input_name(path)), error))?;
-    Ok(bytes)
-}
-
-/// Detects the encoding of the input, and converts the input to UTF-8.
-fn to_utf8(bytes: &[u8]) -> Result<Vec<u8>, String> {
-    let is_whole_input = true;
-    let named_encoding = None;
-    let coding = Coding::find(bytes, is_whole_input, named_encoding)?;
-    let mut text = Vec::new();
-    Decoded::new(bytes, coding).read_to_end(&mut text).map_err(|error| error.to_string())?;
-    Ok(text)
+    batch.map_err(|error| match error {
+        RowError::Io(error) => Failure::io("read", Path::new(&name), error),
+        RowError::Malformed { line, what } | RowError::NotText { line, what } => {
+            Failure::Input(format!("{name} line {line}: {what}; nothing was changed"))
+        }
+    })
 }
 
 /// The name of the input in messages.

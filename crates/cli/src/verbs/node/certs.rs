@@ -27,7 +27,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use pentad_client::Security;
 use pentad_client::security::{
     CA, CA_KEY, CLIENT, CLIENT_KEY, Credentials, NODE, NODE_CA, NODE_CA_KEY, NODE_KEY, Role, SERVER,
-    SERVER_KEY, check_chain, date,
+    SERVER_KEY, check_chain, date, read_short_text,
 };
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -186,8 +186,8 @@ fn issue(
 /// Other CAs stay in `trusted`, with a warning. During a change of the CA, other nodes still present
 /// certificates of the old CA.
 fn add_trusted_cas(ca: &Path, trusted: &Path) -> Result<()> {
-    let new_text = fs::read_to_string(ca).map_err(|error| Failure::io("read", ca, error))?;
-    let old_text = match fs::read_to_string(trusted) {
+    let new_text = read_short_text(ca).map_err(|error| Failure::io("read", ca, error))?;
+    let old_text = match read_short_text(trusted) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         Err(error) => return Err(Failure::io("read", trusted, error)),
@@ -278,7 +278,7 @@ fn ca_params(name: &str, valid: Duration) -> Result<CertificateParams> {
 
 /// Rebuilds the CA `name` from the file with its key, so that it can sign certificates.
 fn load_issuer(name: &str, key_path: &Path) -> Result<Issuer<'static, KeyPair>> {
-    let pem = fs::read_to_string(key_path).map_err(|error| match error.kind() {
+    let pem = read_short_text(key_path).map_err(|error| match error.kind() {
         ErrorKind::NotFound => Failure::Refused(format!(
             "there is no {}; `pentad certs ca DIR` creates the CAs, once per cluster",
             key_path.display()

@@ -1,4 +1,4 @@
-//! Parses the input of `txn` into a batch. Each line is a JSON object with one condition or one change:
+//! Parses the lines of `txn` into steps of a batch. Each line is a JSON object with one condition or one change:
 //!
 //! ```text
 //! {"if": "lock", "absent": true}
@@ -15,19 +15,8 @@ use base64::engine::general_purpose::STANDARD;
 use pentad_keyspace::{Batch, Expect, Expiry};
 use serde_json::{Map, Value};
 
-/// Parses all lines, and skips blank ones. An error has the number of the first invalid line, and the reason.
-pub(super) fn batch_of(text: &[u8]) -> Result<Batch, (usize, String)> {
-    let mut batch = Batch::new();
-    for (line, number) in text.split(|&byte| byte == b'\n').zip(1..) {
-        if !line.iter().all(u8::is_ascii_whitespace) {
-            add_step(&mut batch, line).map_err(|what| (number, what))?;
-        }
-    }
-    Ok(batch)
-}
-
 /// Parses one line, and adds its condition or change to the `batch`.
-fn add_step(batch: &mut Batch, line: &[u8]) -> Result<(), String> {
+pub(super) fn add_step(batch: &mut Batch, line: &[u8]) -> Result<(), String> {
     let object = match serde_json::from_slice(line) {
         Ok(Value::Object(object)) => object,
         Ok(_) => return Err("it is JSON, but not an object".to_owned()),
@@ -129,7 +118,8 @@ impl Fields {
 
 #[cfg(test)]
 mod tests {
-    use super::batch_of;
+    use super::super::read::{Limits, batch_of};
+    use crate::formats::RowError;
 
     #[test]
     fn every_kind_of_line_is_one_operation_or_condition() {
@@ -144,7 +134,7 @@ mod tests {
             {"rename": "d", "to": "e"}
             {"expire": "f"}
         "#;
-        let batch = batch_of(text).unwrap();
+        let batch = batch_of(&text[..], Limits::COMMIT).unwrap();
         // The steps are two conditions and six operations, and `len` counts only the operations.
         assert_eq!(batch.steps.len(), 8);
         assert_eq!(batch.len(), 6);
@@ -168,7 +158,8 @@ mod tests {
             ("{\"increment\": \"a\", \"by\": 1.5}", "64-bit integer"),
         ] {
             // A blank line comes first, so the error must name line 2.
-            let (number, what) = batch_of(format!("\n{line}").as_bytes()).unwrap_err();
+            let error = batch_of(format!("\n{line}").as_bytes(), Limits::COMMIT).unwrap_err();
+            let RowError::Malformed { line: number, what } = error else { panic!("{error:?}") };
             assert!(number == 2 && what.contains(expected), "{line}: line {number}: {what}");
         }
     }
