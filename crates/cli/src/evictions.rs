@@ -9,8 +9,7 @@
 //!
 //! Invariant: a failure to count never fails the verb, because its entries are written.
 
-use pentad_client::wire::Role;
-use pentad_client::wire::complete::StatusResponse;
+use pentad_client::wire::{Role, StatusResponse};
 use pentad_engine::{SizeBound, Store};
 
 use crate::output::warn;

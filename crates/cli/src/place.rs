@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use pentad_client::Client;
-use pentad_client::wire::complete::StatusResponse;
+use pentad_client::wire::StatusResponse;
 use pentad_engine::Store;
 use pentad_keyspace::{
     At, Blocking, Bytes, Consistency, ErrorKind, Items, KeyRange, Keyspace, Lookup, Row, Scan, Status, View,

@@ -1,7 +1,7 @@
 //! Connections to other nodes, real or simulated.
 
-use pentad_protocol::wire::complete::cluster_client::ClusterClient;
-use pentad_protocol::wire::complete::peer_client::PeerClient;
+use pentad_protocol::wire::cluster_client::ClusterClient;
+use pentad_protocol::wire::peer_client::PeerClient;
 pub(crate) use pentad_server::peers::{MESSAGE_BYTES_MAX, VERSIONS, check_address};
 
 use crate::env::Channel;

@@ -64,7 +64,7 @@ fn next_snapshot(
         return previous;
     }
     // The index must grow, even if this node has not yet seen the change committed.
-    let node_index = caller.complete_status().committed_index.unwrap_or(0);
+    let node_index = caller.status().committed_index.unwrap_or(0);
     let committed_index = node_index.max(previous.committed_index + 1);
     MembershipSnapshot { voters, learners, committed_index }
 }

@@ -84,7 +84,7 @@ impl Maintenance for Session {
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let caller = self.caller(&request).await?;
-        let status = caller.complete_status();
+        let status = caller.status();
         // The call counts towards the rate of the token, which must be valid for the store's own keyspace.
         // That keyspace has the empty name.
         caller.may_call().map_err(errors::of)?;

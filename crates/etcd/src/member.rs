@@ -129,7 +129,7 @@ impl Member {
 
     /// Whether this node or its leader refuses puts for lack of space.
     pub(crate) async fn lacks_space(&self) -> bool {
-        match self.trusted.complete_status().leader_id {
+        match self.trusted.status().leader_id {
             _ if self.trusted.is_full() => true,
             Some(leader) => self.is_full(leader).await,
             None => false,

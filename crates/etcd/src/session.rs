@@ -144,5 +144,5 @@ pub(crate) fn header(caller: &Guest, revision: i64) -> Option<ResponseHeader> {
 
 /// The header of an answer about the newest revision that this node has.
 pub(crate) fn header_now(caller: &Guest) -> Option<ResponseHeader> {
-    header(caller, Revisions::of_node(caller).revision(caller.complete_status().applied_sequence))
+    header(caller, Revisions::of_node(caller).revision(caller.status().applied_sequence))
 }

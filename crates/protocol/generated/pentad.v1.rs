@@ -38,7 +38,7 @@ pub struct Condition {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
     /// A condition without any is refused.
-    #[prost(oneof = "condition::Expect", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "condition::Expect", tags = "2, 3, 4, 5, 6, 7, 8")]
     pub expect: ::core::option::Option<condition::Expect>,
 }
 /// Nested message and enum types in `Condition`.
@@ -63,6 +63,12 @@ pub mod condition {
         /// keyspace.
         #[prost(message, tag = "6")]
         Within(super::Namespace),
+        /// A range has not changed; `key` is empty. Level 1.
+        #[prost(message, tag = "7")]
+        Range(super::RangeUnchanged),
+        /// The key has exactly this staged value. Level 1.
+        #[prost(message, tag = "8")]
+        StagedValue(super::Staged),
     }
 }
 /// Stores a value.
@@ -148,7 +154,10 @@ pub struct Bounds {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Operation {
     /// An operation without any is refused.
-    #[prost(oneof = "operation::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(
+        oneof = "operation::Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+    )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
 /// Nested message and enum types in `Operation`.
@@ -186,6 +195,27 @@ pub mod operation {
         /// must not use it.
         #[prost(message, tag = "9")]
         DropNamespace(super::Namespace),
+        /// Stores a value under the hash of a key alone. Level 1.
+        #[prost(message, tag = "10")]
+        PutHashed(super::PutHashed),
+        /// Deletes a key, and the entry that was stored under its hash alone. Level 1.
+        #[prost(message, tag = "11")]
+        DeleteWithHashed(super::Delete),
+        /// Deletes every entry with this hash, with or without a key. Level 1.
+        #[prost(fixed64, tag = "12")]
+        DeleteHashed(u64),
+        /// Stores a staged value. Level 1.
+        #[prost(message, tag = "13")]
+        PutStaged(super::PutStaged),
+        /// Adds to an upload, or discards it. The write must have nothing else. Level 1.
+        #[prost(message, tag = "14")]
+        Stage(super::Stage),
+        /// Applies the parts of an upload as one write, in their order. The write must have nothing else. Level 1.
+        #[prost(message, tag = "15")]
+        StagedWrite(super::Staged),
+        /// Changes nothing, and requests `tail` in the result. Level 1.
+        #[prost(message, tag = "16")]
+        Tail(super::Nothing),
     }
 }
 /// Operations that are applied together or not at all. All conditions are judged at the same instant. The
@@ -207,6 +237,12 @@ pub struct Write {
     /// Refuses the write if it would add keys to the default keyspace and leave more live keys there than this.
     #[prost(uint64, optional, tag = "5")]
     pub keys_max: ::core::option::Option<u64>,
+    /// Lets a key and its hash name one entry. A put by hash gives its value to the live key with that hash, if there
+    /// is exactly one. Puts, deletes and renames also remove the entries under the hashes of their keys. Renames and
+    /// conditions take the newer of the two entries. The leader ignores this unless every member knows level 3. For a
+    /// staged write it stands beside `staged_write`, and means nothing in the parts.
+    #[prost(bool, tag = "6")]
+    pub merges_hashes: bool,
 }
 /// An optional value.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -236,6 +272,13 @@ pub struct WriteResult {
     /// The previous value for each put and delete by key, in their order; only if requested.
     #[prost(message, repeated, tag = "6")]
     pub previous: ::prost::alloc::vec::Vec<Previous>,
+    /// The count of logical bytes after the write, if the write has an operation or a condition of level 1. It is
+    /// equal on all nodes, and grows with every commit.
+    #[prost(uint64, tag = "7")]
+    pub tail: u64,
+    /// The last commit after the write, under the same condition. Since 0.1.3, also if the write changed nothing.
+    #[prost(uint64, tag = "8")]
+    pub last_sequence: u64,
 }
 /// Identifies a request, so that a repeated one gets the first result and is not applied again.
 ///
@@ -280,9 +323,12 @@ pub struct Command {
     /// Absent if the request will not be repeated.
     #[prost(message, optional, tag = "2")]
     pub request: ::core::option::Option<RequestId>,
+    /// Only with `clock`: records the level that the members have reported. Older nodes ignore it.
+    #[prost(message, optional, tag = "8")]
+    pub known_level: ::core::option::Option<KnownLevel>,
     /// A node stops at a kind that it does not know: it must not continue without a change that the others
     /// applied.
-    #[prost(oneof = "command::Kind", tags = "3, 4, 5")]
+    #[prost(oneof = "command::Kind", tags = "3, 4, 5, 6, 7, 9, 10")]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
@@ -300,6 +346,19 @@ pub mod command {
         /// Drops old commits from the batch log.
         #[prost(message, tag = "5")]
         PruneBatches(super::PruneBatches),
+        /// A write that may delete more than 1,048,576 keys by ranges. In a `write` all nodes refuse this, because
+        /// older nodes do.
+        #[prost(message, tag = "6")]
+        LargeWrite(super::Write),
+        /// A write with an operation or a condition of level 1. It may delete any number of keys by ranges.
+        #[prost(message, tag = "7")]
+        ExtendedWrite(super::Write),
+        /// An encoded `Commands`, which nodes pass on without decoding it. Level 2.
+        #[prost(bytes, tag = "9")]
+        Commands(::prost::bytes::Bytes),
+        /// Like `extended_write`, for a write with `merges_hashes`, which older nodes would overlook. Level 3.
+        #[prost(message, tag = "10")]
+        MergingWrite(super::Write),
     }
 }
 /// The result of applying a command. Equal on all nodes.
@@ -365,6 +424,107 @@ pub struct LeaderHint {
     /// Its host and port.
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
+}
+/// Requires that a range has exactly `keys` live keys, and that no commit after `since` has written one of them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RangeUnchanged {
+    /// The range of keys.
+    #[prost(message, optional, tag = "1")]
+    pub bounds: ::core::option::Option<Bounds>,
+    /// The number of live keys.
+    #[prost(uint64, tag = "2")]
+    pub keys: u64,
+    /// The sequence of a commit.
+    #[prost(uint64, tag = "3")]
+    pub since: u64,
+}
+/// Stores a value under a hash. Ranges, watches and the batch log do not show such entries.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutHashed {
+    /// The XXH3-64 hash of the key.
+    #[prost(fixed64, tag = "1")]
+    pub hash: u64,
+    /// The value; empty if `staged` is set.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+    /// The value, if an upload has it.
+    #[prost(message, optional, tag = "3")]
+    pub staged: ::core::option::Option<Staged>,
+}
+/// Stores the value of an upload.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutStaged {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The value.
+    #[prost(message, optional, tag = "2")]
+    pub value: ::core::option::Option<Staged>,
+    /// The deadline, as in `Put`.
+    #[prost(message, optional, tag = "3")]
+    pub expiry: ::core::option::Option<Expiry>,
+}
+/// A step of an upload. An upload holds one value or one write, takes no sequence, and is invisible to reads. The
+/// leader discards an upload that has had no step for five minutes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Stage {
+    /// 16 random bytes that the client draws. A step at the offset 0 begins the upload.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub upload: ::prost::bytes::Bytes,
+    /// The bytes of all earlier steps.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    /// A step without any is refused.
+    #[prost(oneof = "stage::Step", tags = "3, 4, 5")]
+    pub step: ::core::option::Option<stage::Step>,
+}
+/// Nested message and enum types in `Stage`.
+pub mod stage {
+    /// A step without any is refused.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Step {
+        /// The next bytes of a value. An empty piece only keeps an upload of either kind from expiring.
+        #[prost(bytes, tag = "3")]
+        Piece(::prost::bytes::Bytes),
+        /// The next part of a write, as an encoded `Write`. Each part begins in the default keyspace. All parts have
+        /// the same `previous`, `always` and `keys_max`.
+        #[prost(bytes, tag = "4")]
+        Part(::prost::bytes::Bytes),
+        /// Removes the upload if it exists.
+        #[prost(message, tag = "5")]
+        Discard(super::Nothing),
+    }
+}
+/// Refers to a complete upload. If the upload is missing or has another length, the write is refused.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Staged {
+    /// The id of the upload.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub upload: ::prost::bytes::Bytes,
+    /// Its length in bytes.
+    #[prost(uint64, tag = "2")]
+    pub length: u64,
+    /// Keeps the upload for another write. Otherwise an applied write removes it.
+    #[prost(bool, tag = "3")]
+    pub keep: bool,
+}
+/// The level of commands that all members know.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KnownLevel {
+    /// The level; 0 is the protocol without any.
+    #[prost(uint32, tag = "1")]
+    pub level: u32,
+    /// The highest id of these members. A later member has a higher id.
+    #[prost(uint32, tag = "2")]
+    pub highest_id: u32,
+}
+/// Short writes that share an entry and its time. Each has a request id, and gets its own commit and result. The
+/// first such entry of a cluster is empty; from then on the cluster admits only nodes of level 2.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Commands {
+    /// The writes, in the order of their commits.
+    #[prost(message, repeated, tag = "1")]
+    pub commands: ::prost::alloc::vec::Vec<Command>,
 }
 /// Kinds of failures. Treat an unknown kind as UNSPECIFIED.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -456,6 +616,316 @@ impl FailureKind {
             "FAILURE_KIND_STOPPED" => Some(Self::Stopped),
             "FAILURE_KIND_UNSUPPORTED" => Some(Self::Unsupported),
             "FAILURE_KIND_REQUEST_FORGOTTEN" => Some(Self::RequestForgotten),
+            _ => None,
+        }
+    }
+}
+/// Asks the leader for a turn on some keys, or releases one. The token must permit writing these keys.
+///
+/// The leader grants a turn when all earlier turns and writes of its keys have ended. It then holds back later
+/// writes of these keys, until it has applied the write that names the turn, until the release, or for the length of
+/// the turn. The end of a stream releases the turns that it has asked for.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TurnRequest {
+    /// The namespace of the keys; empty for the default keyspace.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The keys that the transaction reads and writes.
+    #[prost(message, repeated, tag = "2")]
+    pub ranges: ::prost::alloc::vec::Vec<Bounds>,
+    /// Ends the turn with this id or ticket, if it is still open, and asks for none.
+    #[prost(fixed64, optional, tag = "3")]
+    pub release: ::core::option::Option<u64>,
+    /// The keys in other namespaces.
+    #[prost(message, repeated, tag = "4")]
+    pub others: ::prost::alloc::vec::Vec<TurnKeys>,
+    /// The length of the turn. The leader grants one to seven seconds.
+    #[prost(uint32, tag = "5")]
+    pub length_ms: u32,
+    /// A random number. A repeated request with the same ticket keeps its position in the queue.
+    #[prost(fixed64, optional, tag = "6")]
+    pub ticket: ::core::option::Option<u64>,
+    /// Asks for a lock; see `TurnResponse.is_lock`.
+    #[prost(bool, tag = "7")]
+    pub lock: bool,
+    /// Asks for a lock that no write overtakes. Its length counts from its last renewal, and ends it only if another
+    /// write or turn waits.
+    #[prost(bool, tag = "8")]
+    pub exclusive: bool,
+    /// Renews the exclusive turn with this id, and asks for none.
+    #[prost(fixed64, optional, tag = "9")]
+    pub renew: ::core::option::Option<u64>,
+    /// With `renew`: only asks whether the turn still holds.
+    #[prost(bool, tag = "10")]
+    pub is_idle: bool,
+}
+/// The keys of a turn in one namespace.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TurnKeys {
+    /// The namespace; empty for the default keyspace.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The keys.
+    #[prost(message, repeated, tag = "2")]
+    pub ranges: ::prost::alloc::vec::Vec<Bounds>,
+}
+/// A turn.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TurnResponse {
+    /// The value for `WriteRequest.turn`. Absent after a release, and if no turn was free in time.
+    #[prost(fixed64, optional, tag = "1")]
+    pub id: ::core::option::Option<u64>,
+    /// Whether the ticket is still in the queue. Repeat the request then.
+    #[prost(bool, tag = "2")]
+    pub is_waiting: bool,
+    /// Whether the write of the turn may have fences: conditions with an `unmodified_since` of 0xffffff66656e6365.
+    /// The leader removes them if no other write has changed a key of the turn since this response.
+    #[prost(bool, tag = "3")]
+    pub is_lock: bool,
+    /// Whether the exclusive turn holds. Absent if a node is too old for such turns, or knows no leader.
+    #[prost(bool, optional, tag = "4")]
+    pub is_held: ::core::option::Option<bool>,
+}
+/// Takes, reads or releases a view.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ViewRequest {
+    /// Chosen by the client: unique in its stream, the same for all pages of one read, and not 0. The node holds the
+    /// view under this id while the read has more pages.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The number of pages of this read that the client has received.
+    #[prost(uint64, tag = "2")]
+    pub page: u64,
+    /// The namespace; empty for the default keyspace.
+    #[prost(string, tag = "3")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The view; absent for the present state.
+    #[prost(message, optional, tag = "4")]
+    pub view: ::core::option::Option<ViewName>,
+    /// Holds the view under `id` after the last page too.
+    #[prost(bool, tag = "5")]
+    pub hold: bool,
+    /// The bytes of the first value that the client has received.
+    #[prost(uint64, tag = "6")]
+    pub skip_bytes: u64,
+    /// A kind that the node does not know is refused with UNSUPPORTED.
+    #[prost(oneof = "view_request::Kind", tags = "7, 8, 9, 10, 11, 12, 13, 14, 15")]
+    pub kind: ::core::option::Option<view_request::Kind>,
+}
+/// Nested message and enum types in `ViewRequest`.
+pub mod view_request {
+    /// A kind that the node does not know is refused with UNSUPPORTED.
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        /// Reads nothing, and names the view.
+        #[prost(message, tag = "7")]
+        Open(super::Nothing),
+        /// Releases the view that the node holds under `id`.
+        #[prost(message, tag = "8")]
+        Release(super::Nothing),
+        /// Reads one entry for each lookup.
+        #[prost(message, tag = "9")]
+        Lookups(super::ViewLookups),
+        /// Reads entries in the order of their keys.
+        #[prost(message, tag = "10")]
+        Scan(super::ViewScan),
+        /// Reads entries, newest first.
+        #[prost(message, tag = "11")]
+        NewestFirst(super::ViewAges),
+        /// Counts the keys of a range.
+        #[prost(message, tag = "12")]
+        Count(super::Bounds),
+        /// Estimates the keys and bytes of a range.
+        #[prost(message, tag = "13")]
+        Estimate(super::Bounds),
+        /// Reads the value that was written last, in the present state.
+        #[prost(message, tag = "14")]
+        LastValue(super::Nothing),
+        /// Reads the bytes of the store on the disk of the node.
+        #[prost(message, tag = "15")]
+        StoredBytes(super::Nothing),
+    }
+}
+/// A view.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewName {
+    /// The last commit that it sees; 0 for the empty store.
+    #[prost(uint64, tag = "1")]
+    pub sequence: u64,
+    /// The store time at which it judges deadlines, in nanoseconds since 1970-01-01 UTC; absent for the time of the
+    /// commit.
+    #[prost(uint64, optional, tag = "2")]
+    pub time_ns: ::core::option::Option<u64>,
+    /// The id under which the node holds the view, or holds it from now on; 0 for none.
+    #[prost(uint64, tag = "3")]
+    pub holder: u64,
+}
+/// Requests entries by key or hash.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ViewLookups {
+    /// The entries.
+    #[prost(message, repeated, tag = "1")]
+    pub lookups: ::prost::alloc::vec::Vec<ViewLookup>,
+    /// Includes the values.
+    #[prost(bool, tag = "2")]
+    pub values: bool,
+    /// Includes the metadata.
+    #[prost(bool, tag = "3")]
+    pub infos: bool,
+}
+/// Finds one entry.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewLookup {
+    /// A lookup without any is refused.
+    #[prost(oneof = "view_lookup::By", tags = "1, 2, 3")]
+    pub by: ::core::option::Option<view_lookup::By>,
+}
+/// Nested message and enum types in `ViewLookup`.
+pub mod view_lookup {
+    /// A lookup without any is refused.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum By {
+        /// The entry of a key.
+        #[prost(bytes, tag = "1")]
+        Key(::prost::bytes::Bytes),
+        /// The newer one of the entry of a key and the entry under its hash alone. A token with a prefix finds only the former.
+        #[prost(bytes, tag = "2")]
+        KeyOrHash(::prost::bytes::Bytes),
+        /// The newest entry with this XXH3-64 hash. A token with a prefix may not ask for it.
+        #[prost(fixed64, tag = "3")]
+        Hash(u64),
+    }
+}
+/// Requests the entries of a range.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewScan {
+    /// The range of keys.
+    #[prost(message, optional, tag = "1")]
+    pub bounds: ::core::option::Option<Bounds>,
+    /// Lists the keys in descending order.
+    #[prost(bool, tag = "2")]
+    pub descending: bool,
+    /// The last key that the client has received. It must lie in the range.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub after: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Maximum number of entries.
+    #[prost(uint64, tag = "4")]
+    pub limit: u64,
+    /// The values to include.
+    #[prost(enumeration = "ViewValues", tag = "5")]
+    pub values: i32,
+    /// Includes the deadlines.
+    #[prost(bool, tag = "6")]
+    pub deadlines: bool,
+}
+/// Requests entries by age.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewAges {
+    /// The number of entries that the client has received.
+    #[prost(uint64, tag = "1")]
+    pub skip: u64,
+    /// Maximum number of entries, the skipped ones included.
+    #[prost(uint64, tag = "2")]
+    pub limit: u64,
+    /// The values to include.
+    #[prost(enumeration = "ViewValues", tag = "3")]
+    pub values: i32,
+}
+/// A page of at most about 2 MiB.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ViewResponse {
+    /// The last commit that the view sees.
+    #[prost(uint64, tag = "1")]
+    pub sequence: u64,
+    /// The store time of the view, in nanoseconds since 1970-01-01 UTC.
+    #[prost(uint64, tag = "2")]
+    pub time_ns: u64,
+    /// The entries. A lookup that finds nothing has an entry without value and metadata.
+    #[prost(message, repeated, tag = "3")]
+    pub entries: ::prost::alloc::vec::Vec<ViewEntry>,
+    /// Whether another page may follow.
+    #[prost(bool, tag = "4")]
+    pub has_more: bool,
+    /// The number of keys, for a count or an estimate.
+    #[prost(uint64, tag = "5")]
+    pub keys: u64,
+    /// The number of bytes, for an estimate or the size of the store.
+    #[prost(uint64, tag = "6")]
+    pub bytes: u64,
+}
+/// An entry, or a piece of a long one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewEntry {
+    /// The key, in a listing; absent if the entry was stored under a hash alone.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub key: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The value, or its next piece; absent if it was left out.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The bytes of the value after this piece. The next page repeats the entry with the next piece.
+    #[prost(uint64, tag = "3")]
+    pub missing_bytes: u64,
+    /// The deadline in store time, in nanoseconds since 1970-01-01 UTC; with the metadata, or if a scan asks for it.
+    #[prost(uint64, optional, tag = "4")]
+    pub deadline_ns: ::core::option::Option<u64>,
+    /// The commit that wrote the entry; with the metadata, and in a listing by age.
+    #[prost(uint64, tag = "5")]
+    pub sequence: u64,
+    /// The XXH3-64 hash of the key, in a listing by age.
+    #[prost(fixed64, tag = "6")]
+    pub hash: u64,
+    /// The other metadata, if it was requested.
+    #[prost(message, optional, tag = "7")]
+    pub info: ::core::option::Option<ViewInfo>,
+}
+/// The metadata of an entry.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewInfo {
+    /// The length of the value in bytes.
+    #[prost(uint64, tag = "1")]
+    pub value_bytes: u64,
+    /// The CRC-32 of the value.
+    #[prost(uint32, tag = "2")]
+    pub checksum: u32,
+    /// The commit that created the key; absent if unknown.
+    #[prost(uint64, optional, tag = "3")]
+    pub created_sequence: ::core::option::Option<u64>,
+    /// The number of versions since then; absent if unknown.
+    #[prost(uint32, optional, tag = "4")]
+    pub versions: ::core::option::Option<u32>,
+    /// The logical bytes of the log before the entry.
+    #[prost(uint64, tag = "5")]
+    pub offset: u64,
+}
+/// The values of a listing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ViewValues {
+    /// All values.
+    Unspecified = 0,
+    /// Values of up to 1 MiB.
+    Short = 1,
+    /// No values.
+    None = 2,
+}
+impl ViewValues {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "VIEW_VALUES_UNSPECIFIED",
+            Self::Short => "VIEW_VALUES_SHORT",
+            Self::None => "VIEW_VALUES_NONE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "VIEW_VALUES_UNSPECIFIED" => Some(Self::Unspecified),
+            "VIEW_VALUES_SHORT" => Some(Self::Short),
+            "VIEW_VALUES_NONE" => Some(Self::None),
             _ => None,
         }
     }
@@ -570,6 +1040,17 @@ pub struct WriteRequest {
     /// Identifies the request, so that it can be repeated safely.
     #[prost(message, optional, tag = "2")]
     pub request: ::core::option::Option<RequestId>,
+    /// The turn that this write ends. A node that ignores it causes a conflict at worst.
+    #[prost(uint64, optional, tag = "3")]
+    pub turn: ::core::option::Option<u64>,
+    /// Whether the caller has time to repeat the request. If a turn outlasts the call, the leader then reports an
+    /// overload. Otherwise the write goes ahead of the turn.
+    #[prost(bool, tag = "4")]
+    pub can_wait: bool,
+    /// Whether the caller itself waits for a long exclusive turn, and repeats the request. The node then reports an overload
+    /// at once, whose message contains "an exclusive transaction has locked the namespace; nothing was written".
+    #[prost(bool, tag = "5")]
+    pub waits_for_locks: bool,
 }
 /// Requests a page of rows.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -740,6 +1221,11 @@ pub struct WatchWithinRequest {
     /// The changes to stream.
     #[prost(message, optional, tag = "2")]
     pub watch: ::core::option::Option<WatchRequest>,
+    /// Lets the node send a long change in pieces. They come first, as commits with the sequence 0.
+    /// Their `value` and `previous` belong in front of those of the next change. Otherwise a change that does not
+    /// fit into a message ends the watch, as it does on an older node.
+    #[prost(bool, tag = "3")]
+    pub in_pieces: bool,
 }
 /// Requests entries by age.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -990,7 +1476,7 @@ pub struct Call {
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
     /// A kind that the node does not know is refused with UNSUPPORTED.
-    #[prost(oneof = "call::Kind", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "call::Kind", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub kind: ::core::option::Option<call::Kind>,
 }
 /// Nested message and enum types in `Call`.
@@ -1028,6 +1514,12 @@ pub mod call {
         /// Lists the namespaces.
         #[prost(message, tag = "12")]
         Namespaces(super::NamespacesRequest),
+        /// Takes, reads or releases a view.
+        #[prost(message, tag = "13")]
+        View(super::ViewCall),
+        /// Waits for a turn to write.
+        #[prost(message, tag = "14")]
+        Turn(super::TurnRequest),
     }
 }
 /// Drops the commits before a sequence from the batch log.
@@ -1054,7 +1546,7 @@ pub struct Reply {
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// The kind of the call, or a failure.
-    #[prost(oneof = "reply::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "reply::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub kind: ::core::option::Option<reply::Kind>,
 }
 /// Nested message and enum types in `Reply`.
@@ -1092,7 +1584,23 @@ pub mod reply {
         /// The namespaces of the store.
         #[prost(message, tag = "11")]
         Namespaces(super::NamespacesResponse),
+        /// The result of a call on a view.
+        #[prost(message, tag = "12")]
+        View(super::ViewResponse),
+        /// A turn to write.
+        #[prost(message, tag = "13")]
+        Turn(super::TurnResponse),
     }
+}
+/// A call on a view.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ViewCall {
+    /// The consistency of the read.
+    #[prost(enumeration = "Consistency", tag = "1")]
+    pub consistency: i32,
+    /// The read.
+    #[prost(message, optional, tag = "2")]
+    pub request: ::core::option::Option<ViewRequest>,
 }
 /// The consistency of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -2554,7 +3062,7 @@ pub struct NodeIdentity {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {}
 /// The status of a node.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusResponse {
     /// The identity of the node.
     #[prost(message, optional, tag = "1")]
@@ -2607,6 +3115,42 @@ pub struct StatusResponse {
     /// The number of snapshots from other nodes that have replaced the store since the node started.
     #[prost(uint64, tag = "17")]
     pub snapshots_installed: u64,
+    /// The reason why this leader refuses puts; empty if it accepts them, or is not the leader.
+    #[prost(string, tag = "20")]
+    pub puts_refused: ::prost::alloc::string::String,
+    /// Free bytes on the disk of the node; absent if unknown.
+    #[prost(uint64, optional, tag = "21")]
+    pub disk_free_bytes: ::core::option::Option<u64>,
+    /// The id of the store that holds the replica, 16 bytes; empty if there is none. Backups share files with
+    /// earlier ones of the same store.
+    #[prost(bytes = "bytes", tag = "30")]
+    pub replica: ::prost::bytes::Bytes,
+    /// The members whose replicas differ from the majority, as this node has found while it was the leader.
+    /// If no majority agrees, a leader lists all replicas that it has compared.
+    #[prost(uint32, repeated, tag = "31")]
+    pub differing: ::prost::alloc::vec::Vec<u32>,
+    /// The condition of all members if the node leads, and otherwise its own.
+    #[prost(message, repeated, tag = "40")]
+    pub health: ::prost::alloc::vec::Vec<MemberHealth>,
+    /// The reason why this leader commits nothing; empty if it commits, or is not the leader.
+    #[prost(string, tag = "41")]
+    pub why_no_commits: ::prost::alloc::string::String,
+    /// The ids that the cluster had before its recoveries, oldest first. It continues their backups.
+    #[prost(bytes = "bytes", repeated, tag = "42")]
+    pub former_cluster_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Whether the data is in a bucket, which has no older states and no estimates.
+    #[prost(bool, tag = "43")]
+    pub serves_bucket: bool,
+    /// The entries that this node has evicted since it opened its store; absent if the store does not evict, and 0 for a
+    /// token that does not cover all keys.
+    #[prost(uint64, optional, tag = "44")]
+    pub evicted_entries: ::core::option::Option<u64>,
+    /// The setting that ends the undo of a range delete early, in words; empty if there is none, and absent if unknown.
+    #[prost(string, optional, tag = "45")]
+    pub undo_limit: ::core::option::Option<::prost::alloc::string::String>,
+    /// The size bound in bytes; absent if the store has none, or if the token does not cover all keys.
+    #[prost(uint64, optional, tag = "46")]
+    pub size_max: ::core::option::Option<u64>,
 }
 /// Requests the members.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2623,6 +3167,12 @@ pub struct MembersResponse {
     /// The id of the cluster.
     #[prost(bytes = "bytes", tag = "3")]
     pub cluster_id: ::prost::bytes::Bytes,
+    /// Whether the cluster accepts writes, as far as the responding node knows; absent if unknown.
+    #[prost(message, optional, tag = "10")]
+    pub writability: ::core::option::Option<Writability>,
+    /// The condition of each member, ordered by id. Older versions send none.
+    #[prost(message, repeated, tag = "11")]
+    pub health: ::prost::alloc::vec::Vec<MemberHealth>,
 }
 /// The condition of a member.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2673,6 +3223,9 @@ pub struct JoinRequest {
     /// Whether the node is promoted to a voter when it has caught up.
     #[prost(bool, tag = "2")]
     pub becomes_voter: bool,
+    /// The highest level of commands that the node knows; see `command.proto`. Older versions send none.
+    #[prost(uint32, tag = "3")]
+    pub level: u32,
 }
 /// The position of the new member in the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3171,6 +3724,30 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("pentad.v1.Cluster", "Snapshot"));
             self.inner.unary(req, path, codec).await
         }
+        /// Takes a backup of the receiver's replica, which contains every write acknowledged before. The node sends
+        /// the record of the backup. The caller then requests the parts that it lacks, and gets them in that order.
+        /// The node keeps the backup until the caller ends its stream.
+        pub async fn backup(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::BackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BackupResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/pentad.v1.Cluster/Backup");
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("pentad.v1.Cluster", "Backup"));
+            self.inner.streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3237,6 +3814,19 @@ pub mod cluster_server {
             tonic::Response<super::SnapshotResponse>,
             tonic::Status,
         >;
+        /// Server streaming response type for the Backup method.
+        type BackupStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BackupResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Takes a backup of the receiver's replica, which contains every write acknowledged before. The node sends
+        /// the record of the backup. The caller then requests the parts that it lacks, and gets them in that order.
+        /// The node keeps the backup until the caller ends its stream.
+        async fn backup(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::BackupRequest>>,
+        ) -> std::result::Result<tonic::Response<Self::BackupStream>, tonic::Status>;
     }
     /// Administration of the cluster.
     #[derive(Debug)]
@@ -3706,6 +4296,54 @@ pub mod cluster_server {
                     };
                     Box::pin(fut)
                 }
+                "/pentad.v1.Cluster/Backup" => {
+                    #[allow(non_camel_case_types)]
+                    struct BackupSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::StreamingService<super::BackupRequest>
+                    for BackupSvc<T> {
+                        type Response = super::BackupResponse;
+                        type ResponseStream = T::BackupStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::BackupRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::backup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BackupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -3758,6 +4396,15 @@ pub struct Greeting {
     /// The node that the sender expects; 0 if unknown.
     #[prost(uint32, tag = "3")]
     pub expected_node_id: u32,
+    /// The highest level of commands that the sender knows; see `command.proto`. Older versions send none.
+    #[prost(uint32, tag = "4")]
+    pub level: u32,
+    /// In an answer: the addresses that the sender asks for membership; empty if it asks none.
+    #[prost(string, repeated, tag = "5")]
+    pub join: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// In an answer: whether the sender asks to stay a learner.
+    #[prost(bool, tag = "6")]
+    pub stays_learner: bool,
 }
 /// The header of every message between members.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3875,6 +4522,17 @@ pub struct AppendRequest {
     /// The last entry that the leader knows to be committed.
     #[prost(message, optional, tag = "5")]
     pub leader_commit: ::core::option::Option<LogId>,
+    /// The leader's time of the cluster, in nanoseconds since 1970-01-01 UTC. The next leader continues from it.
+    /// 0 if unknown.
+    #[prost(uint64, tag = "6")]
+    pub time_ns: u64,
+    /// The last entry that the receiver has acknowledged to this leader. A conflict up to this entry shows that the
+    /// receiver has lost a part of its log. In the first message of a stream only.
+    #[prost(message, optional, tag = "7")]
+    pub acknowledged: ::core::option::Option<LogId>,
+    /// The ids that the cluster had before its recoveries, oldest first. In the first message of a stream only.
+    #[prost(bytes = "bytes", repeated, tag = "8")]
+    pub former_cluster_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// The last entry up to which the follower's log matches the leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3886,6 +4544,21 @@ pub struct Matched {
 /// The result of an append.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
+    /// The follower's disk is almost full and it has no space for puts.
+    #[prost(bool, tag = "5")]
+    pub is_full: bool,
+    /// The index up to which the follower has applied its log; 0 for none. Older versions send none.
+    #[prost(uint64, optional, tag = "6")]
+    pub applied_index: ::core::option::Option<u64>,
+    /// The version of the follower's program, in the first response of a stream only. Older versions send none.
+    #[prost(string, tag = "7")]
+    pub version: ::prost::alloc::string::String,
+    /// The highest level of commands that the follower knows; see `command.proto`. Older versions send none.
+    #[prost(uint32, tag = "8")]
+    pub level: u32,
+    /// About how long the last sync of the follower's log took. Older versions and fast disks send none.
+    #[prost(uint32, tag = "9")]
+    pub sync_ms: u32,
     /// Exactly one is set.
     #[prost(oneof = "append_response::Result", tags = "1, 2, 3, 4")]
     pub result: ::core::option::Option<append_response::Result>,
@@ -3924,6 +4597,9 @@ pub struct VoteRequest {
     /// Whether the present leader asked for this election.
     #[prost(bool, tag = "4")]
     pub leadership_transfer: bool,
+    /// The vote of that leader. A late request then ends no lease of its successor. Older nodes omit it.
+    #[prost(message, optional, tag = "5")]
+    pub transfer_from: ::core::option::Option<RaftVote>,
 }
 /// The response to a vote request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3937,6 +4613,12 @@ pub struct VoteResponse {
     /// The last entry in the log of the responding node.
     #[prost(message, optional, tag = "3")]
     pub last_log_id: ::core::option::Option<LogId>,
+    /// The responding node's time of the cluster, in nanoseconds since 1970-01-01 UTC; 0 if unknown.
+    #[prost(uint64, tag = "4")]
+    pub time_ns: u64,
+    /// Whether that time comes from a leader. Otherwise it is the node's own clock.
+    #[prost(bool, tag = "5")]
+    pub is_time_of_leader: bool,
 }
 /// The metadata of a snapshot.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4155,6 +4837,26 @@ pub struct DigestResponse {
     /// The number of entries.
     #[prost(uint64, tag = "2")]
     pub rows: u64,
+}
+/// A message between the servers of one protocol on two nodes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RelayRequest {
+    /// Sender and receiver.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<PeerHeader>,
+    /// The name of the protocol, such as "redis".
+    #[prost(string, tag = "2")]
+    pub protocol: ::prost::alloc::string::String,
+    /// The message, in the encoding of that server.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub payload: ::prost::bytes::Bytes,
+}
+/// The answer to a relayed message.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RelayResponse {
+    /// Absent if the receiver does not serve the protocol.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub payload: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// Generated client implementations.
 pub mod peer_client {
@@ -4459,6 +5161,44 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("pentad.v1.Peer", "ReadIndex"));
             self.inner.unary(req, path, codec).await
         }
+        /// Requests the checksum of some entries as of a commit. It is equal on all replicas.
+        pub async fn digest(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DigestRequest>,
+        ) -> std::result::Result<tonic::Response<super::DigestResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/pentad.v1.Peer/Digest");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("pentad.v1.Peer", "Digest"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Passes a message to the server of another protocol on the receiver. The message enters no log.
+        pub async fn relay(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RelayRequest>,
+        ) -> std::result::Result<tonic::Response<super::RelayResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/pentad.v1.Peer/Relay");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("pentad.v1.Peer", "Relay"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4539,6 +5279,16 @@ pub mod peer_server {
             tonic::Response<super::ReadIndexResponse>,
             tonic::Status,
         >;
+        /// Requests the checksum of some entries as of a commit. It is equal on all replicas.
+        async fn digest(
+            &self,
+            request: tonic::Request<super::DigestRequest>,
+        ) -> std::result::Result<tonic::Response<super::DigestResponse>, tonic::Status>;
+        /// Passes a message to the server of another protocol on the receiver. The message enters no log.
+        async fn relay(
+            &self,
+            request: tonic::Request<super::RelayRequest>,
+        ) -> std::result::Result<tonic::Response<super::RelayResponse>, tonic::Status>;
     }
     /// Calls between the members of a cluster.
     #[derive(Debug)]
@@ -5043,6 +5793,92 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadIndexSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pentad.v1.Peer/Digest" => {
+                    #[allow(non_camel_case_types)]
+                    struct DigestSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::DigestRequest>
+                    for DigestSvc<T> {
+                        type Response = super::DigestResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DigestRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::digest(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DigestSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pentad.v1.Peer/Relay" => {
+                    #[allow(non_camel_case_types)]
+                    struct RelaySvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::RelayRequest>
+                    for RelaySvc<T> {
+                        type Response = super::RelayResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RelayRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::relay(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RelaySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

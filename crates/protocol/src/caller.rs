@@ -1,8 +1,9 @@
-//! `Caller`: executes calls, over the network or in the same process.
+//! `Caller` and `CompleteCaller`: execute calls, over the network or in the same process.
 //!
 //! Invariant of every implementation: a reply is complete. A failed write was not applied, unless the failure
-//! says that its outcome is unknown. The traits are built on `Caller` alone.
+//! says that its outcome is unknown.
 
+use crate::staging;
 use crate::wire::{Failure, MembersResponse, call, reply};
 
 /// Executes calls: the network client, or a node in this process.
@@ -36,6 +37,24 @@ impl<C: Caller> Caller for &C {
 
     fn limits(&self) -> InterfaceLimits {
         (**self).limits()
+    }
+}
+
+/// Sends each call as one message, so that the calls of an upload can build on it. For the other crates of Pentad.
+#[doc(hidden)]
+pub trait CompleteCaller: Send + Sync {
+    /// Executes one call. The reply has the kind of the call.
+    fn call_complete(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send;
+
+    /// Executes a call of any size. A write that does not fit into one message is uploaded in several steps, and
+    /// then committed at once.
+    fn call_staged(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send {
+        async move {
+            match kind {
+                call::Kind::Write(request) => Ok(reply::Kind::Write(staging::write(self, request).await?)),
+                kind => self.call_complete(kind).await,
+            }
+        }
     }
 }
 

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use pentad_keyspace::effects::{Action, Effect, Effects, Target, Visitor, visit_commit};
 
 use crate::staging::decode_part;
-use crate::wire::complete::{
+use crate::wire::{
     Bounds, TurnRequest, WithinRequest, Write, WriteRequest, call, condition::Expect, operation::Kind,
     stage::Step, within_request::Kind as ReadKind,
 };

@@ -291,7 +291,7 @@ impl<C: Caller> Keys<C> {
     ///
     /// As [`Keys::get`]. A failed commit changed nothing, unless `outcome_unknown` is set.
     pub async fn commit(&self, batch: Batch) -> Result<WriteResult, Failure> {
-        let write = WriteRequest { write: Some(batch.into_write()?), request: None };
+        let write = WriteRequest { write: Some(batch.into_write()?), ..WriteRequest::default() };
         ask!(self, Write(write))
     }
 

@@ -14,9 +14,9 @@
 #![forbid(unsafe_code)]
 
 mod batch;
+mod call;
 mod caller;
 mod client_api;
-mod complete;
 mod effects;
 mod failure;
 mod keys;
@@ -32,9 +32,8 @@ mod view;
 pub mod wire;
 
 pub use batch::{Batch, Expect, Expiry};
-pub use caller::{Caller, InterfaceLimits};
+pub use caller::{Caller, CompleteCaller, InterfaceLimits};
 pub use client_api::Members;
-pub use complete::CompleteCaller;
 pub use keys::{Keys, Page, PageRequest};
 pub use kv_backend::TextKeys;
 pub use limits::{

@@ -8,7 +8,7 @@
 
 use prost::Message as _;
 
-use crate::wire::complete::{self as wire, Failure, Write, condition, operation};
+use crate::wire::{self, Failure, Write, condition, operation};
 
 /// Maximum length of a message with its framing: 64 MiB. It limits writes and responses.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -40,18 +40,6 @@ pub const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// The version of the protocol that this crate speaks.
 pub const PROTOCOL_VERSION: u32 = 1;
-
-impl crate::wire::Write {
-    /// Refuses a write that does not fit into one message. The failure names the limit and the actual size.
-    ///
-    /// # Errors
-    ///
-    /// `INVALID_INPUT`.
-    pub fn check_limits(&self) -> Result<(), Failure> {
-        // This is the released form of the message. The check is written for the complete form.
-        Write::from(self.clone()).check_limits()
-    }
-}
 
 impl Write {
     /// Refuses too many operations. A final `Tail` does not count, because it only asks for the end of the

@@ -15,8 +15,8 @@ use bytes::Bytes;
 
 use crate::caller::{Caller, InterfaceLimits};
 use crate::wire::{
-    Condition, Consistency, Failure, MembersResponse, Namespace, Operation, WithinRequest, Write, call,
-    condition, operation, reply, within_request,
+    Condition, Failure, MembersResponse, Namespace, Operation, WithinRequest, Write, call, condition,
+    operation, reply, within_request,
 };
 
 /// A [`Caller`] for the keys of one namespace; see [`Keys::in_namespace`](crate::Keys::in_namespace).
@@ -52,7 +52,11 @@ impl<'n, C> Within<'n, C> {
             call::Kind::Extent(request) => Kind::Extent(request),
             call::Kind::Batch(request) => Kind::Batch(request),
             // These calls concern the whole store, or name their namespace already.
-            unchanged @ (call::Kind::PruneBatches(_) | call::Kind::Within(_) | call::Kind::Namespaces(_)) => {
+            unchanged @ (call::Kind::PruneBatches(_)
+            | call::Kind::Within(_)
+            | call::Kind::Namespaces(_)
+            | call::Kind::View(_)
+            | call::Kind::Turn(_)) => {
                 return unchanged;
             }
         };
@@ -84,43 +88,10 @@ impl<C: Caller> Caller for Within<'_, C> {
     }
 }
 
-impl call::Kind {
-    /// The consistency that a call needs. A write sees the latest commit.
-    pub fn consistency(&self) -> Consistency {
-        match self {
-            Self::Get(request) => request.consistency(),
-            Self::GetMulti(request) => request.consistency(),
-            Self::Range(request) => request.consistency(),
-            Self::Describe(request) => request.consistency(),
-            Self::Extent(request) => request.consistency(),
-            Self::Batch(request) => request.consistency(),
-            Self::Namespaces(request) => request.consistency(),
-            Self::Within(request) => {
-                request.kind.as_ref().map_or(Consistency::Linearizable, within_request::Kind::consistency)
-            }
-            Self::Write(_) | Self::PruneBatches(_) => Consistency::Linearizable,
-        }
-    }
-}
-
-impl within_request::Kind {
-    /// The consistency of a read in a namespace.
-    pub(crate) fn consistency(&self) -> Consistency {
-        match self {
-            Self::Get(request) => request.consistency(),
-            Self::GetMulti(request) => request.consistency(),
-            Self::Range(request) => request.consistency(),
-            Self::Describe(request) => request.consistency(),
-            Self::Extent(request) => request.consistency(),
-            Self::Batch(request) => request.consistency(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::{GetRequest, WriteRequest};
+    use crate::wire::{Consistency, GetRequest, WriteRequest};
     use crate::{Batch, Expect};
 
     /// Stands in for the wrapped caller. The test only rewrites calls, and sends none.
@@ -143,7 +114,7 @@ mod tests {
         // A write gets a selection before its one operation, and before its one condition.
         let mut batch = Batch::new();
         batch.require("a", Expect::Absent).put("a", "1");
-        let request = WriteRequest { write: Some(batch.into()), request: None };
+        let request = WriteRequest { write: Some(batch.into()), ..WriteRequest::default() };
         let call::Kind::Write(rewritten) = within.in_namespace_call(call::Kind::Write(request)) else {
             panic!("a write stays one")
         };

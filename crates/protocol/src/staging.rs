@@ -18,12 +18,12 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::complete::CompleteCaller;
+use crate::caller::CompleteCaller;
 use crate::limits::{STAGED_BYTES_MAX, VALUE_BYTES_MAX, check_key};
 use crate::security::random_bytes;
-use crate::wire::complete::{
-    self as wire, Failure, FailureKind, Write, WriteRequest, WriteResult, call, condition::Expect,
-    operation::Kind, reply, stage::Step,
+use crate::wire::{
+    self, Failure, FailureKind, Write, WriteRequest, WriteResult, call, condition::Expect, operation::Kind,
+    reply, stage::Step,
 };
 
 /// The most bytes of a piece, and of a part with more than one operation. Steps are this small, so that other

@@ -43,7 +43,7 @@ use pentad_keyspace::{
     At, Backup, Batch, Consistency, Info, Keyspace, Lookup, Outcome, Turn, async_trait, wait,
 };
 use pentad_protocol::security::TOKENS;
-use pentad_protocol::wire::complete::{self as wire, Role, call, reply};
+use pentad_protocol::wire::{self, Role, call, reply};
 use tonic::body::Body;
 
 use crate::error::{Failure, FailureKind, Result, failure_of, no_cluster, no_namespace, timed_out};

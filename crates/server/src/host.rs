@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use pentad_protocol::Opaque;
-use pentad_protocol::wire::complete::{RelayRequest, RelayResponse, call};
+use pentad_protocol::wire::{RelayRequest, RelayResponse, call};
 use tokio::runtime::{Handle, Id};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, unconstrained};

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use pentad_protocol::security::{Connector, Credentials};
-use pentad_protocol::wire::complete::peer_client::PeerClient;
-use pentad_protocol::wire::complete::{self as wire, call, reply};
+use pentad_protocol::wire::peer_client::PeerClient;
+use pentad_protocol::wire::{self, call, reply};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 

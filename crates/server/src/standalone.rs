@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use pentad_keyspace::files::{DiskSpace, Files};
 use pentad_keyspace::{Error, ErrorKind, Keyspace, async_trait, key_hash};
-use pentad_protocol::wire::complete::{self as wire, Role, call, reply};
+use pentad_protocol::wire::{self, Role, call, reply};
 
 use crate::backend::{
     Backend, LocalWriter, Members, Place, Read, Source, plain_members, plain_status, within,

@@ -13,8 +13,6 @@ use rustdoc_types::{Attribute, Crate, Id, Item, ItemEnum, StructKind, VariantKin
 
 /// Programs on stable Rust cannot name these traits.
 const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
-/// The modules of `wire` whose types have the same names.
-const WIRE_MODULES: [&str; 2] = ["latest", "complete"];
 /// Items that have moved, and the crate that has released them and still re-exports them.
 const MOVED: [(&str, &str, &str); 2] = [
     ("pentad_server", "Protocol", "pentad_cluster_backend"),
@@ -70,7 +68,7 @@ fn declaration(item: &PublicItem, own_crate: &str) -> String {
             matches!(token, Token::Identifier(_)) && tokens.next_if(|next| next.text() == "::").is_some();
         if !is_module {
             text += word;
-        } else if WIRE_MODULES.contains(&word) || is_crate && ![own_crate, "core", "alloc"].contains(&word) {
+        } else if is_crate && ![own_crate, "core", "alloc"].contains(&word) {
             text += &format!("{word}::");
         }
         is_crate = !is_module;
@@ -147,14 +145,8 @@ impl Libraries {
         };
         // Only blanket implementations have no declaration.
         let Some(mut text) = library.declarations.get(&item.id).cloned() else { return };
-        // A glob gives a member several paths, and `path` already says which one this is.
+        // `path` already names the owner of a member.
         if !matches!(item.inner, ItemEnum::Impl(_)) {
-            for module in WIRE_MODULES {
-                let is_own = |at: &usize| !text[..*at].contains([':', '(', '<', '=']);
-                if let Some(at) = text.find(&format!("{module}::")).filter(is_own) {
-                    text.drain(at..at + module.len() + 2);
-                }
-            }
             text = text.replacen(&format!("{own_name}::{}", name_of(item)), name_of(item), 1);
         }
         match &item.inner {
@@ -211,7 +203,7 @@ impl Libraries {
                     UNSTABLE_TRAITS.contains(&&*it.path)
                         || self.resolve(library, it.id).is_some_and(|(_, it)| !is_promised(it))
                 });
-                if inner.is_negative || is_internal || text.contains("complete::") {
+                if inner.is_negative || is_internal {
                     return;
                 }
                 // The trait declares the methods.

@@ -16,7 +16,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use pentad_client::wire::latest::{BackupRequest, Role};
+use pentad_client::wire::{BackupRequest, Role};
 use pentad_client::{BackupStream, Client, Failure, FailureKind};
 use pentad_engine::BackupReport;
 use pentad_engine::replica::{ArrivingBackup, BackupPosition};
@@ -173,7 +173,7 @@ async fn addresses_by_preference(
     let mut last_failure = None;
     for member in members.into_iter().filter(|member| member.reachable) {
         let address = address_of(member.id, &statuses).unwrap_or(&member.address);
-        match client.cluster().full_status_of(address).await {
+        match client.cluster().status_of(address).await {
             Ok(status) => answering.push((address.to_owned(), status)),
             Err(failure) => {
                 last_failure =

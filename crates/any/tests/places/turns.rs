@@ -11,7 +11,7 @@ use pentad_any::keyspace::turns::{Claim, FENCE, KeySet};
 use pentad_any::keyspace::{Expect, KeyRange, Result, Turn, wait, wait_for};
 use pentad_any::{Batch, Client, Database, ErrorKind, Options, TableDefinition};
 use pentad_client::CompleteCaller as _;
-use pentad_client::wire::complete::{TurnRequest, call};
+use pentad_client::wire::{TurnRequest, call};
 use pentad_testkit::{PATIENCE, until};
 use tokio::runtime::Builder;
 use tokio::sync::Notify;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use pentad_client::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
-use pentad_client::wire::{GetRequest, keys_client::KeysClient};
+use pentad_client::wire::{
+    self, GetRequest, condition::Expect, keys_client::KeysClient, operation::Kind, stage::Step,
+};
 use pentad_client::{Client, CompleteCaller as _, Consistency, Failure};
 use pentad_testkit::{Random, eventually};
 use pentad_traits::conformance::history::{Action, Operation, Value};

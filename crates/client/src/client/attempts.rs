@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use pentad_protocol::wire::complete::{Failure, FailureKind, reply};
+use pentad_protocol::wire::{Failure, FailureKind, reply};
 use pentad_traits::ErrorCode;
 
 use super::backoff::Backoff;

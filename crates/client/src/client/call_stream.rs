@@ -34,8 +34,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
-use pentad_protocol::wire::complete::keys_client::KeysClient;
-use pentad_protocol::wire::complete::{Call, Calls, Failure, FailureKind, Replies, call, operation, reply};
+use pentad_protocol::wire::keys_client::KeysClient;
+use pentad_protocol::wire::{Call, Calls, Failure, FailureKind, Replies, call, operation, reply};
 use pentad_protocol::{MESSAGE_BYTES_MAX, failure_of_request};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;

@@ -7,10 +7,6 @@
 //! - `members` and `health` ask one node after another until one answers, the leader first.
 //! - A change of the members or of the leader goes through `request_change`, which looks for the leader.
 //!
-//! The status and the health each come in three forms, because a released message type never gains fields.
-//! `wire` has the first released form, `latest` has some additions, and `complete` has every field of this
-//! version.
-//!
 //! Invariant: a membership change is requested once. The client sends it to another node only if the first
 //! node refused it before starting, or could not be reached. If the connection breaks, the failure says that
 //! the outcome is unknown.
@@ -20,11 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pentad_protocol::wire::complete::cluster_client::ClusterClient;
+use pentad_protocol::wire::cluster_client::ClusterClient;
 use pentad_protocol::wire::{
     AddLearnerRequest, BootstrapRequest, Failure, FailureKind, LeaderHint, MembersResponse, PromoteRequest,
-    RemoveRequest, SnapshotRequest, SnapshotResponse, StatusResponse, TransferLeadershipRequest, complete,
-    latest,
+    RemoveRequest, SnapshotRequest, SnapshotResponse, StatusResponse, TransferLeadershipRequest,
 };
 use pentad_protocol::{Caller as _, failure_of_request, never_left};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -61,10 +56,7 @@ impl<'c> Cluster<'c> {
             return links.iter().map(|link| (link.address().to_owned(), Err(failure.clone()))).collect();
         }
         let answers = join_all(links.into_iter().map(status_with_link)).await;
-        answers
-            .into_iter()
-            .map(|(link, status)| (link.address().to_owned(), status.map(Into::into)))
-            .collect()
+        answers.into_iter().map(|(link, status)| (link.address().to_owned(), status)).collect()
     }
 
     /// The status of the node at `address`, which may belong to another cluster or none.
@@ -73,21 +65,6 @@ impl<'c> Cluster<'c> {
     ///
     /// If the node does not respond within three seconds.
     pub async fn status_of(self, address: &str) -> Result<StatusResponse, Failure> {
-        self.full_status_of(address).await.map(Into::into)
-    }
-
-    /// The status of the node at `address`, including its free disk space and the replicas that differ.
-    ///
-    /// # Errors
-    ///
-    /// If the node does not respond within three seconds.
-    pub async fn full_status_of(self, address: &str) -> Result<latest::StatusResponse, Failure> {
-        self.complete_status_of(address).await.map(Into::into)
-    }
-
-    /// The status of the node at `address`, with every field of this version.
-    #[doc(hidden)]
-    pub async fn complete_status_of(self, address: &str) -> Result<complete::StatusResponse, Failure> {
         self.client.inner.known_nodes.runtime.check()?;
         let known_link =
             self.client.inner.known_nodes.links().into_iter().find(|link| link.address() == address);
@@ -98,9 +75,9 @@ impl<'c> Cluster<'c> {
         status(&link).await
     }
 
-    /// The complete status of the leader, or of another node if the leader is out of reach.
+    /// The status of the leader, or of another node if the leader is out of reach.
     #[doc(hidden)]
-    pub async fn status_of_leader(self) -> Result<complete::StatusResponse, Failure> {
+    pub async fn status_of_leader(self) -> Result<StatusResponse, Failure> {
         self.client.inner.known_nodes.runtime.check()?;
         status(&self.client.inner.known_nodes.leader_or_next()).await
     }
@@ -117,28 +94,13 @@ impl<'c> Cluster<'c> {
         Vec::from_iter(distinct)
     }
 
-    /// The present members.
+    /// The present members, their health, and whether the cluster accepts writes.
     ///
     /// # Errors
     ///
     /// If no node responds within the client's deadline, as for all methods here.
     pub async fn members(self) -> Result<MembersResponse, Failure> {
         self.client.members().await
-    }
-
-    /// The present members, and whether the cluster accepts writes.
-    ///
-    /// # Errors
-    ///
-    /// If no node responds within the client's deadline.
-    pub async fn health(self) -> Result<latest::MembersResponse, Failure> {
-        self.complete_health().await.map(Into::into)
-    }
-
-    /// The members and the health of the cluster, with every field of this version.
-    #[doc(hidden)]
-    pub async fn complete_health(self) -> Result<complete::MembersResponse, Failure> {
-        self.client.ask_for_members().await
     }
 
     /// Forms a cluster of nodes that belong to none yet. `addresses` must include a node that this client
@@ -154,7 +116,6 @@ impl<'c> Cluster<'c> {
             async move { node.bootstrap(request).await }
         })
         .await
-        .map(Into::into)
     }
 
     /// Adds the node at `address` as a learner. With `becomes_voter` the cluster promotes it when it has
@@ -170,7 +131,6 @@ impl<'c> Cluster<'c> {
             async move { node.add_learner(request).await }
         })
         .await
-        .map(Into::into)
     }
 
     /// Promotes a learner that has caught up to a voter.
@@ -179,9 +139,7 @@ impl<'c> Cluster<'c> {
     ///
     /// If the member is not a learner, or lags behind.
     pub async fn promote(self, id: u32) -> Result<MembersResponse, Failure> {
-        self.request_change(|mut node| async move { node.promote(PromoteRequest { id }).await })
-            .await
-            .map(Into::into)
+        self.request_change(|mut node| async move { node.promote(PromoteRequest { id }).await }).await
     }
 
     /// Removes a member from the cluster.
@@ -190,9 +148,7 @@ impl<'c> Cluster<'c> {
     ///
     /// If the node is not a member, or is the last voter.
     pub async fn remove(self, id: u32) -> Result<MembersResponse, Failure> {
-        self.request_change(|mut node| async move { node.remove(RemoveRequest { id }).await })
-            .await
-            .map(Into::into)
+        self.request_change(|mut node| async move { node.remove(RemoveRequest { id }).await }).await
     }
 
     /// Transfers leadership to the voter `to`, or to the most up-to-date one, and returns the new leader.

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use pentad_protocol::wire::complete::{
+use pentad_protocol::wire::{
     Failure, FailureKind, LeaderHint, MembersRequest, MembersResponse, StatusRequest, StatusResponse,
 };
 use pentad_protocol::{PROTOCOL_VERSION, failure_of_request};

@@ -15,7 +15,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pentad_protocol::wire::complete::{Role, StatusResponse};
+use pentad_protocol::wire::{Role, StatusResponse};
 use tokio::time::{Instant, sleep};
 
 use super::discovery::status;

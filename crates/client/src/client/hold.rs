@@ -15,7 +15,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use pentad_protocol::wire::complete::{Nothing, ViewCall, ViewRequest, call, view_request};
+use pentad_protocol::wire::{Nothing, ViewCall, ViewRequest, call, view_request};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

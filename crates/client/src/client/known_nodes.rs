@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
-use pentad_protocol::wire::complete::{Failure, LeaderHint, MembersResponse};
+use pentad_protocol::wire::{Failure, LeaderHint, MembersResponse};
 
 use super::address::Dialer;
 use super::home_runtime::HomeRuntime;

@@ -3,9 +3,7 @@
 //! Invariant: a get returns no reply that is older than a write which this client had finished before. The client
 //! repeats such a get as a linearizable one. Only values are checked, because the traits have no other eventual read.
 
-use pentad_protocol::wire::complete::{
-    Consistency, Failure, FailureKind, WithinRequest, call, reply, within_request,
-};
+use pentad_protocol::wire::{Consistency, Failure, FailureKind, WithinRequest, call, reply, within_request};
 
 /// Whether the answer to a get may come from a replica without the commit `written`.
 pub(super) fn may_be_stale(answer: &Result<reply::Kind, Failure>, written: u64) -> bool {

@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use pentad_protocol::CALL_BYTES_MAX;
 use pentad_protocol::keyspace::lock_waiters::is_turned_away;
-use pentad_protocol::wire::complete::{
+use pentad_protocol::wire::{
     Consistency, Failure, FailureKind, MembersResponse, RequestId, WithinRequest, WriteRequest, call, reply,
     within_request,
 };

@@ -6,8 +6,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pentad_protocol::MESSAGE_BYTES_MAX;
-use pentad_protocol::wire::complete::Failure;
-use pentad_protocol::wire::complete::keys_client::KeysClient;
+use pentad_protocol::wire::Failure;
+use pentad_protocol::wire::keys_client::KeysClient;
 use tokio::runtime::Handle;
 
 use super::address::{Dialer, Route, Windows};

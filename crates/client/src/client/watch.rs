@@ -31,7 +31,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, stream};
 use pentad_keyspace::limits::clip_key;
-use pentad_protocol::wire::complete::{
+use pentad_protocol::wire::{
     Call, Consistency, Failure, FailureKind, GetMultiRequest, WatchRequest, WatchResponse,
     WatchWithinRequest, WatchedCommit, WatchedExpiry, WithinRequest, call, watch_request, watch_response,
     within_request,

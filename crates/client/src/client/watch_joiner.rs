@@ -13,7 +13,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use pentad_protocol::wire::complete::{Change, WatchedCommit, watch_response::Event};
+use pentad_protocol::wire::{Change, WatchedCommit, watch_response::Event};
 
 use super::watch::ValueBuffer;
 
@@ -125,7 +125,7 @@ fn prepend_pieces(pieces: &mut Option<Box<dyn ValueBuffer>>, value: &mut Option<
 
 #[cfg(test)]
 mod tests {
-    use pentad_protocol::wire::complete::WatchedExpiry;
+    use pentad_protocol::wire::WatchedExpiry;
 
     use super::*;
 

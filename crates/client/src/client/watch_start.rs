@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use pentad_protocol::wire::complete::{Failure, FailureKind, WatchRequest};
+use pentad_protocol::wire::{Failure, FailureKind, WatchRequest};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 

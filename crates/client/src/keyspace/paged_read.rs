@@ -29,8 +29,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use pentad_keyspace::limits::{KEY_BYTES_MAX, clip_key};
 use pentad_keyspace::{Consistency, Error, ErrorKind, Items, Lookup, Result};
-use pentad_protocol::wire::complete::view_request::Kind;
-use pentad_protocol::wire::complete::{
+use pentad_protocol::wire::view_request::Kind;
+use pentad_protocol::wire::{
     ViewCall, ViewEntry, ViewLookup, ViewLookups, ViewName, ViewRequest, ViewResponse, call, reply,
     view_lookup::By,
 };

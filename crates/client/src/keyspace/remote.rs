@@ -27,7 +27,7 @@ use pentad_keyspace::{
 };
 use pentad_protocol::keyspace::turn::OwnTurns;
 use pentad_protocol::keyspace::{calls, write};
-use pentad_protocol::wire::complete::{Nothing, view_request::Kind};
+use pentad_protocol::wire::{Nothing, view_request::Kind};
 
 use super::paged_read::{Fetch, PagedRead, lookups_request};
 use super::retained::{HistoryView, describe, key_of, keys_of, too_old};

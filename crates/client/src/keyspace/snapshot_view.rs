@@ -21,8 +21,8 @@ use pentad_keyspace::{
     Aged, At, Consistency, ErrorKind, Estimate, Info, Items, KeyRange, Lookup, Result, Row, SHORT_BYTES_MAX,
     Scan, Values, View, async_trait, skip_bytes,
 };
-use pentad_protocol::wire::complete::view_request::Kind;
-use pentad_protocol::wire::complete::{Nothing, ViewAges, ViewEntry, ViewName, ViewScan, ViewValues};
+use pentad_protocol::wire::view_request::Kind;
+use pentad_protocol::wire::{Nothing, ViewAges, ViewEntry, ViewName, ViewScan, ViewValues};
 
 use super::paged_read::{Fetch, NO_HOLDER, PagedRead, lookups_request};
 use super::retained::HistoryView;

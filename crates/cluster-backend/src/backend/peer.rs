@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, TryFutureExt as _};
-use pentad_protocol::wire::complete as wire;
-use pentad_protocol::wire::complete::peer_server::Peer;
+use pentad_protocol::wire;
+use pentad_protocol::wire::peer_server::Peer;
 use pentad_server::backend::reply_to;
 use tonic::{Request, Response, Status, Streaming};
 

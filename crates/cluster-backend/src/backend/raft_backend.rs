@@ -25,7 +25,7 @@ use pentad_keyspace::files::BackupFiles;
 use pentad_keyspace::{Backup, Bytes, Info, async_trait, wait};
 use pentad_local_backend::Directory;
 use pentad_protocol::Opaque;
-use pentad_protocol::wire::complete::{self as wire, call, peer_server::PeerServer, reply};
+use pentad_protocol::wire::{self, call, peer_server::PeerServer, reply};
 use pentad_server::backend::{Backend, CALL_MAX, Generation, Members, Read, Source};
 use pentad_server::error::{Failure, FailureKind, Result, stopped};
 use pentad_server::grpc::unary;

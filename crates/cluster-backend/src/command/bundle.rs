@@ -6,7 +6,7 @@
 //! Invariant: a bundled write has a request id, and the bytes that it writes and returns follow from its own length.
 
 use bytes::Bytes;
-use pentad_protocol::wire::complete::{self as wire, command::Kind, condition::Expect, operation};
+use pentad_protocol::wire::{self, command::Kind, condition::Expect, operation};
 use prost::Message as _;
 
 use super::long_put;

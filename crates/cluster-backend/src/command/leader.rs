@@ -14,9 +14,9 @@
 //! follow the command.
 
 use pentad_engine::{BATCH_OPERATIONS_MAX, Store, Timestamp};
-use pentad_protocol::wire::complete::Write;
-use pentad_protocol::wire::complete::expiry::When;
-use pentad_protocol::wire::complete::operation::Kind;
+use pentad_protocol::wire::Write;
+use pentad_protocol::wire::expiry::When;
+use pentad_protocol::wire::operation::Kind;
 use pentad_server::reads::range_of;
 
 /// Converts every `AtNs` in `write` from the wall clock to store time. It reads no clock, and all replicas
@@ -95,7 +95,7 @@ fn find_keyspace(store: &Store, name: &str) -> Option<Store> {
 
 #[cfg(test)]
 mod tests {
-    use pentad_protocol::wire::complete::{Expiry, Operation, Put, SetExpiry};
+    use pentad_protocol::wire::{Expiry, Operation, Put, SetExpiry};
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Finds the values that are long enough to stay in the Raft log.
 
-use pentad_protocol::wire::complete::{self as wire, command, operation};
+use pentad_protocol::wire::{self, command, operation};
 
 /// A put has about 400 bytes of framing in the log and the store together. Beside a shorter value, these would
 /// soon be enough garbage for a compaction, which copies the value after all.

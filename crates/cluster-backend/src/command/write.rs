@@ -15,10 +15,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use pentad_engine::{Batch, Expect, Expiry, Outcome, Sequence, SharedRecord, StagedStream, Store, Timestamp};
 use pentad_protocol::not_alone;
-use pentad_protocol::wire::complete as wire;
-use pentad_protocol::wire::complete::expiry::When;
-use pentad_protocol::wire::complete::operation::Kind;
-use pentad_protocol::wire::complete::{Previous, WriteResult, condition};
+use pentad_protocol::wire::expiry::When;
+use pentad_protocol::wire::operation::Kind;
+use pentad_protocol::wire::{self, Previous, WriteResult, condition};
 use pentad_server::reads::range_of;
 use pentad_server::writes::unknown;
 

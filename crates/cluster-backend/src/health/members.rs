@@ -18,7 +18,7 @@
 
 use std::time::Duration;
 
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 
 use super::Health;
 use crate::raft::{MemberState, Stall, State};

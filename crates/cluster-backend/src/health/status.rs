@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use futures_util::future::join_all;
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 use pentad_server::backend::{Members, empty_status};
 use pentad_server::peers::STATUS_MAX;
 

@@ -22,7 +22,7 @@
 
 use std::time::Duration;
 
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 
 use super::Health;
 use super::members::{combine_health, is_behind, problem};

@@ -15,9 +15,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_protocol::wire::complete as wire;
-use pentad_protocol::wire::complete::stage::Step;
-use pentad_protocol::wire::complete::{command, operation};
+use pentad_protocol::wire::stage::Step;
+use pentad_protocol::wire::{self, command, operation};
 
 use super::snapshots::{release_deleted_files, save, wants_snapshot};
 use super::{disk_space, health_monitor};

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_protocol::Failure;
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 use tonic::{Request, Status};
 
 use super::Membership;

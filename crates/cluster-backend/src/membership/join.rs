@@ -28,7 +28,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 
 use super::claims::LISTEN_TIME;
 use super::seeds::Seeds;

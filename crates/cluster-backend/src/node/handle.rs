@@ -114,7 +114,7 @@ impl Node {
 
     /// Executes a call of the network protocol in this process, with all rights.
     pub async fn call(&self, call: wire::Call) -> wire::Reply {
-        reply_to(call.into(), |kind, limit| self.server.owner().call_within(kind, limit)).await.into()
+        reply_to(call, |kind, limit| self.server.owner().call_within(kind, limit)).await.into()
     }
 
     /// The directory of the node.
@@ -165,22 +165,7 @@ impl Node {
 
     /// The present status of the node, including its view of the cluster.
     pub fn status(&self) -> wire::StatusResponse {
-        self.full_status().into()
-    }
-
-    /// The present status of the node. Unlike [`Node::status`], it has the free disk space and the replicas
-    /// that differ.
-    pub fn full_status(&self) -> wire::latest::StatusResponse {
         self.server.owner().status()
-    }
-
-    /// The present members of the cluster.
-    ///
-    /// # Errors
-    ///
-    /// [`ErrorKind::Unavailable`] while the node does not belong to a cluster.
-    pub async fn members(&self) -> Result<wire::MembersResponse> {
-        self.health().await.map(Into::into)
     }
 
     /// The present members of the cluster, and whether the cluster accepts writes.
@@ -188,8 +173,8 @@ impl Node {
     /// # Errors
     ///
     /// [`ErrorKind::Unavailable`] while the node does not belong to a cluster.
-    pub async fn health(&self) -> Result<wire::latest::MembersResponse> {
-        Ok(self.server.owner().complete_members().await?.into())
+    pub async fn members(&self) -> Result<wire::MembersResponse> {
+        Ok(pentad_protocol::Caller::members(self.server.owner()).await?)
     }
 
     /// Adds the node at `address`, which must be waiting for an invitation, as a learner. With
@@ -206,7 +191,7 @@ impl Node {
         let request = wire::AddLearnerRequest { address: address.to_owned(), becomes_voter };
         let change =
             self.run(|raft| async move { raft.membership.ask_add(request, Forwarding::Allowed).await });
-        Ok(change.await?.into())
+        Ok(change.await?)
     }
 
     /// Promotes a learner to a voter when it has caught up.
@@ -218,7 +203,7 @@ impl Node {
         let request = wire::PromoteRequest { id };
         let change =
             self.run(|raft| async move { raft.membership.ask_promote(request, Forwarding::Allowed).await });
-        Ok(change.await?.into())
+        Ok(change.await?)
     }
 
     /// Removes a member. If it is the leader, another node becomes the leader first.
@@ -231,7 +216,7 @@ impl Node {
         let request = wire::RemoveRequest { id };
         let change =
             self.run(|raft| async move { raft.membership.ask_remove(request, Forwarding::Allowed).await });
-        Ok(change.await?.into())
+        Ok(change.await?)
     }
 
     /// Transfers leadership to the voter `to`, or to the most up-to-date one.
@@ -264,7 +249,7 @@ impl Node {
     pub async fn bootstrap(&self, addresses: &[String]) -> Result<wire::MembersResponse> {
         let request = wire::BootstrapRequest { addresses: addresses.to_vec() };
         let founding = self.run(|raft| async move { raft.membership.ask_bootstrap(request).await });
-        Ok(founding.await?.into())
+        Ok(founding.await?)
     }
 
     /// Takes a snapshot on this node, and allows the log that it covers to be purged. Returns the log index

@@ -1,7 +1,6 @@
 //! The asynchronous traits for a node, through its keyspace. The node is also a [`Caller`].
 
-use pentad_protocol::wire;
-use pentad_protocol::wire::complete::{call, reply};
+use pentad_protocol::wire::{self, call, reply};
 use pentad_protocol::{Caller, CompleteCaller, Failure, InterfaceLimits};
 
 use crate::node::Node;
@@ -17,7 +16,7 @@ impl Caller for Node {
         &self,
         kind: wire::call::Kind,
     ) -> impl Future<Output = Result<wire::reply::Kind, Failure>> + Send {
-        self.call_released(kind)
+        self.call_staged(kind)
     }
 
     async fn members(&self) -> Result<wire::MembersResponse, Failure> {

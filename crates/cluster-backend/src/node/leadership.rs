@@ -102,7 +102,7 @@ impl LeaderSource {
         }
         let Some(node) = &self.node else {
             // A bucket has no Raft group. Its writer counts as the leader.
-            let leader_id = self.owner.complete_status().leader_id?;
+            let leader_id = self.owner.status().leader_id?;
             return Some(LeaderInfo { leader_id, term: 0 });
         };
         node.check_not_removed().ok()?;

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::EntryPayload;
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 
 use super::types::{
     Command, Entry, LeaderId, LogId, Member, Membership, NodeId, SnapshotMeta, StoredMembership, Vote,

@@ -32,7 +32,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pentad_engine::Timestamp;
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 
 use super::replica::View;
 use crate::clock::Reading;

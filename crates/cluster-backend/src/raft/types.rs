@@ -11,7 +11,7 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use pentad_engine::SharedRecord;
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 
 use super::cause::Cause;
 use super::replica::SnapshotData;

@@ -25,7 +25,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_protocol::wire::complete::{self as wire, command, command_result, operation, reply, stage::Step};
+use pentad_protocol::wire::{self, command, command_result, operation, reply, stage::Step};
 use prost::Message as _;
 use tokio::sync::oneshot;
 

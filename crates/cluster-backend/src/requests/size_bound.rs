@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use pentad_engine::replica::{OldEntry, entry_size, is_exempt_entry, is_protected_namespace};
 use pentad_engine::{SizeBound, Store};
-use pentad_protocol::wire::complete::{self as wire, command, condition, operation::Kind, reply};
+use pentad_protocol::wire::{self, command, condition, operation::Kind, reply};
 use pentad_server::backend::CALL_MAX;
 use tokio::sync::oneshot;
 

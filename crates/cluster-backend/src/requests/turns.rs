@@ -22,7 +22,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
-use pentad_protocol::wire::complete::{LeaderHint, Nothing, TurnRequest, TurnResponse, call, command, reply};
+use pentad_protocol::wire::{LeaderHint, Nothing, TurnRequest, TurnResponse, call, command, reply};
 use pentad_server::backend::TIMEOUT_MAX;
 use pentad_server::writes::{Protection, Timers};
 use tokio::time::Instant;

@@ -17,7 +17,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use pentad_protocol::wire::complete::{self as wire, Consistency, call, reply};
+use pentad_protocol::wire::{self, Consistency, call, reply};
 
 use super::client::{ask, put, read};
 use super::cluster::{Cluster, address_of, cluster, machine_at, on_node};

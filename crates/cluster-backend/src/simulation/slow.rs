@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 use pentad_server::backend::Backend as _;
 
 use super::client::put;

@@ -132,7 +132,11 @@ async fn f19_a_repeated_request_gets_the_first_result() {
             operations: vec![wire::Operation { kind: Some(wire::operation::Kind::Increment(increment)) }],
             ..Default::default()
         };
-        wire::call::Kind::Write(wire::WriteRequest { write: Some(write), request: Some(id) })
+        wire::call::Kind::Write(wire::WriteRequest {
+            write: Some(write),
+            request: Some(id),
+            ..Default::default()
+        })
     };
     let counter = |reply: Result<reply::Kind, wire::Failure>| match reply.unwrap() {
         reply::Kind::Write(written) => written.counter.unwrap(),

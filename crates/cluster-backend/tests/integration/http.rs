@@ -127,7 +127,7 @@ async fn f21_without_a_majority_a_node_lives_and_is_not_ready_and_says_why() {
     trio.kill(2);
     eventually("it is not ready", async || ready().await.starts_with("HTTP/1.1 503 ")).await;
     assert!(fetch(&survivor, "/livez").await.starts_with("HTTP/1.1 200 "));
-    let writability = survivor.health().await.unwrap().writability.unwrap();
+    let writability = survivor.members().await.unwrap().writability.unwrap();
     assert!(!writability.is_writable);
     assert!(writability.why_not.starts_with("1 of 3 voters answer, and 2 are needed"), "{writability:?}");
     let page = fetch(&survivor, "/").await;

@@ -8,7 +8,7 @@ use pentad_testkit_nodes::Cluster;
 use crate::support::{STEADY, call, put, set, three_with};
 
 fn differing(node: &Node) -> Vec<u32> {
-    node.full_status().differing
+    node.status().differing
 }
 
 /// A cluster whose third node is stopped, and has a changed replica.

@@ -22,7 +22,7 @@ pub(crate) fn put(key: &str, value: &str) -> call::Kind {
 pub(crate) fn write(operations: Vec<operation::Kind>) -> call::Kind {
     let operations = operations.into_iter().map(|kind| wire::Operation { kind: Some(kind) }).collect();
     let write = wire::Write { operations, ..wire::Write::default() };
-    call::Kind::Write(wire::WriteRequest { write: Some(write), request: None })
+    call::Kind::Write(wire::WriteRequest { write: Some(write), ..Default::default() })
 }
 
 pub(crate) fn text(text: &str) -> Bytes {

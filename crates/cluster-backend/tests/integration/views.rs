@@ -71,7 +71,7 @@ async fn f24_a_node_releases_abandoned_reads_and_the_views_of_a_dead_client() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             use pentad_client::CompleteCaller as _;
-            use pentad_client::wire::complete::{Nothing, ViewCall, ViewRequest, call, view_request::Kind};
+            use pentad_client::wire::{Nothing, ViewCall, ViewRequest, call, view_request::Kind};
             let client = Client::connect(addresses).await.unwrap();
             let request =
                 ViewRequest { id: 1, hold: true, kind: Some(Kind::Open(Nothing {})), ..Default::default() };

@@ -141,7 +141,7 @@ async fn serve_if_needed(member: &Member, queries: &mut mpsc::Receiver<WaitingQu
         return Ok(());
     };
     let me = member.id();
-    let Some(leader) = member.trusted.complete_status().leader_id else { return Ok(()) };
+    let Some(leader) = member.trusted.status().leader_id else { return Ok(()) };
     if leader != me {
         // `ask` without a query only probes a node. `Ok(None)` says that the node does not serve etcd.
         let leader_lacks_etcd = matches!(member.ask(leader, None).await, Ok(None));
@@ -168,7 +168,7 @@ async fn serve(
 ) -> Result<()> {
     let records = member.trusted.keyspace_of(NAMESPACE);
     let mut has_leader = member.has_leader.subscribe();
-    let mut term = member.trusted.complete_status().term;
+    let mut term = member.trusted.status().term;
     let mut waiting = Vec::new();
     // The sweep deletes the records of keys that have left their leases. Dropping the set aborts that task
     // when this node is no longer the lessor.
@@ -196,7 +196,7 @@ async fn serve(
         // Clients could not renew during an outage, an election or a stall, so their leases get more time.
         let had_outage = has_leader.borrow_and_update().has_changed();
         let previous_term = term;
-        term = member.trusted.complete_status().term;
+        term = member.trusted.status().term;
         if term != previous_term || had_outage {
             deadlines.extend_all();
         } else if now.elapsed() > STALL_MAX {

@@ -73,8 +73,9 @@ fn the_traits_of_a_caller_write_in_one_call_and_within_its_limits() {
     assert_eq!(wait(caller.increment("k", 2)).unwrap(), 5);
 
     // Each write was one call. Only those of `KvBackend` carry the limit of 7 keys.
-    let call =
-        |batch: &Batch| call::Kind::Write(WriteRequest { write: Some(batch.clone().into()), request: None });
+    let call = |batch: &Batch| {
+        call::Kind::Write(WriteRequest { write: Some(batch.clone().into()), ..WriteRequest::default() })
+    };
     let expected = [
         call(Batch::new().put_expiring("k", "v", Expiry::After(Duration::from_secs(9)))),
         call(&Batch::swapping(b"k", Some(b"v"), b"w")),

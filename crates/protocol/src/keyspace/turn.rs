@@ -34,7 +34,7 @@ use tokio::task::{AbortHandle, unconstrained};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::CompleteCaller;
-use crate::wire::complete::{
+use crate::wire::{
     Condition, Failure, FailureKind, TurnKeys, TurnRequest, TurnResponse, Write, call, condition::Expect,
     reply,
 };

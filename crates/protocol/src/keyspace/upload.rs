@@ -21,10 +21,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use pentad_keyspace::{Error, ErrorKind, Keyspace, Result, Staged, Upload, wait};
 
-use crate::complete::CompleteCaller;
+use crate::caller::CompleteCaller;
 use crate::limits::VALUE_BYTES_MAX;
 use crate::staging::{PIECE_BYTES, Staging};
-use crate::wire::complete::{self as wire, FailureKind, stage::Step};
+use crate::wire::{self, FailureKind, stage::Step};
 
 /// The pause between the steps that keep an upload from expiring.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);

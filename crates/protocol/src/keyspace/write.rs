@@ -21,11 +21,9 @@ use pentad_keyspace::{Batch, Content, Keyspace, Outcome, Result, Step};
 pub use super::upload::upload;
 use super::upload::{Lease, Value};
 use crate::batch::{expect_of, expiry_of};
-use crate::complete::CompleteCaller;
+use crate::caller::CompleteCaller;
 use crate::staging;
-use crate::wire::complete::{
-    self as wire, Failure, FailureKind, Write, WriteRequest, WriteResult, condition, operation::Kind,
-};
+use crate::wire::{self, Failure, FailureKind, Write, WriteRequest, WriteResult, condition, operation::Kind};
 
 /// [`Keyspace::commit`] of `keyspace`.
 pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch: Batch) -> Result<Outcome> {
@@ -111,7 +109,7 @@ impl Conversion<'_> {
                 return Ok(());
             }
             Step::When { key, expect } => {
-                self.require(key, expect_of(expect).into());
+                self.require(key, expect_of(expect));
                 return Ok(());
             }
             Step::WhenRange { range, keys, since } => {

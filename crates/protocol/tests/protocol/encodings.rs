@@ -46,6 +46,7 @@ fn write() -> Write {
         previous: true,
         always: false,
         keys_max: Some(0),
+        merges_hashes: false,
     }
 }
 
@@ -55,7 +56,12 @@ fn request() -> RequestId {
 
 #[test]
 fn an_entry_of_the_raft_log() {
-    let command = Command { time_ns: 1, request: Some(request()), kind: Some(command::Kind::Write(write())) };
+    let command = Command {
+        time_ns: 1,
+        request: Some(request()),
+        kind: Some(command::Kind::Write(write())),
+        known_level: None,
+    };
     let entry = RaftEntry {
         id: Some(LogId { term: 2, node_id: 3, index: 4 }),
         payload: Some(raft_entry::Payload::Command(command)),
@@ -74,7 +80,7 @@ fn an_entry_of_the_raft_log() {
 
 #[test]
 fn calls_and_their_replies() {
-    let write = WriteRequest { write: Some(Write { keys_max: None, ..write() }), request: None };
+    let write = WriteRequest { write: Some(Write { keys_max: None, ..write() }), ..WriteRequest::default() };
     let get = GetRequest { key: Bytes::from_static(b"k"), consistency: 2, at_sequence: None };
     let calls = Calls {
         calls: vec![
@@ -101,6 +107,7 @@ fn calls_and_their_replies() {
         counter: Some(-1),
         renewed: 0,
         previous: vec![Previous { value: None }, Previous { value: Some(Bytes::new()) }],
+        ..WriteResult::default()
     };
     let failure = Failure {
         code: 4001,
@@ -193,6 +200,6 @@ fn listings_by_age_and_the_whole_log() {
     );
     let watch = WatchRequest { from: Some(3), until_now: true, whole_log: true, ..WatchRequest::default() };
     check(watch.clone(), "180328013001");
-    let within = WatchWithinRequest { namespace: "n".to_owned(), watch: Some(watch) };
+    let within = WatchWithinRequest { namespace: "n".to_owned(), watch: Some(watch), in_pieces: false };
     check(within, "0a016e1206180328013001");
 }

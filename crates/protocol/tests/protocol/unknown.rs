@@ -32,7 +32,7 @@ fn unknown_fields_are_harmless() {
     stays(RequestId { client: Bytes::from_static(b"c"), number: 1, settled_below: 1 });
     stays(StatusResponse { term: 9, version: "1".to_owned(), ..StatusResponse::default() });
     stays(Calls { calls: vec![Call { number: 4, timeout_ms: 1, kind: None }], ..Calls::default() });
-    stays(Command { time_ns: 3, request: None, kind: None });
+    stays(Command { time_ns: 3, ..Command::default() });
 }
 
 /// An unknown kind decodes to `None`, which every receiver refuses, so no call is executed in part.

@@ -28,7 +28,7 @@ use bytes::Bytes;
 use pentad_keyspace::effects::{Action, Effect, Effects, Target};
 use pentad_keyspace::files::SIZE_REFUSAL;
 use pentad_protocol::security::{Token, TokenRecord, certificate_id, date};
-use pentad_protocol::wire::complete::StatusResponse;
+use pentad_protocol::wire::StatusResponse;
 use pentad_protocol::{ErrorCode, Failure, FailureKind};
 use tonic::{Code, Status};
 

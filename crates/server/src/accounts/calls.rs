@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
-use pentad_protocol::wire::complete::Calls;
+use pentad_protocol::wire::Calls;
 use prost::Message as _;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;

@@ -95,7 +95,7 @@ impl Cost {
 
 #[cfg(test)]
 mod tests {
-    use pentad_protocol::wire::complete::{self as wire, call::Kind, view_request, within_request};
+    use pentad_protocol::wire::{self, call::Kind, view_request, within_request};
     use prost::Message as _;
 
     use super::*;

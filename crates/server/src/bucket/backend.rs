@@ -28,8 +28,8 @@ use futures_util::TryFutureExt as _;
 use futures_util::future::join_all;
 use pentad_keyspace::{Consistency, ErrorKind, Keyspace, SharedBucket, async_trait, wait};
 use pentad_protocol::security::TOKENS;
-use pentad_protocol::wire::complete::cluster_client::ClusterClient;
-use pentad_protocol::wire::complete::{self as wire, Role, call, operation::Kind, reply};
+use pentad_protocol::wire::cluster_client::ClusterClient;
+use pentad_protocol::wire::{self, Role, call, operation::Kind, reply};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::body::Body;
 

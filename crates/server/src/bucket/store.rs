@@ -23,7 +23,7 @@ use pentad_keyspace::{
     At, Consistency, Error, ErrorKind, KeyRange, Keyspace, Lookup, Result, Row, Scan, SharedBucket,
 };
 use pentad_protocol::security::TOKENS;
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 use tokio::sync::{Mutex, watch};
 
 use crate::error::no_namespace;

@@ -41,7 +41,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use pentad_keyspace::{Consistency, Error, ErrorKind, Result, SharedBucket};
-use pentad_protocol::wire::complete::{self as wire, Role};
+use pentad_protocol::wire::{self, Role};
 use pentad_protocol::{Failure, FailureKind};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use pentad_protocol::wire::complete::{MembersRequest, StatusRequest};
+use pentad_protocol::wire::{MembersRequest, StatusRequest};
 use prost::Message;
 use tonic::body::Body;
 use tonic::server::Grpc;
@@ -23,8 +23,8 @@ pub(super) const ADMIN_BYTES_MAX: usize = 1 << 20;
 
 /// The status as `guest` may see it. This adds the facts about the store that only a remote command needs:
 /// its evictions, its size bound, and the setting that limits the undo of a range delete.
-fn status(guest: &Guest) -> pentad_protocol::wire::complete::StatusResponse {
-    let mut status = guest.complete_status();
+fn status(guest: &Guest) -> pentad_protocol::wire::StatusResponse {
+    let mut status = guest.status();
     status.evicted_entries = guest.size().filter(|size| size.evicts).map(|size| size.evicted_entries);
     status.size_max = guest.size().map(|size| size.bytes_max).filter(|bytes| *bytes > 0);
     // A node has no store before it joins a cluster.

@@ -28,7 +28,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered};
-use pentad_protocol::wire::complete::{Call, Calls, Replies, Reply, call, reply};
+use pentad_protocol::wire::{Call, Calls, Replies, Reply, call, reply};
 use pentad_protocol::{Failure, FailureKind, MESSAGE_BYTES_MAX};
 use prost::Message as _;
 use tokio::sync::mpsc;

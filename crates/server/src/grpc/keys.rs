@@ -22,8 +22,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
-use pentad_protocol::wire::complete::keys_server::Keys;
-use pentad_protocol::wire::complete::{
+use pentad_protocol::wire::keys_server::Keys;
+use pentad_protocol::wire::{
     BatchRequest, BatchResponse, Call, Calls, CompareAndSwapRequest, Condition, Delete, DeleteRequest,
     DescribeRequest, DescribeResponse, ExtentRequest, ExtentResponse, GetMultiRequest, GetMultiResponse,
     GetRequest, GetResponse, Increment, IncrementRequest, NewestFirstRequest, NewestFirstResponse, Nothing,

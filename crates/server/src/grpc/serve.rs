@@ -21,7 +21,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use pentad_protocol::MESSAGE_BYTES_MAX;
-use pentad_protocol::wire::complete::keys_server::KeysServer;
+use pentad_protocol::wire::keys_server::KeysServer;
 use pentad_protocol::wire::maintenance_server::MaintenanceServer;
 use tonic::Status;
 use tonic::body::Body;

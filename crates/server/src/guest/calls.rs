@@ -19,10 +19,8 @@ use std::time::Duration;
 use futures_util::{Stream, TryFutureExt as _, TryStreamExt as _};
 use pentad_keyspace::effects::{Action, Effect, Target};
 use pentad_keyspace::{Consistency, Namespaces, yield_periodically};
-use pentad_protocol::wire::complete::{
-    self as wire, call, reply, watch_request::Filter, within_request::Kind,
-};
-use pentad_protocol::{Caller, CompleteCaller, InterfaceLimits, wire as released};
+use pentad_protocol::wire::{self as wire, call, reply, watch_request::Filter, within_request::Kind};
+use pentad_protocol::{Caller, CompleteCaller, InterfaceLimits};
 
 use super::handle::Guest;
 use super::watch::GuestWatch;
@@ -219,13 +217,13 @@ impl CompleteCaller for Guest {
 impl Caller for Guest {
     fn call(
         &self,
-        kind: released::call::Kind,
-    ) -> impl Future<Output = Result<released::reply::Kind, Failure>> + Send {
-        self.call_released(kind)
+        kind: wire::call::Kind,
+    ) -> impl Future<Output = Result<wire::reply::Kind, Failure>> + Send {
+        self.call_staged(kind)
     }
 
-    async fn members(&self) -> Result<released::MembersResponse, Failure> {
-        Ok(self.complete_members().await?.into())
+    async fn members(&self) -> Result<wire::MembersResponse, Failure> {
+        self.ask_for_members().await
     }
 
     fn limits(&self) -> InterfaceLimits {

@@ -33,8 +33,8 @@ use pentad_keyspace::{
     Aged, Estimate, Info, Items, KeyRange, Keyspace as _, Lookup, Result, Row, SHORT_BYTES_MAX, Scan, Values,
     View,
 };
-use pentad_protocol::wire::complete::view_request::Kind;
-use pentad_protocol::wire::complete::{
+use pentad_protocol::wire::view_request::Kind;
+use pentad_protocol::wire::{
     ViewAges, ViewEntry, ViewInfo, ViewLookup, ViewLookups, ViewRequest, ViewResponse, ViewScan, ViewValues,
     view_lookup::By,
 };

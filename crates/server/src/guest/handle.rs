@@ -19,7 +19,7 @@ use pentad_keyspace::effects::{Action, Effect, Visitor};
 use pentad_keyspace::files::{Report, SizeReport};
 use pentad_keyspace::{Consistency, KeyRange, Keyspace, View};
 use pentad_protocol::Failure;
-use pentad_protocol::wire::{call, complete as wire};
+use pentad_protocol::wire::{self, call};
 
 use super::keyspace::GuestKeyspace;
 use crate::access::{Access, Service};
@@ -171,7 +171,7 @@ impl Guest {
     /// The token does not permit the call, or the node cannot be sure to have everything.
     #[cfg(feature = "replica")]
     pub async fn replica_for(&self, call: &call::Kind) -> Result<pentad_local_backend::Store, Failure> {
-        self.access.check(&wire::call::Kind::from(call.clone()))?;
+        self.access.check(&call.clone())?;
         self.access.count()?;
         let source = self.source("", crate::reads::consistency_of(call.consistency())).await?;
         // Only a keyspace in a local directory has a store of the engine behind it.
@@ -187,7 +187,7 @@ impl Guest {
     ///
     /// If the token does not permit the call.
     pub fn permits(&self, call: &call::Kind) -> Result<(), Failure> {
-        self.access.check(&wire::call::Kind::from(call.clone()))
+        self.access.check(&call.clone())
     }
 
     /// A copy of this client for a protocol that reads metadata of keys before it writes them, for example to
@@ -208,13 +208,7 @@ impl Guest {
 
     /// The node as it sees itself and its cluster now. It has the number of keys and the free space only for
     /// a client that [covers all keys](Self::covers_all_keys).
-    pub fn status(&self) -> pentad_protocol::wire::latest::StatusResponse {
-        self.complete_status().into()
-    }
-
-    /// As [`Guest::status`], with every field of this version, for the other crates of Pentad.
-    #[doc(hidden)]
-    pub fn complete_status(&self) -> wire::StatusResponse {
+    pub fn status(&self) -> wire::StatusResponse {
         self.access.restrict_status(self.service.backend.status())
     }
 
@@ -224,9 +218,8 @@ impl Guest {
         self.service.backend.node_and_term()
     }
 
-    /// The members of the cluster, with every field of this version of the protocol.
-    #[doc(hidden)]
-    pub async fn complete_members(&self) -> Result<wire::MembersResponse, Failure> {
+    /// The members of the cluster, for [`Caller::members`](pentad_protocol::Caller::members).
+    pub(crate) async fn ask_for_members(&self) -> Result<wire::MembersResponse, Failure> {
         let backend = Arc::clone(&self.service.backend);
         let answer = self.service.host.run(async move { backend.members().await }).await;
         let (members, _statuses) = answer.ok_or_else(crate::error::stopped)??;

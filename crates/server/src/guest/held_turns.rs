@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use pentad_protocol::wire::complete::{Call, Reply, TurnRequest, TurnResponse, call, reply};
+use pentad_protocol::wire::{Call, Reply, TurnRequest, TurnResponse, call, reply};
 use tokio::time::Instant;
 
 use super::handle::Guest;

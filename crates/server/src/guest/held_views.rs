@@ -30,8 +30,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
 use pentad_keyspace::{At, Consistency, Result, View as _};
-use pentad_protocol::wire::complete::view_request::Kind;
-use pentad_protocol::wire::complete::{ViewCall, ViewRequest, ViewResponse};
+use pentad_protocol::wire::view_request::Kind;
+use pentad_protocol::wire::{ViewCall, ViewRequest, ViewResponse};
 use pentad_protocol::{Failure, FailureKind};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

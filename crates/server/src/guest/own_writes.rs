@@ -9,7 +9,7 @@
 use std::sync::atomic::Ordering;
 
 use pentad_keyspace::Consistency;
-use pentad_protocol::wire::complete::WriteResult;
+use pentad_protocol::wire::WriteResult;
 
 use super::handle::Guest;
 use crate::error::Failure;

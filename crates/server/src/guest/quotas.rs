@@ -21,7 +21,7 @@ use pentad_keyspace::Consistency;
 use pentad_keyspace::files::SIZE_REFUSAL;
 use pentad_keyspace::tables::CATALOG;
 use pentad_protocol::decode_part;
-use pentad_protocol::wire::complete::{Stage, Write, operation::Kind, stage::Step};
+use pentad_protocol::wire::{Stage, Write, operation::Kind, stage::Step};
 
 use super::handle::Guest;
 use crate::backend::Read;

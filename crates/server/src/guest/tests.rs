@@ -15,8 +15,8 @@ use pentad_keyspace::{
 };
 use pentad_protocol::Failure;
 use pentad_protocol::security::{Grant, Scope, Token, TokenRecord};
-use pentad_protocol::wire::complete::view_request::Kind;
-use pentad_protocol::wire::complete::{
+use pentad_protocol::wire::view_request::Kind;
+use pentad_protocol::wire::{
     Bounds, Nothing, ViewAges, ViewCall, ViewLookup, ViewLookups, ViewRequest, ViewScan, view_lookup::By,
 };
 use tokio::sync::Semaphore;

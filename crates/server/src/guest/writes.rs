@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use pentad_protocol::CompleteCaller;
-use pentad_protocol::wire::complete::{WriteRequest, call, reply};
+use pentad_protocol::wire::{WriteRequest, call, reply};
 
 use super::handle::Guest;
 use super::quotas::uses_quota;

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use pentad_keyspace::files::{Report, SizeReport};
-use pentad_protocol::wire::complete as wire;
-use pentad_protocol::wire::complete::Writability;
+use pentad_protocol::wire::{self, Writability};
 
 use crate::access::Service;
 use crate::backend::Place;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_protocol::wire::complete::RelayRequest;
+use pentad_protocol::wire::RelayRequest;
 use pentad_protocol::{Failure, FailureKind};
 use tonic::Code;
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use pentad_keyspace::budget::Budget;
 use pentad_keyspace::{Bytes, Consistency, KeyRange, Keyspace, Lookup, Result, Status, View};
-use pentad_protocol::wire::complete::{self as wire, reply::Kind as Reply, within_request::Kind as Read};
+use pentad_protocol::wire::{self, reply::Kind as Reply, within_request::Kind as Read};
 
 use super::pages::{answer_range, view};
 use super::sizes::{bytes_of, check_answer};

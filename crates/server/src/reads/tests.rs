@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 use pentad_keyspace::{At, KeyRange, Keyspace, Scan, wait};
 use pentad_local_backend::{Directory, Store};
-use pentad_protocol::wire::complete::{reply::Kind as Reply, within_request::Kind as Read};
 use pentad_protocol::wire::{
     DescribeRequest, GetMultiRequest, GetMultiResponse, GetRequest, NewestFirstRequest, NewestFirstResponse,
+    reply::Kind as Reply, within_request::Kind as Read,
 };
 use prost::Message as _;
 

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use pentad_protocol::wire::complete::{call, within_request};
+use pentad_protocol::wire::{call, within_request};
 use pentad_protocol::{Failure, FailureKind};
 
 use super::durations::{Counted, Durations};
@@ -145,7 +145,7 @@ impl CallKind {
 
 #[cfg(test)]
 mod tests {
-    use pentad_protocol::wire::complete as wire;
+    use pentad_protocol::wire;
 
     use super::*;
 

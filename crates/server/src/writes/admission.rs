@@ -13,7 +13,7 @@
 use std::ops::Bound;
 
 use pentad_keyspace::effects::{Effects, Target};
-use pentad_protocol::wire::complete::RequestId;
+use pentad_protocol::wire::RequestId;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::error::{Failure, FailureKind, Result};
@@ -118,7 +118,7 @@ mod tests {
     use std::future::{pending, ready};
 
     use futures_util::FutureExt as _;
-    use pentad_protocol::wire::complete::Write;
+    use pentad_protocol::wire::Write;
 
     use super::*;
 
@@ -146,7 +146,7 @@ mod tests {
                 batch.put("key", vec![0; value_bytes]);
                 message.put("key", vec![0; value_bytes]);
             }
-            let message = Write::from(pentad_protocol::wire::Write::from(message));
+            let message = pentad_protocol::wire::Write::from(message);
             assert_eq!([slots_for(&batch), slots_for(&message)], [slots; 2]);
         }
     }

@@ -9,7 +9,7 @@
 //! parts `join_parts` puts together.
 
 use bytes::Bytes;
-use pentad_protocol::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
+use pentad_protocol::wire::{self, condition::Expect, operation::Kind, stage::Step};
 use pentad_protocol::{decode_part, not_alone};
 
 use crate::error::{Failure, FailureKind, Result};

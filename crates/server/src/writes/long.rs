@@ -1,6 +1,6 @@
 //! Recognises the writes that would occupy a worker of the runtime for too long.
 
-use pentad_protocol::wire::complete::{WriteRequest, call, operation::Kind, stage::Step};
+use pentad_protocol::wire::{WriteRequest, call, operation::Kind, stage::Step};
 
 /// Checking and converting this many operations and conditions takes about a millisecond.
 pub(super) const SHORT_ITEMS_MAX: usize = 4_096;

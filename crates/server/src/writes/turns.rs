@@ -43,7 +43,7 @@ use std::time::Duration;
 use pentad_keyspace::Turn;
 use pentad_keyspace::effects::{Effects, written_keys};
 use pentad_keyspace::turns::{Call, Claim, Lease, Queue, TURNED_AWAY, Ticket, Timer};
-use pentad_protocol::wire::complete::{TurnRequest, TurnResponse, Write};
+use pentad_protocol::wire::{TurnRequest, TurnResponse, Write};
 use pentad_protocol::{Failure, KEY_BYTES_MAX};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use pentad_keyspace::{Error, ErrorKind, Keyspace, Result, Staged, Upload};
-use pentad_protocol::wire::complete::{self as wire, stage::Step};
+use pentad_protocol::wire::{self, stage::Step};
 
 /// The most uploads of all clients together.
 const UPLOADS_MAX: usize = 256;

@@ -29,7 +29,7 @@ use pentad_keyspace::effects::Effects;
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{Batch, Durability, Error, ErrorKind, Keyspace, Outcome, Result, Turn, async_trait};
 use pentad_protocol::keyspace::lock_waiters::is_turned_away;
-use pentad_protocol::wire::complete::{self as wire, call, operation::Kind, reply};
+use pentad_protocol::wire::{self, call, operation::Kind, reply};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::admission::Admission;

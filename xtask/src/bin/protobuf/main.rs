@@ -4,8 +4,6 @@
 //! the other tasks do not wait for the build of the generators.
 #![forbid(unsafe_code)]
 
-mod pentad;
-
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
@@ -18,11 +16,19 @@ fn main() -> Result {
     let [folder, out] = &arguments[..] else { return Err("usage: protobuf CRATE OUTPUT".into()) };
     let proto = folder.join("proto");
     match folder.file_name().and_then(|name| name.to_str()) {
-        Some("protocol") => pentad::generate(&proto, out),
+        Some("protocol") => generate_pentad(&proto, out),
         Some("etcd") => generate_etcd(&proto, out),
         Some("d-engine") => generate_d_engine(&proto, out),
         _ => Err(format!("{} has no generator for {}", file!(), proto.display()).into()),
     }
+}
+
+fn generate_pentad(proto: &Path, out: &Path) -> Result {
+    let names = ["command", "turn", "view", "keys", "cluster", "peer", "maintenance"];
+    let descriptors = protox::compile(names.map(|name| format!("pentad/v1/{name}.proto")), [proto])?;
+    // The reflection service returns them unchanged.
+    write_descriptors(&descriptors, out)?;
+    Ok(tonic_prost_build::configure().bytes(".").out_dir(out).compile_fds(descriptors)?)
 }
 
 fn generate_etcd(proto: &Path, out: &Path) -> Result {

@@ -12,9 +12,7 @@
 use std::fmt::Write as _;
 
 use pentad_client::Failure;
-use pentad_client::wire::complete::{
-    LeaderHint, MemberHealth, MemberStatus, MembersResponse, Role, StatusResponse,
-};
+use pentad_client::wire::{LeaderHint, MemberHealth, MemberStatus, MembersResponse, Role, StatusResponse};
 use serde_json::{Value, json};
 
 use super::writability::{self, Writability};

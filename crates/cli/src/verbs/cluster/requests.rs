@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pentad_client::wire::complete::{MemberHealth, MembersResponse, StatusResponse};
+use pentad_client::wire::{MemberHealth, MembersResponse, StatusResponse};
 use pentad_client::{Client, FailureKind, wire};
 
 use super::{init, recover, report};
@@ -84,7 +84,7 @@ async fn bootstrap(global: &Global, addresses: &[String]) -> Result<()> {
 /// The change has succeeded, so a failure of the second request only leaves out the health. The health is
 /// also left out if the two answers differ in the number of members.
 async fn print_change(global: &Global, client: &Client, after_change: wire::MembersResponse) -> Result<()> {
-    let wire::MembersResponse { members, leader_id, cluster_id } = after_change;
+    let wire::MembersResponse { members, leader_id, cluster_id, .. } = after_change;
     let health = match members_with_health(&client.with_deadline(QUERY_TIMEOUT)).await {
         Ok(answer) if answer.members.len() == members.len() => answer,
         _ => MembersResponse::default(),
@@ -97,7 +97,7 @@ async fn print_change(global: &Global, client: &Client, after_change: wire::Memb
 /// A node of an older version reports no health, and so no versions. Each member is then asked for its own
 /// version. That matters during an upgrade, in which the leader is the last node to get the new version.
 async fn members_with_health(client: &Client) -> Result<MembersResponse, pentad_client::Failure> {
-    let mut answer = client.cluster().complete_health().await?;
+    let mut answer = client.cluster().members().await?;
     if answer.health.is_empty() {
         let requests = answer.members.iter().map(async |member| {
             let status =
@@ -118,7 +118,7 @@ async fn members_with_health(client: &Client) -> Result<MembersResponse, pentad_
 async fn first_answering<'e>(client: &Client, endpoints: &'e [String]) -> Result<(&'e str, StatusResponse)> {
     let mut last_failure = pentad_client::Failure::new(FailureKind::Unavailable, "no node was named");
     for address in endpoints {
-        match client.cluster().complete_status_of(address).await {
+        match client.cluster().status_of(address).await {
             Ok(status) => return Ok((address, status)),
             Err(failure) => {
                 let message = format!("{address}: {}", failure.message);

@@ -5,7 +5,7 @@
 //! list: a majority of the voters must be reachable, and the leader among them.
 
 use pentad_client::Failure;
-use pentad_client::wire::complete::{MemberStatus, MembersResponse};
+use pentad_client::wire::{MemberStatus, MembersResponse};
 
 /// Whether a cluster accepts writes.
 #[derive(Clone, Debug, PartialEq, Eq)]

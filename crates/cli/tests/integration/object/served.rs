@@ -160,6 +160,7 @@ async fn f30_the_next_writer_answers_a_repeated_write_with_its_first_outcome() {
             ..Default::default()
         }),
         request: Some(wire::RequestId { client: vec![7; 16].into(), number: 1, settled_below: 1 }),
+        ..Default::default()
     };
     let mut answers = Vec::new();
     for _ in 0..2 {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::Raft;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 use pentad_server::telemetry::Warnings;
 use pentad_server::writes::Admission;
 use tokio::sync::watch;

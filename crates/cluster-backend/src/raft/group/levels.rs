@@ -20,7 +20,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use pentad_protocol::wire::complete::KnownLevel;
+use pentad_protocol::wire::KnownLevel;
 use pentad_protocol::{Failure, FailureKind};
 
 use super::handle::Group;

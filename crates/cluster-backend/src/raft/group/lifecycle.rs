@@ -23,7 +23,7 @@ use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::RaftError;
 use openraft::{AsyncRuntime as _, Config, Raft};
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 use pentad_server::telemetry::Durations;
 
 use super::handle::{Group, Parts, RaftHandle, WriteError, in_task_set, stopped};

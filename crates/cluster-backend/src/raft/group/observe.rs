@@ -18,7 +18,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, RaftMetrics, ServerState};
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 
 use super::handle::{Group, VERSION, stopped};
 use super::state::{MemberState, Replication, State};

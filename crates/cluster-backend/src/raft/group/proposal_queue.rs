@@ -24,7 +24,7 @@ use futures_util::future::{join_all, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use openraft::AsyncRuntime as _;
-use pentad_protocol::wire::complete::{Command, command_result};
+use pentad_protocol::wire::{Command, command_result};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::command::bundled_bytes;
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn only_adjacent_short_writes_share_an_entry_and_only_if_all_members_know_bundles() {
-        use pentad_protocol::wire::complete::{Put, RequestId, Write, command, operation};
+        use pentad_protocol::wire::{Put, RequestId, Write, command, operation};
         // The number of writes in each entry, for puts whose values have these lengths.
         let writes_per_entry = |lengths: &[usize], may_bundle: bool| {
             let mut proposals = Vec::new();

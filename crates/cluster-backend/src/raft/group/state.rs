@@ -19,7 +19,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 use tokio::time::Instant;
 
 use crate::planted::{Bug, planted};

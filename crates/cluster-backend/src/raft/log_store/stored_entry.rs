@@ -19,7 +19,7 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 use openraft::EntryPayload;
-use pentad_protocol::wire::complete::{self as wire, command::Kind};
+use pentad_protocol::wire::{self, command::Kind};
 use prost::Message;
 
 use crate::command::{long_put, long_puts};
@@ -182,7 +182,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use openraft::EntryPayload;
-    use pentad_protocol::wire::complete::{self as wire, command::Kind};
+    use pentad_protocol::wire::{self, command::Kind};
     use prost::Message;
 
     use super::{decode, decode_id, decode_stored_id, encode, encode_id};

@@ -272,7 +272,7 @@ async fn append_as_leader(store: &mut LogStore, term: u64, acknowledged: &mut Ve
 #[tokio::test]
 async fn f35_reads_are_bounded_by_bytes_and_a_backlog_is_loaded_piece_by_piece() {
     use futures_util::TryStreamExt as _;
-    use pentad_protocol::wire::complete as wire;
+    use pentad_protocol::wire;
 
     let dir = tempfile::tempdir().unwrap();
     let mut store = LogStore::open(&crate::env::DiskPath::new(dir.path()), 64 << 20).unwrap();

@@ -19,8 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pentad_protocol::wire::complete as wire;
-use pentad_protocol::wire::complete::append_response;
+use pentad_protocol::wire::{self, append_response};
 use tokio::time::Instant;
 
 use crate::raft::convert::Wire as _;

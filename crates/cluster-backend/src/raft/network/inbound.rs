@@ -29,9 +29,8 @@ use openraft::EntryPayload;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
-use pentad_protocol::wire::complete as wire;
-use pentad_protocol::wire::complete::append_response;
-use pentad_protocol::wire::complete::snapshot_chunk::Part;
+use pentad_protocol::wire::snapshot_chunk::Part;
+use pentad_protocol::wire::{self, append_response};
 
 use super::snapshot_receiver::Incoming;
 use crate::env;

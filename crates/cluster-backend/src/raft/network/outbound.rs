@@ -33,8 +33,8 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use pentad_protocol::security::Fault;
-use pentad_protocol::wire::complete as wire;
-use pentad_protocol::wire::complete::peer_client::PeerClient;
+use pentad_protocol::wire;
+use pentad_protocol::wire::peer_client::PeerClient;
 use pentad_server::telemetry::Warnings;
 use tonic::Code;
 

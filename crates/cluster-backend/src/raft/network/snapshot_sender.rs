@@ -12,9 +12,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_protocol::wire::complete as wire;
-use pentad_protocol::wire::complete::peer_client::PeerClient;
-use pentad_protocol::wire::complete::snapshot_chunk::Part;
+use pentad_protocol::wire;
+use pentad_protocol::wire::peer_client::PeerClient;
+use pentad_protocol::wire::snapshot_chunk::Part;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};

@@ -27,7 +27,7 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use pentad_protocol::wire::complete::{command, operation};
+use pentad_protocol::wire::{command, operation};
 use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 

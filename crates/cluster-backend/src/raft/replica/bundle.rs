@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use pentad_engine::{Batch, Outcome, Timestamp};
-use pentad_protocol::wire::complete::{self as wire, command::Kind, command_result};
+use pentad_protocol::wire::{self, command::Kind, command_result};
 use prost::Message as _;
 
 use super::keys::{self, CLIENT_BYTES, EarlierResults, RequestKey, RequestRecord, SystemEntry};

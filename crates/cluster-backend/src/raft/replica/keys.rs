@@ -18,7 +18,7 @@
 //! applied a second time.
 
 use bytes::Bytes;
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 use prost::Message;
 
 use crate::raft::types::LogId;

@@ -38,7 +38,7 @@ use std::io;
 
 use openraft::EntryPayload;
 use pentad_engine::{Batch, Durability, Outcome, Sequence, Store, Timestamp};
-use pentad_protocol::wire::complete::{self as wire, command::Kind, command_result};
+use pentad_protocol::wire::{self, command::Kind, command_result};
 use prost::Message;
 
 use super::keys::{self, CLIENT_BYTES, EarlierResults, RequestKey, RequestRecord};

@@ -9,7 +9,7 @@
 //! never leave a node.
 
 use pentad_engine::Store;
-use pentad_protocol::wire::complete::{Write, operation::Kind};
+use pentad_protocol::wire::{Write, operation::Kind};
 use pentad_server::error::no_namespace;
 
 use crate::error::{Error, ErrorKind, Result};

@@ -19,7 +19,7 @@
 //! Invariant: the count is part of the commit that raises it, so it survives whatever the commit survives.
 
 use pentad_engine::Store;
-use pentad_protocol::wire::complete::{Write, operation::Kind};
+use pentad_protocol::wire::{Write, operation::Kind};
 use pentad_server::backend::offset_of_commits;
 
 use super::keys::{self, OffsetRecord};

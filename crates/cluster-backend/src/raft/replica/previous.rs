@@ -12,7 +12,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use pentad_engine::Store;
-use pentad_protocol::wire::complete::{Write, operation::Kind};
+use pentad_protocol::wire::{Write, operation::Kind};
 use pentad_server::reads::ANSWER_BYTES_MAX;
 
 use crate::error::{Error, ErrorKind};

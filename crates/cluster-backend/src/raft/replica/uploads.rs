@@ -27,7 +27,7 @@ use std::io::Write as _;
 use bytes::Bytes;
 use pentad_engine::{BATCH_BYTES_MAX, Batch, StagedStream, Store, StreamWriter, VALUE_BYTES_MAX};
 use pentad_protocol::decode_part;
-use pentad_protocol::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
+use pentad_protocol::wire::{self, condition::Expect, operation::Kind, stage::Step};
 use pentad_server::writes::join_parts;
 
 use super::keys::{self, UploadKind, UploadRecord};

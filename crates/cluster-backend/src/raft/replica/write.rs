@@ -27,7 +27,7 @@ use std::io;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use pentad_engine::Batch;
-use pentad_protocol::wire::complete::{self as wire, command::Kind, command_result, operation};
+use pentad_protocol::wire::{self, command::Kind, command_result, operation};
 
 use super::machine::{
     Machine, Request, Tail, add_bookkeeping, empty_batch_at, fatal, known_level, level_of, result_of_write,

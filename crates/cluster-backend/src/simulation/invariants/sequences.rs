@@ -6,9 +6,7 @@
 //! workloads compare their reads and watches with that record.
 
 use bytes::Bytes;
-use pentad_protocol::wire::complete::{
-    Command, Write, command, command_result, operation::Kind, stage::Step,
-};
+use pentad_protocol::wire::{Command, Write, command, command_result, operation::Kind, stage::Step};
 use prost::Message as _;
 
 use super::{Changes, Ledger};

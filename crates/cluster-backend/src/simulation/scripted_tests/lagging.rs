@@ -7,7 +7,7 @@
 
 use std::rc::Rc;
 
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 
 use super::{applied, check, until};
 use crate::maintenance::snapshots::snapshot;

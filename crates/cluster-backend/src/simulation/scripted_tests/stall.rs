@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use pentad_engine::SizeBound;
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 use pentad_server::backend::Backend as _;
 
 use super::lagging::writability_at;

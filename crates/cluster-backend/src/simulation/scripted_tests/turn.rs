@@ -11,7 +11,7 @@
 use std::rc::Rc;
 
 use futures_util::future::{join, join_all};
-use pentad_protocol::wire::complete::{self as wire, call, reply};
+use pentad_protocol::wire::{self, call, reply};
 
 use super::{check, run};
 use crate::planted::Bug;

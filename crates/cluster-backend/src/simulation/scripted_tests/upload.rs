@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use pentad_protocol::wire::complete::{self as wire, operation::Kind, reply, stage::Step};
+use pentad_protocol::wire::{self, operation::Kind, reply, stage::Step};
 
 use crate::raft::idle_uploads;
 use crate::simulation::client::ask;

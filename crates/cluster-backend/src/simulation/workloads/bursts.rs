@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use pentad_protocol::wire::complete::{self as wire, call, reply};
+use pentad_protocol::wire::{self, call, reply};
 
 use crate::simulation::client::{Client, ask, holds, put};
 use crate::simulation::cluster::cluster;

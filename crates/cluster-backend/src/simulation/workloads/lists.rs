@@ -14,8 +14,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use pentad_protocol::wire::Consistency;
-use pentad_protocol::wire::complete::TurnResponse;
+use pentad_protocol::wire::{Consistency, TurnResponse};
 use pentad_traits::conformance::history::{Transaction, Value, check_list_append};
 
 use crate::simulation::client::{

@@ -3,7 +3,7 @@
 //! Each test builds the record of a token and some messages of the wire protocol, and asks `Rights::check`
 //! for its verdict. No store is involved. The empty namespace is the main keyspace.
 
-use pentad_protocol::wire::complete::{
+use pentad_protocol::wire::{
     Bounds, DeleteRange, GetRequest, Namespace, Operation, PruneBatchesRequest, RangeRequest, TurnKeys,
     TurnRequest, WithinRequest, Write, WriteRequest, call, operation, operation::Kind as Change, stage::Step,
     within_request::Kind as Read,
@@ -55,7 +55,7 @@ fn range(bounds: Bounds) -> call::Kind {
 fn write(fill: impl FnOnce(&mut Batch) -> &mut Batch) -> call::Kind {
     let mut batch = Batch::new();
     fill(&mut batch);
-    Write::from(pentad_protocol::wire::Write::from(batch)).into()
+    pentad_protocol::wire::Write::from(batch).into()
 }
 
 /// The keys from `start` up to, but without, `end`. An empty `end` means no upper bound.
@@ -249,7 +249,7 @@ fn a_write_may_be_prepared_with_versions_but_not_with_values() {
 
 #[test]
 fn a_token_with_a_prefix_reaches_no_other_key_by_a_hash_a_range_or_a_part() {
-    use pentad_protocol::wire::complete as wire;
+    use pentad_protocol::wire;
     use prost::Message as _;
 
     let write_of = |kind: Change| Write { operations: vec![kind.into()], ..Write::default() };
@@ -379,7 +379,7 @@ fn a_limited_token_stores_only_records_in_the_internal_namespaces() {
 
     // The check cannot see the value that a staged put, an increment or a rename stores, so it refuses them.
     // A token with a prefix may not even delete or read a lease.
-    let staged = pentad_protocol::wire::complete::PutStaged { key: record.into(), ..Default::default() };
+    let staged = pentad_protocol::wire::PutStaged { key: record.into(), ..Default::default() };
     let selection = Change::Within(Namespace { name: CATALOG.to_owned() });
     for call in [
         Write { operations: vec![selection.into(), Change::PutStaged(staged).into()], ..Write::default() }

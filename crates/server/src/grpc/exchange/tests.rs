@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use pentad_protocol::wire::complete::{GetRequest, Write};
+use pentad_protocol::wire::{GetRequest, Write};
 use tokio::time::sleep;
 use tonic::body::Body;
 

@@ -56,7 +56,8 @@ async fn f24_what_is_not_understood_is_refused_as_a_whole() {
     // A write with an operation of an unknown kind.
     let operations = vec![Operation { kind: None }];
     let write = Write { operations, ..Write::default() };
-    let refused = keys.transact(WriteRequest { write: Some(write), request: None }).await.unwrap_err();
+    let refused =
+        keys.transact(WriteRequest { write: Some(write), ..WriteRequest::default() }).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::Unimplemented);
     assert_eq!(Failure::from(refused).kind(), FailureKind::Unsupported);
 

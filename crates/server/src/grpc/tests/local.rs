@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use pentad_client::wire::complete::{self as wire, call, reply};
+use pentad_client::wire::{self, call, reply};
 use pentad_engine::Store;
 use pentad_keyspace::{Consistency, async_trait};
 use pentad_local_backend::Directory;

@@ -362,7 +362,7 @@ async fn f29_only_the_leader_of_a_shared_store_validates_reads_against_its_view(
 /// the shutdown waited for them.
 #[tokio::test]
 async fn f25_a_stopping_server_lets_no_call_wait_for_a_lock() {
-    use pentad_protocol::wire::complete::{self as wire, call, operation, reply};
+    use pentad_protocol::wire::{self, call, operation, reply};
 
     let dir = tempfile::tempdir().unwrap();
     let owner = owner_of(&Store::open(dir.path()).unwrap());

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire;
 
 use super::*;
 use crate::telemetry::{Event, Process};

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 
-use pentad_client::wire::complete::cluster_client::ClusterClient;
+use pentad_client::wire::cluster_client::ClusterClient;
 use pentad_client::wire::keys_client::KeysClient;
 use pentad_client::wire::{PutRequest, SnapshotRequest};
 use pentad_testkit::{PATIENCE, Process, free_address, until};

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use pentad_any::{AsyncStore, ErrorKind, TableDefinition};
-use pentad_client::wire::complete::cluster_client::ClusterClient;
+use pentad_client::wire::cluster_client::ClusterClient;
 use pentad_client::wire::{Bounds, StatusRequest, WithinRequest, call};
 use pentad_client::{Batch, Caller as _, Expect, PageRequest};
 use pentad_etcd::wire as etcd;

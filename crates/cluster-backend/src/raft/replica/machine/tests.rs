@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_engine::Store;
-use pentad_protocol::wire::complete::{condition, expiry, operation};
+use pentad_protocol::wire::{condition, expiry, operation};
 use pentad_testkit::copy_tree;
 
 use super::super::directory::{GroupDirectory, open_store};

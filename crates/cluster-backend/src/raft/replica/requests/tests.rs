@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pentad_protocol::wire::complete::{Nothing, command_result};
+use pentad_protocol::wire::{Nothing, command_result};
 use pentad_testkit::{Random, until};
 
 use super::*;

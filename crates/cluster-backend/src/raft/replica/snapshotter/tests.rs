@@ -11,7 +11,7 @@ use futures_util::stream;
 use openraft::EntryPayload;
 use openraft::storage::RaftStateMachine as _;
 use pentad_engine::Retention;
-use pentad_protocol::wire::complete::{self as wire, command, operation};
+use pentad_protocol::wire::{self, command, operation};
 use pentad_testkit::{PATIENCE, copy_tree};
 
 use super::*;

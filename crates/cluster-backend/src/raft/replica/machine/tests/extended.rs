@@ -4,7 +4,7 @@
 //! An *upload* is a long value or write that arrives in steps. The steps of a value carry *pieces*, and those
 //! of a write carry *parts*. A later write refers to the whole upload by its id and length.
 
-use pentad_protocol::wire::complete::{operation::Kind as Op, stage::Step};
+use pentad_protocol::wire::{operation::Kind as Op, stage::Step};
 
 use super::*;
 use crate::raft::offset_of;
