@@ -101,7 +101,7 @@ impl Side {
     fn load(directory: &Path, feature: Feature, load: &Calls) -> Fallible<Self> {
         let mut store = Store::open_with(directory, &Options::new().durability(Durability::Deferred))?;
         if feature == Feature::Namespace {
-            store = store.namespace("tenant")?.into_store();
+            store = store.open_namespace("tenant")?;
         }
         let side = Self { store, feature };
         for call in load.all() {

@@ -19,8 +19,7 @@
 //!
 //! A node implements all five traits: [`ClientApi`], [`KvBackend`], [`StoreEngine`], [`AsyncDataStoreReader`]
 //! and [`AsyncDataStoreWriter`]. Some of their methods have the same name, so import only the trait that you
-//! use. Call `AsyncDataStoreWriter::transfer(&node, key, &target)` in full, because a deprecated method of
-//! the node has that name.
+//! use.
 //!
 //! [`Node::keyspace`] has everything beyond the traits, as in every other place: views, ranges, conditional commits,
 //! watches and namespaces. Reads copy no value, and no future needs a runtime of the caller. [`Node::store`] and the

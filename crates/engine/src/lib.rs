@@ -101,14 +101,3 @@ pub use value::Value;
 pub use write::batch::{Batch, Expect, Expiry, Outcome, Payload};
 pub use write::future::CommitFuture;
 pub use write::stream::{StagedStream, StreamWriter};
-
-// These released paths keep working. The documentation shows their items in the modules.
-#[deprecated(note = "use `pentad_engine::env`")]
-#[doc(hidden)]
-pub use env as seams;
-#[deprecated(note = "use `pentad_engine::replica`")]
-#[doc(hidden)]
-pub use replica::{
-    ArrivingBackup, Group, MissingPart, RECORD_BYTES_MAX, RecordLog, RecordLogOptions, RecordLogStats,
-    SMALL_BYTES_MAX, SMALL_COUNT_MAX, SMALL_KEY_BYTES_MAX, SharedRecord,
-};

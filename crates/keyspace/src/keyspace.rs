@@ -8,14 +8,13 @@
 //! A *sequence* is the number of a commit. The *batch log* is the recent part of the log, whose commits can
 //! be read by sequence. A commit is *retained* while the batch log has it.
 //!
-//! The trait has five methods that commit. A backend must implement only `commit`; the others default to it:
+//! The trait has four methods that commit. A backend must implement only `commit`; the others default to it:
 //!
 //! | method | difference from `commit` |
 //! | --- | --- |
 //! | `commit_blocking` | It blocks the calling thread. |
 //! | `commit_borrowed` | The keys and values are still the caller's slices, which can save a copy. |
 //! | `commit_borrowed_blocking` | It has both of these differences. |
-//! | `commit_extended` | It takes further steps, which a backend may refuse if it does not know them. |
 //!
 //! Each backend (a directory, the network client and a bucket) implements the trait in its module `keyspace`.
 //! A node gets its keyspace from `guest/` of the server. Some callers do not go through the trait:
@@ -37,21 +36,18 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
-use pentad_turns::{Claim, Cut, KeySet};
+use pentad_turns::Claim;
 
 use crate::batch::{Batch, Outcome, Staged};
 use crate::blocking::wait;
 use crate::borrowed::BorrowedBatch;
 use crate::error::{Error, ErrorKind, Result};
-use crate::extended::{ExtendedStatus, ExtendedStep};
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::range::KeyRange;
 use crate::view::{Info, Items, Lookup, Row, Scan, View};
 use crate::watch::{Commit, Watch, WatchRequest};
 
@@ -177,7 +173,7 @@ impl Backup {
     }
 }
 
-/// The right of a transaction to commit next on some keys; see [`Keyspace::turn`].
+/// The right of a transaction to commit next on some keys; see [`Keyspace::claim`].
 #[derive(Debug)]
 pub struct Turn {
     /// The value for [`Batch::turn`].
@@ -284,30 +280,6 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         self.commit_blocking(batch.to_batch())
     }
 
-    /// Commits `batch`, with `steps` after the batch's own steps. An implementation converts the steps that
-    /// it does not know with `try_into`, before it writes anything.
-    async fn commit_extended(&self, mut batch: Batch, steps: Vec<ExtendedStep>) -> Result<Outcome> {
-        for step in steps {
-            batch.push(step.try_into()?);
-        }
-        self.commit(batch).await
-    }
-
-    /// A simple form of [`Keyspace::claim`]: waits for a turn of one second on `ranges` of this keyspace.
-    /// `None` if the backend grants no turn.
-    async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
-        let mut keys = KeySet::default();
-        for range in ranges {
-            keys.add(self.name(), Cut::span(range));
-        }
-        // `Claim::new` raises the length to its minimum of one second.
-        let is_lock = false;
-        match self.claim(&Claim::new(keys, Duration::ZERO, is_lock)).await {
-            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
-            granted => Ok(granted?.map(|(turn, _is_lock)| turn)),
-        }
-    }
-
     /// Queues a transaction that has lost a conflict, and returns when it is its turn. Other writes to the
     /// claimed keys then wait for its commit, at most for the length of the claim. If the transaction loses
     /// its turn, it may conflict and run once more, but it stays correct.
@@ -319,7 +291,7 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// on an expiring key could fail in every attempt. Under a lock, the commit may replace such conditions
     /// by a [fence](pentad_turns::FENCE): one condition that holds while the lock is intact.
     async fn claim(&self, _claim: &Claim) -> Result<Option<(Turn, bool)>> {
-        Err(Error::new(ErrorKind::Unsupported, format!("{} takes no claims", self.place())))
+        Ok(None)
     }
 
     /// Begins the upload of a value of any length.
@@ -348,14 +320,6 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
 
     /// The current key count and the range of the batch log.
     async fn status(&self, consistency: Consistency) -> Result<Status>;
-
-    /// The status with further fields, which may be read at different moments.
-    async fn status_extended(&self, consistency: Consistency) -> Result<ExtendedStatus> {
-        Ok(ExtendedStatus {
-            basic: self.status(consistency).await?,
-            stored_bytes: self.stored_bytes().await?,
-        })
-    }
 
     /// The highest sequence that this handle has seen. It never decreases, and the call never waits.
     fn sequence_seen(&self) -> u64;

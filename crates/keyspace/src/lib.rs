@@ -33,9 +33,6 @@
 //! ```
 //!
 //! Times are nanoseconds since 1970-01-01 UTC.
-//!
-//! Later versions stay compatible: the exhaustive enums and structs never change, and the traits gain only
-//! provided methods. Additions go into [`ExtendedStep`], [`ExtendedScan`] and [`ExtendedStatus`].
 
 #![forbid(unsafe_code)]
 
@@ -57,7 +54,6 @@ mod entry_handle;
 mod error;
 #[doc(hidden)]
 pub mod expiries;
-mod extended;
 #[doc(hidden)]
 pub mod files;
 mod handoff;
@@ -84,7 +80,6 @@ pub use budget::yield_periodically;
 pub use copies::{carry, copy, transfer};
 pub use entry_handle::EntryHandleExt;
 pub use error::{Error, ErrorKind, Result, escape_key};
-pub use extended::{ExtendedScan, ExtendedStatus, ExtendedStep};
 pub use handoff::{Caller, on_thread};
 pub use hash::key_hash;
 pub use interfaces::Interfaces;

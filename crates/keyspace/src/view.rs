@@ -21,7 +21,6 @@ use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 
 use crate::budget::yielding;
 use crate::error::Result;
-use crate::extended::ExtendedScan;
 use crate::range::KeyRange;
 
 /// A listing with [`Values::Short`] always includes the values of up to this many bytes.
@@ -209,15 +208,6 @@ pub trait View: Debug + Send + Sync + 'static {
 
     /// Rows in the order of their keys. The backend reads them lazily.
     fn scan(&self, scan: Scan) -> Items<Row>;
-
-    /// [`View::scan`] with further options.
-    ///
-    /// An implementation must not ignore an option that it does not know. So it rebuilds the request from the
-    /// options that it knows, and serves the request itself only if the two are equal. It passes every other
-    /// request to [`ExtendedScan::emulate`].
-    fn scan_extended(&self, scan: ExtendedScan) -> Items<Row> {
-        scan.emulate(self)
-    }
 
     /// The number of keys in `range`.
     async fn count(&self, range: KeyRange) -> Result<u64> {

@@ -28,12 +28,13 @@
 //! first run. Its claim has a *lease*, through which the queue sees whether the transaction is still active.
 
 use std::cell::Cell;
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::key_set::KeySet;
 use crate::lease::Lease;
-use crate::span::Span;
+use crate::span::{Cut, Span};
 
 /// A transaction fails after this many conflicts.
 const RUNS_MAX: u32 = 100;
@@ -75,6 +76,13 @@ impl Claim {
             lease: None,
             is_impatient: false,
         }
+    }
+
+    /// The shortest claim on one range of a namespace, without a lock.
+    pub fn of_range<K: AsRef<[u8]>>(namespace: &str, range: &impl RangeBounds<K>) -> Self {
+        let mut keys = KeySet::default();
+        keys.add(namespace, Cut::span(range));
+        Self::new(keys, LENGTH_MIN, false)
     }
 
     /// The claim of an exclusive transaction: a lock on whole namespaces, for as long as its holder is active.

@@ -32,11 +32,11 @@ with_blocking!(
     impl AsyncStore {
         /// The size of the store. A client needs a token with the scope `admin`.
         pub async fn stats(&self) -> Result<Stats> {
-            let status = self.keyspace().status_extended(Linearizable).await?;
+            let status = self.keyspace().status(Linearizable).await?;
             Ok(Stats {
-                keys: status.basic.entries,
-                sequence: status.basic.sequence,
-                stored_bytes: status.stored_bytes,
+                keys: status.entries,
+                sequence: status.sequence,
+                stored_bytes: self.keyspace().stored_bytes().await?,
                 dead_bytes: self.keyspace().files().map(|files| files.report().dead_bytes),
             })
         }

@@ -1,47 +1,28 @@
 //! Opens the namespaces of a store, and closes a store or a namespace.
 //!
-//! A namespace is a separate set of keys in the same store. There are two kinds of handles for it, which
-//! differ only in `close`:
+//! A namespace is a separate set of keys in the same store. Its handle has its own list of watches.
 //!
-//! | the handle comes from | `close` on it |
-//! | --- | --- |
-//! | `open_namespace`, `open_existing_namespace` | ends its own watches, and leaves the store open |
-//! | `namespace`, `find_namespace` | acts like `close` on the handle from which it came |
-//!
-//! Invariant: closing a handle from `open_namespace` affects no other open handle.
+//! Invariant: closing the handle of a namespace ends only its own watches, and affects no other open handle.
 
 use std::sync::Arc;
 
 use pentad_keyspace::{Error, ErrorKind, Interfaces, Result, wait};
 
 use super::{AsyncStore, Store};
-use crate::Database;
 use crate::blocking::unblock;
 
 impl AsyncStore {
     /// The namespace `name`, of 1 to 255 bytes; see [`Store::open_namespace`]. Creates it if it does not
     /// exist, possibly also after you have dropped the future.
     pub async fn open_namespace(&self, name: &str) -> Result<Self> {
-        Ok(self.namespace(name).await?.with_own_watches())
-    }
-
-    /// The namespace `name`, if it exists; see [`Store::open_namespace`]. Dropping the future has no effect.
-    pub async fn open_existing_namespace(&self, name: &str) -> Result<Option<Self>> {
-        Ok(self.find_namespace(name).await?.map(Self::with_own_watches))
-    }
-
-    /// The namespace `name`, which is created if it does not exist. Prefer [`AsyncStore::open_namespace`]:
-    /// `close` on the result of this call closes the same as `close` on `self`, usually the whole store.
-    pub async fn namespace(&self, name: &str) -> Result<Self> {
         let create = true;
         // With `create`, only the empty name gives `None`.
         let text = "the name of a namespace must have 1 to 255 bytes, but \"\" has 0";
         self.namespace_handle(name, create).await?.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
     }
 
-    /// The namespace `name`, if it exists. Prefer [`AsyncStore::open_existing_namespace`]: `close` on the
-    /// result of this call closes the same as `close` on `self`, usually the whole store.
-    pub async fn find_namespace(&self, name: &str) -> Result<Option<Self>> {
+    /// The namespace `name`, if it exists; see [`Store::open_namespace`]. Dropping the future has no effect.
+    pub async fn open_existing_namespace(&self, name: &str) -> Result<Option<Self>> {
         let create = false;
         self.namespace_handle(name, create).await
     }
@@ -62,14 +43,9 @@ impl AsyncStore {
             #[cfg(feature = "directory")]
             directory: super::directory(&*keyspace).cloned().map(Arc::new),
             interfaces: Interfaces(keyspace),
+            own_watches: Some(Arc::default()),
             ..self.clone()
         }))
-    }
-
-    /// Gives the handle its own list of watches, so that it can be closed without its store.
-    fn with_own_watches(mut self) -> Self {
-        self.own_watches = Some(Arc::default());
-        self
     }
 
     /// [`Store::close`] on another thread. Dropping the future does not stop that thread.
@@ -106,19 +82,6 @@ impl Store {
     /// The namespace `name`, if it exists; see [`Store::open_namespace`].
     pub fn open_existing_namespace(&self, name: &str) -> Result<Option<Self>> {
         Ok(wait(self.0.open_existing_namespace(name))?.map(Self))
-    }
-
-    /// The namespace `name` behind the five traits. Creates it if it does not exist. Prefer
-    /// [`Store::open_namespace`]: `close` on the result of this call closes the same as `close` on `self`,
-    /// usually the whole store.
-    pub fn namespace(&self, name: &str) -> Result<Database> {
-        Ok(wait(self.0.namespace(name))?.traits())
-    }
-
-    /// The namespace `name` behind the five traits, if it exists. Prefer [`Store::open_existing_namespace`]:
-    /// `close` on the result of this call closes the same as `close` on `self`, usually the whole store.
-    pub fn find_namespace(&self, name: &str) -> Result<Option<Database>> {
-        Ok(wait(self.0.find_namespace(name))?.map(|namespace| namespace.traits()))
     }
 
     /// Closes a directory or a bucket for all clones and namespaces, and reports errors. Without this call,

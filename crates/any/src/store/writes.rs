@@ -264,7 +264,7 @@ with_blocking!(
         ///
         /// The rows of a typed table are keys that start with its name. So `delete_prefix("user")` also
         /// empties the table `users`. To keep them apart, put the tables or the plain keys into a
-        /// [namespace](Store::namespace).
+        /// [namespace](Store::open_namespace).
         #[blocking_example]
         /// store.put("user:1", "Ada")?;
         /// store.put("user:2", "Grace")?;
@@ -285,11 +285,11 @@ with_blocking!(
         #[blocking_example]
         /// store.open_namespace("drafts")?.put("letter", "Dear Ada")?;
         /// assert!(store.drop_namespace("drafts")?);
-        /// assert!(store.find_namespace("drafts")?.is_none());
+        /// assert!(store.open_existing_namespace("drafts")?.is_none());
         #[async_example]
-        /// store.namespace("drafts").await?.put("letter", "Dear Ada").await?;
+        /// store.open_namespace("drafts").await?.put("letter", "Dear Ada").await?;
         /// assert!(store.drop_namespace("drafts").await?);
-        /// assert!(store.find_namespace("drafts").await?.is_none());
+        /// assert!(store.open_existing_namespace("drafts").await?.is_none());
         pub async fn drop_namespace(&self, name: &str) -> Result<bool> {
             let batch = batch_of(|batch| batch.drop_namespace(name));
             Ok(self.commit(batch).await?.deleted > 0)

@@ -326,7 +326,7 @@ mod tests {
     #[test]
     fn f39_a_thread_does_not_wait_for_ever_for_its_own_lock() {
         let store = Store::in_memory().unwrap();
-        let other_namespace = store.namespace("other").unwrap();
+        let other_namespace = store.open_namespace("other").unwrap();
         let mut transaction = store.begin_write().unwrap();
 
         // Every kind of write to the locked namespace fails.

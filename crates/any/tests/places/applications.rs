@@ -110,7 +110,7 @@ fn run_all(database: &Database, engine: Option<&pentad_engine::Store>) {
     for (number, application) in APPLICATIONS.iter().chain(calls).enumerate() {
         let name = format!("{number}-{}", calls.len());
         let engine = engine.map(|store| store.namespace(&name).unwrap());
-        application(&App::new(database.namespace(&name).unwrap(), engine));
+        application(&App::new(database.open_namespace(&name).unwrap().traits(), engine));
     }
 }
 
@@ -138,7 +138,7 @@ fn f31_f32_applications_run_on_a_directory() {
 fn f32_applications_run_on_a_directory_without_a_probe() {
     let database = Database::new(Arc::new(Directory::new(pentad_engine::Store::in_memory().unwrap())));
     for (number, application) in APPLICATIONS.iter().enumerate() {
-        let store = database.namespace(&number.to_string()).unwrap();
+        let store = database.open_namespace(&number.to_string()).unwrap().traits();
         application(&App { probed: store.clone(), ..App::new(store, None) });
     }
 }

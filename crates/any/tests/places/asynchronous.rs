@@ -22,7 +22,7 @@ const ORDERS: TableDefinition<(&str, u32), String> =
 pub(crate) fn check(place: Place) {
     let site = Site::start(place);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    let fresh = |name| site.database().namespace(name).unwrap().to_async();
+    let fresh = |name| site.database().open_namespace(name).unwrap().to_async();
     for part in [
         ranges(fresh("ranges")).boxed(),
         long_values(fresh("long")).boxed(),
@@ -182,8 +182,8 @@ async fn backups(store: AsyncStore, is_bucket: bool) -> Result<()> {
     }
     let to = format!("{}{}/new", if is_bucket { "file://" } else { "" }, directory.path().display());
     let restored = AsyncStore::restore(&backups, &to).await?;
-    assert_eq!(restored.namespace("backups").await?.get("key").await?.unwrap(), "2");
-    assert!(restored.namespace("long").await?.get("long").await?.unwrap().starts_with(&long_value()));
+    assert_eq!(restored.open_namespace("backups").await?.get("key").await?.unwrap(), "2");
+    assert!(restored.open_namespace("long").await?.get("long").await?.unwrap().starts_with(&long_value()));
     restored.close().await?;
     assert_eq!(AsyncStore::restore(&backups, &to).await.unwrap_err().kind(), ErrorKind::InvalidInput);
 
@@ -201,7 +201,7 @@ async fn backups(store: AsyncStore, is_bucket: bool) -> Result<()> {
     started?.stop().await?;
     let earlier =
         saved.restore(pentad_any::RestorePoint::sequence(good), directory.path().join("earlier")).await?;
-    assert_eq!(earlier.namespace("backups").await?.get("key").await?.unwrap(), "good");
+    assert_eq!(earlier.open_namespace("backups").await?.get("key").await?.unwrap(), "good");
     assert!(earlier.restored_at()?.is_some());
     earlier.close().await?;
     Ok(())
@@ -226,7 +226,7 @@ fn no_call_waits_for_the_network_on_the_thread_of_its_caller() {
     site.stop();
     assert!(store.get("key").now_or_never().is_none());
     assert!(store.put("key", "").now_or_never().is_none());
-    assert!(store.namespace("name").now_or_never().is_none());
+    assert!(store.open_namespace("name").now_or_never().is_none());
     assert!(store.iter().next().now_or_never().is_none());
     assert!(store.table(ORDERS).watch(None).now_or_never().is_none());
     assert!(store.transact(async |it| it.get("key").await).now_or_never().is_none());

@@ -60,7 +60,7 @@ struct Namespaces<'d>(&'d Database, Place);
 impl Namespaces<'_> {
     fn next(&self) -> Database {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        self.0.namespace(&format!("suite {}", NEXT.fetch_add(1, Ordering::Relaxed))).unwrap()
+        self.0.open_namespace(&format!("suite {}", NEXT.fetch_add(1, Ordering::Relaxed))).unwrap().traits()
     }
 
     /// Waits until `duration` has passed in the store, whose time may lag behind the clock.
@@ -79,7 +79,7 @@ impl Factory for Namespaces<'_> {
     }
 
     async fn reopen(&self, store: Database) -> Database {
-        self.0.find_namespace(store.keyspace().name()).unwrap().unwrap()
+        self.0.open_existing_namespace(store.keyspace().name()).unwrap().unwrap().traits()
     }
 
     async fn wait(&self, duration: Duration) {

@@ -162,7 +162,7 @@ fn cursors_agree_with_a_sorted_list_over_long_histories() {
     for seed in 0..10 {
         let store = Store::in_memory().unwrap();
         check_history(&store, "", seed, 20);
-        check_history(&store.namespace("named").unwrap().into_store(), "", seed, 10);
+        check_history(&store.open_namespace("named").unwrap(), "", seed, 10);
     }
 }
 

@@ -92,7 +92,7 @@ fn f44_a_dropped_namespace_leaves_no_name_behind() {
         store.table(USERS).put(1, "Grace".to_owned()).unwrap();
         // The second namespace of the name needs a new record.
         for _ in 0..2 {
-            let tenant = store.namespace(SECRET).unwrap().into_store();
+            let tenant = store.open_namespace(SECRET).unwrap();
             for id in 0..2 {
                 tenant.table(USERS).put(id, "Ada".to_owned()).unwrap();
             }
@@ -103,7 +103,7 @@ fn f44_a_dropped_namespace_leaves_no_name_behind() {
             assert_eq!(outcome.deleted, 1);
             assert_eq!(outcome.previous.len(), 1);
         }
-        assert_eq!(store.namespace("pentad-tables").unwrap().len().unwrap(), 1, "{place:?}");
+        assert_eq!(store.open_namespace("pentad-tables").unwrap().len().unwrap(), 1, "{place:?}");
         if place == Place::Directory {
             store.prune(u64::MAX).unwrap();
             store.compact().unwrap();
@@ -119,14 +119,14 @@ fn f44_a_table_gets_a_new_record_after_another_handle_has_dropped_its_namespace(
     for is_created_by_other in [false, true] {
         let store = Store::in_memory().unwrap();
         let other = Store::new(Arc::clone(store.keyspace()));
-        let tenant = |store: &Store| store.namespace("acme").unwrap().into_store();
+        let tenant = |store: &Store| store.open_namespace("acme").unwrap();
         let dropped = tenant(&store);
         for id in 0..3 {
             dropped.table(USERS).put(id, "Ada".to_owned()).unwrap();
         }
         assert!(other.drop_namespace("acme").unwrap());
         if is_created_by_other {
-            other.namespace("acme").unwrap();
+            other.open_namespace("acme").unwrap();
         }
         tenant(&store).table(USERS).put(1, "Grace".to_owned()).unwrap();
         assert_eq!(tenant(&other).table(SIGNED).first().unwrap_err().kind(), ErrorKind::WrongType);
@@ -140,7 +140,7 @@ fn f44_a_drop_counts_its_namespaces_beside_another_drop() {
         let site = Site::start(place);
         let store = site.database();
         for name in ["x", "y"] {
-            store.namespace(name).unwrap().into_store().table(USERS).put(1, "Ada".to_owned()).unwrap();
+            store.open_namespace(name).unwrap().table(USERS).put(1, "Ada".to_owned()).unwrap();
         }
         let mut batch = Batch::new();
         batch.drop_namespace("x").drop_namespace("y");
@@ -149,14 +149,14 @@ fn f44_a_drop_counts_its_namespaces_beside_another_drop() {
         let outcome = records.hide_in(store.keyspace().commit_blocking(batch).unwrap());
         assert_eq!(outcome.deleted, 1, "{place:?}");
         assert!(outcome.previous.is_empty(), "{place:?}");
-        assert_eq!(store.namespace("pentad-tables").unwrap().len().unwrap(), 0, "{place:?}");
+        assert_eq!(store.open_namespace("pentad-tables").unwrap().len().unwrap(), 0, "{place:?}");
     }
 }
 
 #[test]
 fn f44_a_drop_asks_for_no_previous_values_of_other_writes() {
     let store = Store::in_memory().unwrap();
-    store.namespace("acme").unwrap().into_store().table(USERS).put(1, "Ada".to_owned()).unwrap();
+    store.open_namespace("acme").unwrap().table(USERS).put(1, "Ada".to_owned()).unwrap();
     store.put("token", SECRET).unwrap();
     let mut batch = Batch::new();
     batch.delete("token").drop_namespace("acme");
@@ -165,5 +165,5 @@ fn f44_a_drop_asks_for_no_previous_values_of_other_writes() {
     assert!(outcome.previous.is_empty());
 
     assert!(!store.drop_namespace("acme").unwrap());
-    assert_eq!(store.namespace("pentad-tables").unwrap().len().unwrap(), 0);
+    assert_eq!(store.open_namespace("pentad-tables").unwrap().len().unwrap(), 0);
 }

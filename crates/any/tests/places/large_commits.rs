@@ -28,7 +28,7 @@ fn load(store: &Store, prefix: &str, rows: usize) -> u64 {
 }
 
 fn check_watches(store: &Store, rows: usize) {
-    let bulk = store.namespace("bulk").unwrap().into_store();
+    let bulk = store.open_namespace("bulk").unwrap();
     let mut own = bulk.watch(WatchFilter::All, None).unwrap();
     let mut other = store.watch(WatchFilter::key("config"), None).unwrap();
     load(&bulk, "row:", rows);

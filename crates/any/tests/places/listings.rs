@@ -86,7 +86,7 @@ fn a_watch_reports_the_expiries_since_its_snapshot() {
             let check = move || {
                 let site = Site::start(place);
                 check_table(&site.database());
-                check_keys(&site.database().namespace("keys").unwrap());
+                check_keys(&site.database().open_namespace("keys").unwrap());
             };
             std::thread::Builder::new().name(format!("{place:?}")).spawn_scoped(scope, check).unwrap();
         }

@@ -41,7 +41,7 @@ fn shared(path: &Path) -> Store {
 /// `holder` migrates rows, one of which expires meanwhile. The handle of the waiting writers still reads, and writes to
 /// another namespace.
 fn migrate(holder: &Store, rival: &Store, writers: usize, time: Duration) {
-    let other = rival.namespace("other").unwrap();
+    let other = rival.open_namespace("other").unwrap();
     let mut batch = Batch::new();
     for row in 0..ROWS {
         batch.put(format!("row{row}"), "old");
@@ -152,8 +152,8 @@ fn f39_rows_renew_a_lock_and_the_next_call_reports_its_loss() {
     let site = Site::start(Place::ServedDirectory);
     let store = site.database();
     let rival = patient_client(&site);
-    let mut undisturbed = store.namespace("quiet").unwrap().begin_write().unwrap();
-    let mut idle = store.namespace("idle").unwrap().begin_write().unwrap();
+    let mut undisturbed = store.open_namespace("quiet").unwrap().begin_write().unwrap();
+    let mut idle = store.open_namespace("idle").unwrap().begin_write().unwrap();
     let mut idle_rows = idle.put("a", "").iter();
     thread::scope(|scope| {
         let mut busy = store.begin_write().unwrap();
@@ -162,7 +162,7 @@ fn f39_rows_renew_a_lock_and_the_next_call_reports_its_loss() {
         }
         let mut rows = busy.iter();
         let waiting = scope.spawn(|| rival.put("k", "").unwrap());
-        let passing = scope.spawn(|| rival.namespace("idle").unwrap().put("k", "").unwrap());
+        let passing = scope.spawn(|| rival.open_namespace("idle").unwrap().put("k", "").unwrap());
         let began = Instant::now();
         while !passing.is_finished() || began.elapsed() < Claim::SERVED_LENGTH_MAX + Duration::from_secs(1) {
             rows.next().unwrap().unwrap();
@@ -213,7 +213,7 @@ fn f39_a_lock_outlives_the_leaders_of_a_shared_directory() {
     for commits_at_once in [true, false] {
         let directory = tempfile::tempdir().unwrap();
         let [leader, bystander, rival, holder] = [(); 4].map(|()| shared(directory.path()));
-        let other = bystander.namespace("other").unwrap();
+        let other = bystander.open_namespace("other").unwrap();
         thread::scope(|scope| {
             let mut transaction = holder.begin_write().unwrap();
             assert_eq!(transaction.get("ticket").unwrap(), None);
@@ -244,7 +244,7 @@ fn f39_an_eviction_is_no_conflict() {
         let options =
             pentad_engine::Options::new().shared(is_shared).size_bound(SizeBound::evicting(1 << 20));
         let store = Store::new(Arc::new(Directory::new(options.open(directory.path()).unwrap())));
-        let cache = store.namespace("cache").unwrap();
+        let cache = store.open_namespace("cache").unwrap();
         store.put("oldest", "1").unwrap();
         let mut transaction = store.begin_write().unwrap();
         assert!(transaction.get("oldest").unwrap().is_some());

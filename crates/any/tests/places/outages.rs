@@ -60,13 +60,13 @@ fn f31_reads_of_a_client_go_on_or_fail_again_after_an_outage() {
 fn f31_a_client_notices_a_drop_during_an_outage() {
     let mut site = Site::start(Place::Node);
     let store = Options::new().cluster(Client::builder().deadline(PATIENCE)).open(site.address()).unwrap();
-    let [old, kept] = ["n", "kept"].map(|name| store.namespace(name).unwrap());
+    let [old, kept] = ["n", "kept"].map(|name| store.open_namespace(name).unwrap());
     old.put("k", "old").unwrap();
     let snapshot = old.snapshot().unwrap();
     let [mut watch, mut other] = [&old, &kept].map(|store| store.watch(WatchFilter::All, None).unwrap());
     site.restart();
     store.drop_namespace("n").unwrap();
-    store.namespace("n").unwrap().put("k", "new").unwrap();
+    store.open_namespace("n").unwrap().put("k", "new").unwrap();
     kept.put("k", "new").unwrap();
     let errors = [snapshot.get("k").err(), watch.next_timeout(PATIENCE).err()];
     assert_eq!(errors.map(|error| error.map(|error| error.kind())), [Some(ErrorKind::KeyNotFound); 2]);

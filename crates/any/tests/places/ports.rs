@@ -138,7 +138,7 @@ fn a_watch_reports_the_last_commits_of_a_dropped_store_and_ends() -> Result<()> 
         let snapshot = store.snapshot()?;
         let first = snapshot.sequence() + 1;
         let idle = store.watch(WatchFilter::prefix("k"), first)?;
-        let busy = store.namespace("other")?.store().watch(WatchFilter::All, None)?;
+        let busy = store.open_namespace("other")?.watch(WatchFilter::All, None)?;
         let busy = thread::spawn(move || count_until_closed(busy));
         for _ in 0..commits {
             store.put("k", "v")?;

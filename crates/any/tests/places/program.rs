@@ -44,8 +44,8 @@ impl Program {
     }
 
     pub(crate) fn advance(&mut self, store: &Database, steps: usize) {
-        let stores =
-            [store, &self.reference].map(|store| NAMESPACES.map(|name| store.namespace(name).unwrap()));
+        let stores = [store, &self.reference]
+            .map(|store| NAMESPACES.map(|name| store.open_namespace(name).unwrap().traits()));
         for number in self.done..self.done + steps {
             let seed = (self.seed << 16) + number as u64;
             let [found, wanted] = stores.each_ref().map(|spaces| {

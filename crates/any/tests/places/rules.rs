@@ -77,8 +77,8 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
 impl Case {
     /// A new, empty namespace.
     fn fresh(&self, name: &str) -> Database {
-        self.owner.namespace(name).unwrap();
-        self.database.namespace(name).unwrap()
+        self.owner.open_namespace(name).unwrap();
+        self.database.open_namespace(name).unwrap().traits()
     }
 
     /// All keys that the handle may use.

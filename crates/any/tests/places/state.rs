@@ -80,7 +80,7 @@ impl State {
 }
 
 fn fill(store: &Database) -> (u64, u64) {
-    store.namespace("other").unwrap();
+    store.open_namespace("other").unwrap();
     let mut stream = store.stream().unwrap();
     stream.write_all(&long_value()).unwrap();
     let mut batch = Batch::new();

@@ -72,10 +72,10 @@ fn f35_the_wait_for_a_turn_ends_at_the_deadline() {
     let site = Site::start(Place::ServedDirectory);
     let options = Options::new().cluster(Client::builder().deadline(Duration::from_millis(100)));
     let hasty = until("the client connects", || options.open(site.address()).ok());
-    let key = [KeyRange::only("hot".into())];
+    let key = Claim::of_range("", &KeyRange::only("hot".into()));
     until("all waiters give up during one turn", || {
         let _held = lock(&site.database(), "hot", Claim::SERVED_LENGTH_MAX).unwrap();
-        let waits = wait(futures_util::future::join_all((0..100).map(|_| hasty.keyspace().turn(&key))));
+        let waits = wait(futures_util::future::join_all((0..100).map(|_| hasty.keyspace().claim(&key))));
         let errors = Vec::from_iter(waits.into_iter().filter_map(Result::err));
         assert!(errors.iter().all(|it| it.kind() == ErrorKind::Unavailable && !it.is_outcome_unknown()));
         errors.len() == 100

@@ -54,7 +54,7 @@ pub(crate) fn replace_catalogue(store: &Database) {
 pub(crate) fn run_application(store: &Database, round: u32) {
     let name = format!("tenant-{round:06}");
     // A stalled machine lets turns run out, and the transaction suite tests for starvation.
-    let app = App { runs_max: u64::MAX, ..App::new(store.namespace(&name).unwrap(), None) };
+    let app = App { runs_max: u64::MAX, ..App::new(store.open_namespace(&name).unwrap().traits(), None) };
     APPLICATIONS[(round % CYCLE) as usize](&app);
     assert!(store.drop_namespace(&name).unwrap());
 }

@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_engine::{Batch, Expect, Expiry, Outcome, Sequence, SharedRecord, StagedStream, Store, Timestamp};
+use pentad_engine::replica::SharedRecord;
+use pentad_engine::{Batch, Expect, Expiry, Outcome, Sequence, StagedStream, Store, Timestamp};
 use pentad_protocol::not_alone;
 use pentad_protocol::wire::expiry::When;
 use pentad_protocol::wire::operation::Kind;

@@ -114,7 +114,7 @@ impl Node {
 
     /// Executes a call of the network protocol in this process, with all rights.
     pub async fn call(&self, call: wire::Call) -> wire::Reply {
-        reply_to(call, |kind, limit| self.server.owner().call_within(kind, limit)).await.into()
+        reply_to(call, |kind, limit| self.server.owner().call_within(kind, limit)).await
     }
 
     /// The directory of the node.
@@ -191,7 +191,7 @@ impl Node {
         let request = wire::AddLearnerRequest { address: address.to_owned(), becomes_voter };
         let change =
             self.run(|raft| async move { raft.membership.ask_add(request, Forwarding::Allowed).await });
-        Ok(change.await?)
+        change.await
     }
 
     /// Promotes a learner to a voter when it has caught up.
@@ -203,7 +203,7 @@ impl Node {
         let request = wire::PromoteRequest { id };
         let change =
             self.run(|raft| async move { raft.membership.ask_promote(request, Forwarding::Allowed).await });
-        Ok(change.await?)
+        change.await
     }
 
     /// Removes a member. If it is the leader, another node becomes the leader first.
@@ -216,7 +216,7 @@ impl Node {
         let request = wire::RemoveRequest { id };
         let change =
             self.run(|raft| async move { raft.membership.ask_remove(request, Forwarding::Allowed).await });
-        Ok(change.await?)
+        change.await
     }
 
     /// Transfers leadership to the voter `to`, or to the most up-to-date one.
@@ -229,17 +229,6 @@ impl Node {
         self.run(|raft| async move { raft.membership.ask_transfer(request, Forwarding::Allowed).await }).await
     }
 
-    /// The old name of [`Node::transfer_leadership`]. It hides the method of the trait, so move an entry with
-    /// `AsyncDataStoreWriter::transfer(&node, key, &target)`.
-    ///
-    /// # Errors
-    ///
-    /// The errors of [`Node::transfer_leadership`].
-    #[deprecated(note = "it is called `Node::transfer_leadership` now")]
-    pub async fn transfer(&self, to: Option<u32>) -> Result<wire::TransferLeadershipResponse> {
-        self.transfer_leadership(to).await
-    }
-
     /// Forms a cluster of this node and the nodes at the other addresses. All of them must be waiting.
     ///
     /// # Errors
@@ -249,7 +238,7 @@ impl Node {
     pub async fn bootstrap(&self, addresses: &[String]) -> Result<wire::MembersResponse> {
         let request = wire::BootstrapRequest { addresses: addresses.to_vec() };
         let founding = self.run(|raft| async move { raft.membership.ask_bootstrap(request).await });
-        Ok(founding.await?)
+        founding.await
     }
 
     /// Takes a snapshot on this node, and allows the log that it covers to be purged. Returns the log index

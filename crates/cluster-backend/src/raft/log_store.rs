@@ -28,7 +28,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use pentad_engine::{RecordLog, RecordLogOptions};
+use pentad_engine::replica::{RecordLog, RecordLogOptions};
 use pentad_protocol::wire;
 use pentad_server::telemetry::Durations;
 use prost::Message as _;

@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use pentad_engine::SharedRecord;
+use pentad_engine::replica::SharedRecord;
 use pentad_protocol::wire;
 
 use super::cause::Cause;

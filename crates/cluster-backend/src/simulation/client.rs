@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use pentad_keyspace::KeyRange;
 use pentad_keyspace::turns::FENCE;
-use pentad_protocol::wire::{self as wire, Consistency, call, condition, operation, reply, stage::Step};
+use pentad_protocol::wire::{self, Consistency, call, condition, operation, reply, stage::Step};
 
 use super::cluster::{cluster, on_node};
 use super::executor::{below, chance, count, pick};

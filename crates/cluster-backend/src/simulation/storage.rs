@@ -12,8 +12,8 @@ use std::io;
 use std::rc::Rc;
 
 use futures_util::FutureExt;
-use pentad_engine::RecordLog;
 use pentad_engine::env::sim::SimDisk;
+use pentad_engine::replica::RecordLog;
 
 use super::executor::{self, MS, below, here, process};
 use super::timers::pass;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use pentad_client::Client;
+use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{Batch, ErrorKind, Expiry, KeyRange, Keyspace, Transaction};
 
 use crate::support::{STEADY, get, set, three_with};
@@ -57,12 +58,12 @@ async fn transactions_of_all_nodes_get_through_a_stream_of_plain_writes() {
 #[tokio::test]
 async fn f24_turns_that_nobody_ends_do_not_block_a_key() {
     let trio = three_with(|builder| builder.timing(STEADY)).await;
-    let (keyspace, key) = (trio.node(1).keyspace(), [KeyRange::only("hot".into())]);
-    let first = keyspace.turn(&key).await.unwrap().expect("the queue is empty");
+    let (keyspace, key) = (trio.node(1).keyspace(), Claim::of_range("", &KeyRange::only("hot".into())));
+    let (first, _is_lock) = keyspace.claim(&key).await.unwrap().expect("the queue is empty");
     // One after the other, these turns would last much longer than a call.
     let hogs = join_all((0..100).map(async |_| {
         loop {
-            std::mem::forget(keyspace.turn(&key).await);
+            std::mem::forget(keyspace.claim(&key).await);
         }
     }));
     let writes = async {

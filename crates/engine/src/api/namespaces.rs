@@ -137,10 +137,4 @@ impl Batch {
         self.contents.enter(handle.place());
         self
     }
-
-    /// The old name of [`Batch::in_namespace`].
-    #[deprecated(note = "it is called `Batch::in_namespace` now")]
-    pub fn within(&mut self, handle: &Store) -> &mut Self {
-        self.in_namespace(handle)
-    }
 }

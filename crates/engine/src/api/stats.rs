@@ -79,7 +79,7 @@ pub struct Stats {
     /// Bytes in stream segments.
     pub stream_bytes: u64,
     /// Bytes of the files that the store has in common with a record log; see
-    /// [`RecordLog::share`](crate::RecordLog::share).
+    /// [`RecordLog::share`](crate::replica::RecordLog::share).
     pub linked_bytes: u64,
     /// Number of log and compacted segments.
     pub segments: u64,

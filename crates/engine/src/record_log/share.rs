@@ -1,7 +1,7 @@
 //! Lets a store refer to values where the record log has written them, and decides when that pays.
 //!
 //! A replica would write each value twice: in its record log, and then in its store. Instead it can *offer*
-//! each record to [`RecordLog::share`](crate::RecordLog::share). If the log shares the record, the store
+//! each record to [`RecordLog::share`](crate::replica::RecordLog::share). If the log shares the record, the store
 //! makes a hard link to the segment of the log, and writes only the position of the value.
 //!
 //! The store then keeps the whole segment, and all bytes but the values are garbage there. With more than an
@@ -166,7 +166,7 @@ impl RecordLogState {
     }
 }
 
-/// A durable record from [`RecordLog::share`](crate::RecordLog::share).
+/// A durable record from [`RecordLog::share`](crate::replica::RecordLog::share).
 ///
 /// A store that is given a [part](SharedRecord::part) of it makes a hard link to the record's segment, and
 /// writes only the position of the value. The value outlives the record and its log. Compaction later copies
@@ -175,7 +175,7 @@ impl RecordLogState {
 /// ```
 /// # let dir = tempfile::tempdir()?;
 /// # let store = pentad_engine::Store::open(dir.path().join("store"))?;
-/// # let log = pentad_engine::RecordLog::open(dir.path().join("log"))?;
+/// # let log = pentad_engine::replica::RecordLog::open(dir.path().join("log"))?;
 /// # log.append(0, vec![vec![7; 65_536].into()], drop)?;
 /// match log.share(0, 65_536)? {
 ///     Some(record) => store.put("key", record.part(record.bytes()))?,

@@ -321,13 +321,6 @@ impl Batch {
         self
     }
 
-    /// The old name of [`Batch::when`].
-    #[deprecated(note = "use `Batch::ensure`, which fails the commit when the condition does not hold, \
-                         or `Batch::when`, which reports it in `Outcome::applied` alone")]
-    pub fn require(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
-        self.when(key, expect)
-    }
-
     /// Makes the commit fail with [`ErrorKind::LimitExceeded`](crate::ErrorKind::LimitExceeded) if it would
     /// add keys and leave more than `keys` live keys.
     pub fn limit_keys(&mut self, keys: u64) -> &mut Self {

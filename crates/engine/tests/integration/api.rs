@@ -7,7 +7,6 @@ mod cancellation;
 mod compression;
 mod concurrency;
 mod dictionaries;
-mod former_paths;
 mod futures;
 mod history;
 mod idle_watches;

@@ -5,7 +5,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use pentad_engine::{ArrivingBackup, BackupReport, Backups, ErrorKind, Options, Store};
+use pentad_engine::replica::ArrivingBackup;
+use pentad_engine::{BackupReport, Backups, ErrorKind, Options, Store};
 
 const CLUSTER: [u8; 16] = [7; 16];
 

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{Fault, Op, Rng, SimClock, SimDisk, SimRandom};
+use pentad_engine::replica::{RecordLog, RecordLogOptions};
 use pentad_engine::{
-    Alignment, Backups, Batch, Compression, Durability, ErrorKind, Expect, Options, RecordLog,
-    RecordLogOptions, Retention, Sequence, Store, VerifyReads,
+    Alignment, Backups, Batch, Compression, Durability, ErrorKind, Expect, Options, Retention, Sequence,
+    Store, VerifyReads,
 };
 
 use crate::continuous_backup::{DAY, INTERVAL, copy_parts};

@@ -4,7 +4,8 @@ use std::sync::mpsc;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use pentad_engine::{ErrorKind, RecordLog, RecordLogOptions, Store};
+use pentad_engine::replica::{RecordLog, RecordLogOptions};
+use pentad_engine::{ErrorKind, Store};
 
 fn records(range: std::ops::Range<u64>) -> Vec<Bytes> {
     range.map(|number| format!("record {number}").into()).collect()
@@ -177,7 +178,7 @@ fn f14_what_is_too_long_is_refused() {
     assert_eq!(refused(0, 1), ErrorKind::InvalidInput);
     assert_eq!(refused(256, 1), ErrorKind::LimitExceeded);
     assert_eq!(refused(1, (64 << 10) + 1), ErrorKind::LimitExceeded);
-    for key in 0..pentad_engine::SMALL_COUNT_MAX {
+    for key in 0..pentad_engine::replica::SMALL_COUNT_MAX {
         log.put_small_later(key.to_string(), "").unwrap();
     }
     assert_eq!(refused(1, 1), ErrorKind::LimitExceeded);

@@ -20,7 +20,6 @@ use pentad_turns::{Call, Claim, Lease, Watchdog};
 use super::Transaction;
 use crate::error::{Error, ErrorKind, Result};
 use crate::keyspace::{At, Keyspace, Turn};
-use crate::range::KeyRange;
 use crate::view::View;
 
 /// An exclusive transaction asks for its lock at most this many times. A cluster refuses locks during an
@@ -223,14 +222,8 @@ fn explain_denial(error: Error) -> Error {
 /// Waits for the turn that `claim` asks for. Returns `None` if the keyspace grants no turn.
 async fn turn_for(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Option<GrantedTurn>> {
     match keyspace.claim(claim).await {
-        Err(error) if error.kind() == ErrorKind::Unsupported => {
-            // A keyspace outside of Pentad may implement only `Keyspace::turn`, which covers one namespace
-            // and grants no lock.
-            let own_namespace = claim.namespaces().filter(|(name, _)| *name == keyspace.name());
-            let spans = own_namespace.flat_map(|(_, spans)| spans);
-            let ranges = Vec::from_iter(spans.cloned().map(KeyRange::of));
-            Ok(keyspace.turn(&ranges).await?.map(|turn| GrantedTurn { turn, is_lock: false }))
-        }
+        // The leader is too old for turns.
+        Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
         granted => Ok(granted?.map(|(turn, is_lock)| GrantedTurn { turn, is_lock })),
     }
 }

@@ -264,7 +264,8 @@ fn the_next_writer_finishes_the_indexes_beside_its_commits() {
 
     // The put by hash starts the build, and the close leaves it unfinished. A turn, a lease on all keys,
     // holds the commit back until the close is in the committer's queue too.
-    let turn = block_on(store.keyspace().turn(&[pentad_keyspace::KeyRange::ALL])).unwrap();
+    let claim = pentad_keyspace::turns::Claim::of_range("", &pentad_keyspace::KeyRange::ALL);
+    let turn = block_on(store.keyspace().claim(&claim)).unwrap();
     let mut batch = pentad_keyspace::Batch::new();
     batch.delete("000").put_hashed(key_hash(b"300"), b"newer".to_vec());
     let committed = store.store.submit_in(Space::OWN, batch, None);

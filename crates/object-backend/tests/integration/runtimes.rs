@@ -1,6 +1,7 @@
 //! Calls the blocking functions inside the runtime of a program.
 
 use futures_util::StreamExt as _;
+use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{At, Blocking, KeyRange, Scan, WatchRequest, wait};
 use pentad_object_backend::{ErrorKind, ObjectBackend, StoreEngine};
 
@@ -29,7 +30,7 @@ async fn a_task_without_a_budget_can_wait_for_the_keyspace() {
     }
     let mut watch = wait(keyspace.watch(WatchRequest::default())).unwrap();
     let namespace = wait(keyspace.namespace("n", true)).unwrap().unwrap();
-    drop(wait(namespace.turn(&[KeyRange::ALL])).unwrap());
+    drop(wait(namespace.claim(&Claim::of_range("n", &KeyRange::ALL))).unwrap());
     commit(&*keyspace, |batch| batch.put("k", vec![0; 20_000]));
     assert!(wait(watch.next()).unwrap().is_ok());
     let rows = wait(keyspace.view(At::NOW)).unwrap().scan(Scan::new(KeyRange::ALL));

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     Batch, Bytes, ErrorKind, Expiry, KeyRange, Keyspace, Staged, Transaction, wait, wait_for,
 };
@@ -70,7 +71,7 @@ fn transactions_and_plain_writes_share_a_hot_key() {
 fn a_turn_that_is_never_ended_holds_up_writes_only_for_a_while() {
     let keyspace = Stores::in_memory().new_store().keyspace();
     let began = Instant::now();
-    let _turn = wait(keyspace.turn(&[KeyRange::prefix("a")])).unwrap().unwrap();
+    let _turn = wait(keyspace.claim(&Claim::of_range("", &KeyRange::prefix("a")))).unwrap().unwrap();
     let mut batch = Batch::new();
     batch.put("a1", "v");
     assert!(wait_for(keyspace.commit(batch), Duration::from_secs(60)).unwrap().unwrap().applied);

@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures_util::{Stream, TryFutureExt as _, TryStreamExt as _};
 use pentad_keyspace::effects::{Action, Effect, Target};
 use pentad_keyspace::{Consistency, Namespaces, yield_periodically};
-use pentad_protocol::wire::{self as wire, call, reply, watch_request::Filter, within_request::Kind};
+use pentad_protocol::wire::{self, call, reply, watch_request::Filter, within_request::Kind};
 use pentad_protocol::{Caller, CompleteCaller, InterfaceLimits};
 
 use super::handle::Guest;

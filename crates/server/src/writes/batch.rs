@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use pentad_keyspace::{Batch, Content, Error, ErrorKind, Expect, Expiry, Result, Step};
 use pentad_protocol::decode_part;
-use pentad_protocol::wire::{self as wire, condition::Expect as WireExpect, expiry::When, operation::Kind};
+use pentad_protocol::wire::{self, condition::Expect as WireExpect, expiry::When, operation::Kind};
 
 use super::check::join_parts;
 use super::uploads::{Uploads, missing};

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use pentad_any::keyspace::{Transaction, wait};
 use pentad_any::{Batch, Bytes, ErrorKind, Expiry, KeyRange, TableDefinition, key_hash};
+use pentad_keyspace::turns::Claim;
 use pentad_testkit::until;
 
 use super::app::App;
@@ -92,7 +93,8 @@ fn a_failed_commit_fails_again(app: &App) {
         assert_eq!(wait(transaction.append_to(&mut Batch::new())).unwrap_err().kind(), kind);
     }
     // The turn keeps the commit from ending in its first poll.
-    let _turn = wait(app.store.keyspace().turn(&[KeyRange::ALL])).unwrap();
+    let keyspace = app.store.keyspace();
+    let _turn = wait(keyspace.claim(&Claim::of_range(keyspace.name(), &KeyRange::ALL))).unwrap();
     let is_dropped = dropped.commit().now_or_never().is_none();
     assert_eq!(wait(dropped.commit()).unwrap_err().is_outcome_unknown(), is_dropped);
     assert_eq!(app.rows("sale"), []);
@@ -100,7 +102,7 @@ fn a_failed_commit_fails_again(app: &App) {
 
 fn tables_of_two_namespaces_share_a_commit(app: &App) {
     const JOBS: TableDefinition<u32, u32> = TableDefinition::new("jobs");
-    let (waiting, mut first) = (app.store.namespace("waiting").unwrap(), 9);
+    let (waiting, mut first) = (app.store.open_namespace("waiting").unwrap(), 9);
     waiting.table(JOBS).put(first, 0).unwrap();
     let moved = app.store.transact(|transaction| {
         let (job, _) = transaction.in_namespace("waiting")?.table(JOBS).pop_first()?.unwrap();

@@ -77,7 +77,7 @@ impl Run {
     /// Writes these rows in a scattered order. Every fifth one has a deadline.
     pub(super) fn load(&mut self, numbers: std::ops::Range<u64>) {
         for store in [self.store(), self.model()] {
-            store.namespace(KEYSPACES[1]).unwrap();
+            store.open_namespace(KEYSPACES[1]).unwrap();
         }
         let generation = self.random.bits();
         let mut numbers = Vec::from_iter(numbers);

@@ -49,7 +49,10 @@ impl Run {
             self.check_rows(store, name, &KeyRange::ALL);
             let count = |store: &Store| match name {
                 "" => store.len().unwrap(),
-                _ => store.find_namespace(name).unwrap().map_or(0, |namespace| namespace.len().unwrap()),
+                _ => store
+                    .open_existing_namespace(name)
+                    .unwrap()
+                    .map_or(0, |namespace| namespace.len().unwrap()),
             };
             assert_eq!(count(store), count(&self.model()), "the count of {name:?} differs");
         }
@@ -96,7 +99,7 @@ impl Run {
 
     /// Writes a key.
     pub(super) fn check_compression(&self, store: &Store, engine: &pentad_engine::Store) {
-        let namespace = store.namespace("probe").unwrap();
+        let namespace = store.open_namespace("probe").unwrap();
         namespace.put("zeros", [0; 10_000]).unwrap();
         let snapshot = engine.namespace("probe").unwrap().snapshot().unwrap();
         let is_compressed = snapshot.estimate::<&str>(..).unwrap().bytes < 5000;

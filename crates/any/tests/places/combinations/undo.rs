@@ -23,7 +23,8 @@ impl Run {
         let namespace = self.random.pick(&KEYSPACES);
         let mut prefix = key(self.random.below(self.plan.shape.rows));
         prefix.truncate(prefix.len() - self.random.pick(&[1, 2, 3]));
-        let exists = namespace.is_empty() || self.model().find_namespace(namespace).unwrap().is_some();
+        let exists =
+            namespace.is_empty() || self.model().open_existing_namespace(namespace).unwrap().is_some();
         if !exists {
             return self.overwrite();
         }
@@ -90,7 +91,7 @@ impl Run {
             );
         }
         if !delete.namespace.is_empty() {
-            self.model().namespace(delete.namespace).unwrap();
+            self.model().open_namespace(delete.namespace).unwrap();
         }
         let mut batch = Batch::new();
         batch.in_namespace(delete.namespace);

@@ -139,9 +139,11 @@ pub(super) fn one_batch_spans_namespaces(case: &Case) {
     assert_eq!(kind(left.put("t/k", "")), Some(ErrorKind::KeyNotFound));
     let names = root.namespaces().unwrap();
     assert!(names.is_sorted() && names.contains(&"right".to_owned()) && !names.contains(&"left".to_owned()));
-    assert!(root.find_namespace("left").unwrap().is_none() && case.fresh("left").is_empty().unwrap());
+    assert!(
+        root.open_existing_namespace("left").unwrap().is_none() && case.fresh("left").is_empty().unwrap()
+    );
     for name in [String::new(), "n".repeat(256)] {
-        assert_eq!(kind(root.namespace(&name)), Some(ErrorKind::InvalidInput));
+        assert_eq!(kind(root.open_namespace(&name)), Some(ErrorKind::InvalidInput));
     }
 }
 

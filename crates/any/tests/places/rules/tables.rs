@@ -44,7 +44,7 @@ pub(super) fn another_key_type_is_refused(case: &Case) {
 pub(super) fn tables_are_listed_dropped_and_given_another_type(case: &Case) {
     let store = case.fresh("listed");
     // The list covers the whole namespace.
-    let whole = case.owner.namespace("listed").unwrap();
+    let whole = case.owner.open_namespace("listed").unwrap().traits();
     store.put(b"t/t\0\0\0\0\0\0\0\0\x01", "1").unwrap();
     assert_eq!(store.table(UNSIGNED).get(1).unwrap(), Some(1), "a table without a record");
     store.table(UNSIGNED).put(2, 2).unwrap();

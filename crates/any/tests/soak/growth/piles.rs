@@ -202,7 +202,7 @@ fn finish_streams(site: &mut Site, numbers: Range<u64>) {
 
 fn make_namespaces(site: &mut Site, numbers: Range<u64>) {
     for number in numbers {
-        site.store().namespace(&name(number)).unwrap().into_store().put("key", "value").unwrap();
+        site.store().open_namespace(&name(number)).unwrap().put("key", "value").unwrap();
     }
 }
 

@@ -122,7 +122,7 @@ fn a_staged_write_counts_towards_the_size_bound_by_its_operations() {
 fn every_replica_sees_the_evictions_at_the_size_bound() {
     let cluster = Processes::new().with_three(&["--size-max", BOUND, "--evict"]);
     let store = connect(&cluster);
-    let leases = store.namespace("etcd-leases").unwrap();
+    let leases = store.open_namespace("etcd-leases").unwrap();
     leases.put("kept", "").unwrap();
     std::thread::scope(|scope| {
         for thread in 0..8 {

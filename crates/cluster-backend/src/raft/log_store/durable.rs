@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use pentad_engine::ErrorKind;
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
-use pentad_engine::{ErrorKind, RecordLogOptions};
+use pentad_engine::replica::RecordLogOptions;
 
 use super::LogStore;
 use crate::raft::types::{LogId, Vote};

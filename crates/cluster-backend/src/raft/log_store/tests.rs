@@ -11,9 +11,10 @@ use std::sync::Arc;
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
 use openraft::type_config::TypeConfigExt as _;
 use openraft::{EntryPayload, RaftLogReader as _};
+use pentad_engine::ErrorKind;
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{Fault, Op, Rng, SimClock, SimDisk, SimRandom};
-use pentad_engine::{ErrorKind, RecordLogOptions};
+use pentad_engine::replica::RecordLogOptions;
 
 use super::LogStore;
 use crate::raft::types::{Entry, LeaderId, LogId, NodeId, Types, Vote};

@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use pentad_protocol::wire::{self as wire, Consistency, condition::Expect, operation::Kind, stage::Step};
+use pentad_protocol::wire::{self, Consistency, condition::Expect, operation::Kind, stage::Step};
 use pentad_traits::conformance::history::{Action, Operation, Value, is_linearizable, print};
 use prost::Message as _;
 

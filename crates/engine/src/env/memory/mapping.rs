@@ -6,7 +6,7 @@
 //! weak form that does not keep the file mapped.
 //!
 //! Not every map can lend in place. A map of a store's own file can, and so can bytes on the heap. A map of
-//! any other file, or of the simulated disk, cannot. A `StoreMap` of those falls back to the copies of its
+//! the simulated disk cannot. A `StoreMap` of it falls back to the copies of its
 //! `Map`, so its callers notice no difference except in speed and memory.
 //!
 //! The maps also pass advice to the page cache, which affects only the speed. Some advice works on *extents*,
@@ -83,8 +83,6 @@ struct Mapped {
 enum Source {
     /// A file of a store: see [`Map::of_store_file`].
     StoreFile(MmapRaw),
-    /// Any other file.
-    File(MmapRaw),
     /// A file of the simulated disk.
     Region(Region),
     /// Bytes that never change.
@@ -103,13 +101,6 @@ impl Map {
         Ok(Self::new(Source::StoreFile(raw_map(file, length)?)))
     }
 
-    /// Maps the first `length` bytes of `file`. A store that reads through this map copies the bytes, because
-    /// the file might change, and keeps the copies as long as the map.
-    #[deprecated(note = "`Map::of_store_file` makes a map that a store reads without copying")]
-    pub fn of_file(file: &fs::File, length: u64) -> io::Result<Self> {
-        Ok(Self::new(Source::File(raw_map(file, length)?)))
-    }
-
     /// A view of memory that simulates a file. Reads are copied, as for any file that may change.
     pub fn of_region(region: Region) -> Self {
         Self::new(Source::Region(region))
@@ -124,7 +115,7 @@ impl Map {
         let lendable = match &mapped.source {
             Source::StoreFile(map) => NonNull::new(map.as_mut_ptr()).map(|start| (start, map.len())),
             Source::Heap(bytes) => NonNull::new(bytes.as_ptr().cast_mut()).map(|start| (start, bytes.len())),
-            Source::File(_) | Source::Region(_) => None,
+            Source::Region(_) => None,
         };
         let (start, lent) = lendable.unwrap_or((NonNull::dangling(), 0));
         Self { mapped, start, lent }
@@ -142,22 +133,16 @@ impl Map {
     /// also loads up to megabytes around each page, which can displace other pages.
     pub fn advise_random(&self) {
         #[cfg(unix)]
-        if let Source::StoreFile(map) | Source::File(map) = &self.mapped.source {
+        if let Source::StoreFile(map) = &self.mapped.source {
             // The advice only affects speed, so errors are ignored.
             drop(map.advise(memmap2::Advice::Random));
         }
     }
 
-    /// The former name of [`Self::advise_random`].
-    #[deprecated(note = "it is called `Map::advise_random` now")]
-    pub fn read_here_and_there(&self) {
-        self.advise_random();
-    }
-
     /// Asks the system to load a part that will be read soon, as far as it is mapped.
     pub fn fetch(&self, start: u64, length: u64) {
         let length = length.min(self.length().saturating_sub(start));
-        let (Source::StoreFile(map) | Source::File(map)) = &self.mapped.source else { return };
+        let Source::StoreFile(map) = &self.mapped.source else { return };
         let Ok(start) = usize::try_from(start) else { return };
         let Ok(length) = usize::try_from(length) else { return };
         if length > 0 {
@@ -170,9 +155,7 @@ impl Map {
     pub fn downgrade(&self) -> WeakMap {
         WeakMap {
             source: match &self.mapped.source {
-                Source::StoreFile(_) | Source::File(_) | Source::Heap(_) => {
-                    WeakSource::File(Arc::downgrade(&self.mapped))
-                }
+                Source::StoreFile(_) | Source::Heap(_) => WeakSource::File(Arc::downgrade(&self.mapped)),
                 Source::Region(region) => WeakSource::Region(region.clone()),
             },
         }
@@ -182,7 +165,7 @@ impl Map {
     #[inline]
     pub fn length(&self) -> u64 {
         match &self.mapped.source {
-            Source::StoreFile(map) | Source::File(map) => map.len() as u64,
+            Source::StoreFile(map) => map.len() as u64,
             Source::Region(region) => region.length(),
             Source::Heap(bytes) => bytes.len() as u64,
         }
@@ -198,7 +181,7 @@ impl Map {
         }
         let byte_count = usize::try_from(length).ok()?;
         match &self.mapped.source {
-            Source::StoreFile(map) | Source::File(map) => {
+            Source::StoreFile(map) => {
                 let start_in_memory = usize::try_from(start).ok()?;
                 let read_byte = |at: usize| {
                     // SAFETY: `read_volatile` requires a pointer that is valid for reads. The byte is inside
@@ -323,7 +306,7 @@ impl StoreMap {
 
     /// Tells the system that these pages are the first to evict when it needs memory.
     pub(crate) fn evict_first(&self) {
-        if let Source::StoreFile(map) | Source::File(map) = &self.map.mapped.source {
+        if let Source::StoreFile(map) = &self.map.mapped.source {
             page_cache::deactivate(map.as_ptr().addr()..map.as_ptr().addr() + map.len());
         }
     }
@@ -474,38 +457,29 @@ mod tests {
     use super::{Map, Region, StoreMap};
     use crate::env::FileExt as _;
 
-    /// Safe code must not be able to change the bytes of a slice that it holds, by writing to the mapped
-    /// region or file.
+    /// Safe code must not be able to change the bytes of a slice that it holds, by writing to the mapped region.
     #[test]
     fn a_slice_keeps_its_bytes_when_the_mapped_file_changes() {
         let region = Region::new(4096).unwrap();
-        let file = tempfile::tempfile().unwrap();
-        file.set_len(4096).unwrap();
-        let write = |bytes: &[u8]| {
-            region.write(bytes, 100);
-            file.write_all_at(bytes, 100).unwrap();
-        };
-        #[expect(deprecated, reason = "the deprecated function must stay sound")]
-        let of_file = Map::of_file(&file, 4096).unwrap();
-        for map in [Map::of_region(region.clone()), of_file] {
-            write(b"before");
-            // SAFETY: `StoreMap::new` requires that borrowed bytes are not written. This map lends only
-            // copies, because it is not one of a store's file.
-            let in_store = unsafe { StoreMap::new(map.clone()) };
-            let held = map.slice(100, 6).unwrap();
-            let held_in_store = in_store.slice(100, 6).unwrap();
+        let write = |bytes: &[u8]| region.write(bytes, 100);
+        let map = Map::of_region(region.clone());
+        write(b"before");
+        // SAFETY: `StoreMap::new` requires that borrowed bytes are not written. This map lends only
+        // copies, because it is not one of a store's file.
+        let in_store = unsafe { StoreMap::new(map.clone()) };
+        let held = map.slice(100, 6).unwrap();
+        let held_in_store = in_store.slice(100, 6).unwrap();
 
-            write(b"behind");
-            assert_eq!((held, held_in_store), (&b"before"[..], &b"before"[..]));
-            assert_eq!(map.slice(100, 6), Some(&b"behind"[..]), "a new slice shows the change");
-            assert_eq!(in_store.slice(100, 6), Some(&b"behind"[..]));
+        write(b"behind");
+        assert_eq!((held, held_in_store), (&b"before"[..], &b"before"[..]));
+        assert_eq!(map.slice(100, 6), Some(&b"behind"[..]), "a new slice shows the change");
+        assert_eq!(in_store.slice(100, 6), Some(&b"behind"[..]));
 
-            // An empty slice exists at both ends of the map, and no slice reaches beyond it.
-            assert_eq!(map.slice(4096, 0), Some(&b""[..]));
-            assert_eq!(in_store.slice(0, 0), Some(&b""[..]));
-            assert_eq!(map.slice(4095, 2), None);
-            assert_eq!(in_store.slice(u64::MAX, 1), None);
-        }
+        // An empty slice exists at both ends of the map, and no slice reaches beyond it.
+        assert_eq!(map.slice(4096, 0), Some(&b""[..]));
+        assert_eq!(in_store.slice(0, 0), Some(&b""[..]));
+        assert_eq!(map.slice(4095, 2), None);
+        assert_eq!(in_store.slice(u64::MAX, 1), None);
     }
 
     /// The store reads in place, but everybody else gets copies.

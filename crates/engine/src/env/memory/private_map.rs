@@ -38,8 +38,8 @@ use super::page_cache;
 use super::preload::Preload;
 use super::read_ahead::{if_reading_from_disk, will_read};
 use super::scratch::Charge;
+use crate::env::ParentOnly;
 use crate::env::lock::Mutex;
-use crate::env::{FileExt, ParentOnly};
 
 /// The size of a [`Word`].
 const WORD_BYTES: usize = 8;
@@ -132,14 +132,6 @@ impl PrivateMap {
         let map = MmapRaw::from(map);
         let registration = ParentOnly::map(&map);
         Ok(Self { memory: Memory::new(map, registration) })
-    }
-
-    /// Reads the first `length` bytes of `file` into memory, because the file might change.
-    #[deprecated(
-        note = "`PrivateMap::of_store_file` maps the file, and takes memory only for what is changed"
-    )]
-    pub fn of_file(file: &fs::File, length: u64) -> io::Result<Self> {
-        Self::read(length, |buffer, offset| crate::env::uninterrupted(|| file.read_at(buffer, offset)))
     }
 
     /// Reads `length` bytes with `read`, which gets a buffer and an offset, and returns the number of bytes.

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 
 use pentad_engine::env::Disk;
 use pentad_engine::env::sim::{Fault, Op};
-use pentad_engine::{Backups, Durability, ErrorKind, Options, RecordLogOptions, Retention, Store, verify};
+use pentad_engine::replica::RecordLogOptions;
+use pentad_engine::{Backups, Durability, ErrorKind, Options, Retention, Store, verify};
 use pentad_testkit::read_tree;
 
 use crate::harness::world::World;

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use pentad_engine::Options;
 use pentad_engine::env::sim::SimClock;
-use pentad_engine::{Options, RecordLogOptions};
+use pentad_engine::replica::RecordLogOptions;
 
 use super::histories::{START_NS, STORE, create, environment, files};
 use super::{Image, TODAY, committed, is_regenerating, open, regenerate};

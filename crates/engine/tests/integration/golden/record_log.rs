@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use pentad_engine::env::sim::{SimClock, SimDisk};
-use pentad_engine::{RecordLog, RecordLogOptions};
+use pentad_engine::replica::{RecordLog, RecordLogOptions};
 
 use super::histories::{START_NS, STORE, environment};
 use super::{Image, TODAY_RECORD_LOG, committed, is_regenerating, regenerate};

@@ -10,9 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use pentad_engine::Error;
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom};
-use pentad_engine::{Error, RecordLog, RecordLogOptions};
+use pentad_engine::replica::{RecordLog, RecordLogOptions};
 
 /// The directory of the log.
 pub(crate) const LOG: &str = "/log";

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom};
-use pentad_engine::{Batch, Durability, Options, RecordLog, RecordLogOptions, Result, Retention, Store};
+use pentad_engine::replica::{RecordLog, RecordLogOptions};
+use pentad_engine::{Batch, Durability, Options, Result, Retention, Store};
 
 use super::random_fault;
 

@@ -2,8 +2,9 @@
 
 use std::io;
 
+use pentad_engine::ErrorKind;
 use pentad_engine::env::sim::{Effect, Fault, Op, Repeat, SimDisk};
-use pentad_engine::{ErrorKind, RecordLog};
+use pentad_engine::replica::RecordLog;
 
 use crate::harness::record_logs::{Call, LOG, LogWorld, shown};
 
