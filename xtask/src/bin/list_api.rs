@@ -87,9 +87,9 @@ fn with_impl_argument(signature: &str) -> Option<String> {
     Some(format!("{start}<'k>({}", rest.replacen(", B)", &format!(", impl {bound})"), 1)))
 }
 
-/// Hidden items are for our own crates. A deprecated one is a released path, which the documentation omits.
+/// Hidden items are for our own crates.
 fn is_promised(item: &Item) -> bool {
-    item.deprecation.is_some() || !item.attrs.contains(&Attribute::Other("#[doc(hidden)]".to_owned()))
+    !item.attrs.contains(&Attribute::Other("#[doc(hidden)]".to_owned()))
 }
 
 fn name_of(item: &Item) -> &str {

@@ -176,7 +176,7 @@ const OWN_PROGRAMS: &[Step] = &[
     },
     Step {
         name: "compat",
-        remedy: "keep the released item, and add a new one beside it; `cargo xtask compat` repeats this check",
+        remedy: "keep the released item, or see \"Compatibility\" in CONTRIBUTING.md; `cargo xtask compat` repeats this check",
         check: compat::check,
     },
     Step {

@@ -17,6 +17,18 @@ use crate::workspace::Workspace;
 
 /// The interfaces of the last release, which contain those of the earlier ones.
 const RECORDS: &str = "compat/released";
+/// The libraries that users do not add, and the generated messages, which `buf` checks. They have no record. An item
+/// that another crate re-exports is in the record of that crate.
+const UNRECORDED: [&str; 8] = [
+    "pentad",
+    "pentad_draft",
+    "pentad_keyspace",
+    "pentad_protocol",
+    "pentad_turns",
+    "pentad_ycsb",
+    "pentad_any::client::wire",
+    "pentad_client::wire",
+];
 /// The version is fixed, so that new rules do not fail an unchanged tree.
 const BUF: &str = "buf=1.66.0";
 
@@ -97,12 +109,19 @@ fn listings(workspace: &Workspace) -> Result<Listings> {
     let mut run = vec!["run", "--locked", "--package=xtask", "--features=list-api", "--bin=list-api"];
     run.extend(documents.iter().map(String::as_str));
     for line in workspace.cargo(&run).with_clippy().answer()?.split_inclusive('\n') {
-        add(line.split([':', ' ']).next().unwrap_or(line), line);
+        if !UNRECORDED.iter().any(|module| is_item_of(line, module)) {
+            add(line.split([':', ' ']).next().unwrap_or(line), line);
+        }
     }
     add("command", &command::list(&build::command(workspace, "PENTAD_COMMAND")?, &[])?);
     let python = Task::program("python3", &["compat/list_python.py", "bindings/python/python/pentad"]);
     add("python", &python.directory(workspace.root()).answer()?);
     Ok(listings)
+}
+
+/// Whether `line` of a listing describes `module`, or an item in it.
+fn is_item_of(line: &str, module: &str) -> bool {
+    line.strip_prefix(module).is_some_and(|rest| rest.starts_with([':', ' ']))
 }
 
 /// Runs `buf` on the protocols, with their record as the last argument. Installs it if needed.

@@ -10,6 +10,7 @@ use crate::finding::Finding;
 
 const SEPARATOR: &str = " | ";
 const REQUIRES: &str = "requires ";
+const RESTORE: &str = "restore it, or edit the record and give the changelog the upgrade step";
 
 /// The facts of each item.
 #[derive(Debug)]
@@ -32,11 +33,11 @@ impl<'t> Listing<'t> {
         let mut add = |line, problem, remedy| found.push(Finding::new("compat", file, line, problem, remedy));
         for (line, (item, released)) in (1..).zip(&self.0) {
             let Some(facts) = current.0.get(item) else {
-                add(line, format!("`{item}` is gone"), "restore it, and deprecate it");
+                add(line, format!("`{item}` is gone"), RESTORE);
                 continue;
             };
             for fact in released.difference(facts).filter(|fact| !fact.starts_with(REQUIRES)) {
-                add(line, format!("`{item}` no longer has `{fact}`"), "restore it, and add beside it");
+                add(line, format!("`{item}` no longer has `{fact}`"), RESTORE);
             }
             for fact in facts.difference(released).filter(|fact| fact.starts_with(REQUIRES)) {
                 add(line, format!("`{item}` now {fact}"), "give it a default");
