@@ -8,12 +8,15 @@ threads, and the others wait in the loop. So the waiters of one lock leave threa
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Callable, Hashable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import copy_context
 from typing import TypeVar
 from weakref import WeakKeyDictionary, WeakValueDictionary
+
+from pentad._errors import TimedOutError, UnavailableError
 
 _T = TypeVar("_T")
 
@@ -23,6 +26,18 @@ _WRITES_MAX = 32
 _THREADS_MAX = 16 * _WRITES_MAX
 
 
+class _LockQueue:
+    """The requests of one lane for its lock."""
+
+    def __init__(self) -> None:
+        self.slot = asyncio.Semaphore(1)
+        # Orders the arrivals and the starts of requests.
+        self.clock = itertools.count(1)
+        # The start and the message of the last request that found the store unavailable.
+        self.failed_start = 0
+        self.failure = ""
+
+
 class Lanes:
     """The lanes of one loop. A forked process has a new loop, and so inherits no executor without threads."""
 
@@ -30,17 +45,34 @@ class Lanes:
         self._writers = ThreadPoolExecutor(_THREADS_MAX, "pentad-write")
         # A lane ends with its last call.
         self._slots: WeakValueDictionary[Hashable, asyncio.Semaphore] = WeakValueDictionary()
+        self._lock_queues: WeakValueDictionary[Hashable, _LockQueue] = WeakValueDictionary()
 
     async def write(self, lane: Hashable, call: Callable[[], _T]) -> _T:
         """Runs a write, together with at most `_WRITES_MAX` others of its lane."""
-        return await _run(self._slots_of(("write", lane), _WRITES_MAX), self._writers, call)
+        slots = self._slots.setdefault(lane, asyncio.Semaphore(_WRITES_MAX))
+        return await _run(slots, self._writers, call)
 
     async def lock(self, lane: Hashable, thread: Executor, call: Callable[[], _T]) -> _T:
-        """Runs the request for a lock on `thread`. Only one request of a lane can succeed, so only one runs."""
-        return await _run(self._slots_of(("lock", lane), 1), thread, call)
+        """Runs the request for a lock on `thread`. Only one request of a lane can succeed, so only one runs.
 
-    def _slots_of(self, lane: Hashable, count: int) -> asyncio.Semaphore:
-        return self._slots.setdefault(lane, asyncio.Semaphore(count))
+        If a request finds the store unavailable, those that have waited for at least as long fail too. Otherwise
+        their deadlines would add up.
+        """
+        queue = self._lock_queues.setdefault(lane, _LockQueue())
+        arrival = next(queue.clock)
+
+        def request() -> _T:
+            if arrival < queue.failed_start:
+                raise UnavailableError(queue.failure)
+            start = next(queue.clock)
+            try:
+                return call()
+            except (UnavailableError, TimedOutError) as error:
+                queue.failed_start = start
+                queue.failure = str(error)
+                raise
+
+        return await _run(queue.slot, thread, request)
 
 
 _LANES: WeakKeyDictionary[asyncio.AbstractEventLoop, Lanes] = WeakKeyDictionary()
