@@ -58,8 +58,11 @@ impl Open {
             _ if name.is_empty() => {
                 return Err(InputError::new_err("the name of a namespace cannot be empty"));
             }
-            place if create => Some(Self { store: wait(self.store.open_namespace(name))?, place: place.clone() }),
-            place => wait(self.store.open_existing_namespace(name))?.map(|store| Self { store, place: place.clone() }),
+            place if create => {
+                Some(Self { store: wait(self.store.open_namespace(name))?, place: place.clone() })
+            }
+            place => wait(self.store.open_existing_namespace(name))?
+                .map(|store| Self { store, place: place.clone() }),
         })
     }
 }
