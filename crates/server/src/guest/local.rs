@@ -15,7 +15,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use pentad_keyspace::effects::{Action, Effect};
 use pentad_keyspace::turns::{Claim, KeySet, turn_of_thread};
-use pentad_keyspace::{Batch, Error, ErrorKind, KeyRange, Outcome, Result, Step, Turn, Upload};
+use pentad_keyspace::{Batch, Content, Error, ErrorKind, KeyRange, Outcome, Result, Step, Turn, Upload};
 
 use super::handle::Guest;
 use crate::backend::{CALL_MAX, LocalWriter, offset_of_commits};
@@ -34,7 +34,11 @@ impl Guest {
         if !name.is_empty() {
             batch.steps.insert(0, Step::InNamespace(name.to_owned()));
         }
-        self.access.narrow_and_check(&mut batch)?;
+        if let Err(denial) = self.access.narrow_and_check(&mut batch) {
+            // A client refuses a step beyond a limit before it sends the batch, so that error comes first.
+            check_limits(&batch)?;
+            return Err(denial.into());
+        }
         self.admit_write()?;
         // The calling thread may be inside a transaction that has a turn. The commit can run on a thread of
         // the server, which does not know that turn, so the batch has to carry it.
@@ -121,4 +125,12 @@ impl Guest {
         self.admit_write()?;
         writer.keyspace().upload()
     }
+}
+
+/// Fails if `batch` has refused a key or a value for its length.
+fn check_limits(batch: &Batch) -> Result<()> {
+    batch.steps.iter().try_for_each(|step| match step {
+        Step::Put { value: Content::Staged(staged), .. } => staged.check(),
+        _ => Ok(()),
+    })
 }
