@@ -234,9 +234,15 @@ fn every_acknowledged_write_survives_a_rolling_upgrade() {
     }
 }
 
+/// Versions before 0.1.3 count moved values towards the limit of a commit. Beside them, newer replicas must too.
 #[test]
-fn both_versions_refuse_a_commit_that_moves_too_much() {
+fn both_versions_decide_alike_on_a_commit_that_moves_much() {
     let programs = ["PENTAD_OLD", "PENTAD_NEW"].map(|name| std::env::var(name).expect(name));
+    let version = Command::new(&programs[0]).arg("--version").output().unwrap().stdout;
+    let counts_moves = ["pentad 0.1.0", "pentad 0.1.1", "pentad 0.1.2"]
+        .iter()
+        .any(|old| version.starts_with(old.as_bytes()));
+    let expected = if counts_moves { Err(ErrorKind::InvalidInput) } else { Ok(120) };
     let directory = tempfile::tempdir().unwrap();
     let addresses = [free_address(), free_address()];
     let _nodes = [0, 1].map(|number| serve(&programs[number], directory.path(), &addresses, number));
@@ -252,7 +258,7 @@ fn both_versions_refuse_a_commit_that_moves_too_much() {
         let moves = commit(&keyspace, |batch| {
             (0..120).fold(batch, |batch, _| batch.set_expiry("long", Expiry::Never))
         });
-        let error = runtime.block_on(moves).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::InvalidInput, "node {leader}: {error}");
+        let renewed = runtime.block_on(moves).map(|outcome| outcome.renewed);
+        assert_eq!(renewed.map_err(|error| error.kind()), expected, "node {leader}");
     }
 }
