@@ -145,6 +145,8 @@ fn f10_a_value_that_was_verified_before_the_cut_is_verified_again_when_asked_for
     let within_a_page = |number: &usize| place(*number).start / 4096 == (place(*number).end - 1) / 4096;
     let hit = (COUNT / 2..COUNT).find(within_a_page).unwrap();
     cut(&log, (place(hit).start + 50) as u64);
+    // A lookup may also read a later entry with a similar hash. Beyond the end of the file, that would be a SIGBUS.
+    cut(&log, bytes.len() as u64);
     assert_eq!(read(&store, hit), "damaged");
     assert_eq!(read(&store, hit - 1), "sound", "what lies before the cut");
 }
