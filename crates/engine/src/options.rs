@@ -369,7 +369,7 @@ impl Options {
         let bit = 1 << kind as u8;
         let was_reported = REPORTED_KINDS.fetch_or(bit, Ordering::AcqRel) & bit != 0;
         if is_always_reported || !was_reported {
-            pentad_turns::warnings::warn("pentad_engine", text);
+            pentad_core::warnings::warn("pentad_engine", text);
         }
     }
 

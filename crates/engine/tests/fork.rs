@@ -9,8 +9,8 @@ use std::io::{Read as _, Write as _, pipe};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use pentad_core::turns::{Claim, Queue};
 use pentad_engine::{Batch, ErrorKind, Options, Store, verify};
-use pentad_turns::{Claim, Queue};
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 
 /// Runs `work` in a child process, which ends with 0 if `work` returns true.

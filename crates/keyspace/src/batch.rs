@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
-use pentad_turns::KeySet;
+use pentad_core::turns::KeySet;
 
 use crate::effects::{Visitor, written_keys};
 use crate::error::{Error, ErrorKind, Result};
@@ -155,7 +155,7 @@ impl Content {
 }
 
 #[doc(hidden)]
-impl pentad_draft::HeldValue for Content {
+impl pentad_core::draft::HeldValue for Content {
     fn to_bytes(&self) -> Option<Bytes> {
         match self {
             Self::Bytes(bytes) => Some(bytes.clone()),

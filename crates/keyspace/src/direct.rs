@@ -15,8 +15,8 @@
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use pentad_draft::{End, Memory, Reads, Writes};
-use pentad_turns::Span;
+use pentad_core::draft::{End, Memory, Reads, Writes};
+use pentad_core::turns::Span;
 
 use crate::batch::{Content, Durability, Expiry, Outcome, Step};
 use crate::error::Result;
@@ -37,7 +37,7 @@ pub trait DirectView: Sync {
     fn memory(&self) -> Memory;
 }
 
-/// The rows of a span, readable from both ends. This is a [`Source`](pentad_draft::Source) that never waits.
+/// The rows of a span, readable from both ends. This is a [`Source`](pentad_core::draft::Source) that never waits.
 pub trait DirectRows: Send {
     /// The next row from `end`.
     fn next_from(&mut self, end: End) -> Option<Result<Row>>;

@@ -19,7 +19,7 @@
 
 use std::ops::Bound;
 
-use pentad_turns::{Cut, KeySet, Span, clip_key};
+use pentad_core::turns::{Cut, KeySet, Span, clip_key};
 
 use crate::batch::{Batch, Content, Expect, Step};
 use crate::direct::Drafts;

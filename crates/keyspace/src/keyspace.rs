@@ -40,8 +40,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use pentad_core::turns::Claim;
 use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
-use pentad_turns::Claim;
 
 use crate::batch::{Batch, Outcome, Staged};
 use crate::blocking::wait;
@@ -289,7 +289,7 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     ///
     /// The returned flag says whether the turn is a *lock*. No turn keeps a key from expiring, so a condition
     /// on an expiring key could fail in every attempt. Under a lock, the commit may replace such conditions
-    /// by a [fence](pentad_turns::FENCE): one condition that holds while the lock is intact.
+    /// by a [fence](pentad_core::turns::FENCE): one condition that holds while the lock is intact.
     async fn claim(&self, _claim: &Claim) -> Result<Option<(Turn, bool)>> {
         Ok(None)
     }

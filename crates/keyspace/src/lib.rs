@@ -100,7 +100,8 @@ pub use watch::{Change, Commit, Event, Watch, WatchFilter, WatchRequest};
 pub use async_trait::async_trait;
 pub use bytes::Bytes;
 #[doc(hidden)]
-pub use pentad_draft as draft;
+pub use pentad_core::draft;
+pub use pentad_core::turns;
 #[doc(hidden)]
 pub use pentad_traits as traits;
 pub use pentad_traits::{
@@ -108,6 +109,5 @@ pub use pentad_traits::{
     EntryMetadata, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus,
     ReadConsistencyPolicy, ScanResult, StoreEngine, UnknownNumber,
 };
-pub use pentad_turns as turns;
 #[doc(hidden)]
 pub use transaction::LockedView;

@@ -4,7 +4,7 @@
 //! limits, which its commit checks.
 
 use bytes::Bytes;
-pub use pentad_turns::{KEY_BYTES_MAX, clip_key};
+pub use pentad_core::turns::{KEY_BYTES_MAX, clip_key};
 
 use crate::error::{Error, ErrorKind, Result, escape_key};
 

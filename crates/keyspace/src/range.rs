@@ -7,7 +7,7 @@
 use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
-use pentad_turns::{Cut, Span, clip_key};
+use pentad_core::turns::{Cut, Span, clip_key};
 
 /// A range of keys. It is empty if its start is after its end.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -46,8 +46,8 @@ use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use pentad_draft::{Dependency, End, Value, Write, prefix_span};
-use pentad_turns::{KeySet, Retries, Span, clip_key};
+use pentad_core::draft::{Dependency, End, Value, Write, prefix_span};
+use pentad_core::turns::{KeySet, Retries, Span, clip_key};
 
 use self::part::{Part, own_value};
 pub use self::rows::Rows;

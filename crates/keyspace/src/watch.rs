@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 use futures_util::Stream;
-use pentad_turns::clip_key;
+use pentad_core::turns::clip_key;
 
 use crate::error::Result;
 use crate::range::KeyRange;

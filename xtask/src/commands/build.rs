@@ -28,11 +28,10 @@ const QUICK: &[&str] = &[
     "--no-default-features",
     "--package=pentad",
     "--package=pentad-any",
-    "--package=pentad-draft",
+    "--package=pentad-core",
     "--package=pentad-engine",
     "--package=pentad-keyspace",
     "--package=pentad-local-backend",
-    "--package=pentad-turns",
 ];
 const WORKSPACE: &[&str] = &[
     "--profile=test",

@@ -19,12 +19,11 @@ use crate::workspace::Workspace;
 const RECORDS: &str = "compat/released";
 /// The libraries that users do not add, and the generated messages, which `buf` checks. They have no record. An item
 /// that another crate re-exports is in the record of that crate.
-const UNRECORDED: [&str; 8] = [
+const UNRECORDED: [&str; 7] = [
     "pentad",
-    "pentad_draft",
+    "pentad_core",
     "pentad_keyspace",
     "pentad_protocol",
-    "pentad_turns",
     "pentad_ycsb",
     "pentad_any::client::wire",
     "pentad_client::wire",

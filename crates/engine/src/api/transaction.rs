@@ -32,8 +32,8 @@ use std::collections::HashMap;
 use std::ops::RangeBounds;
 
 use bytes::Bytes;
-use pentad_draft::{Dependency, End, Memory, Value, Write, prefix_span};
-use pentad_turns::{Cut, Span};
+use pentad_core::draft::{Dependency, End, Memory, Value, Write, prefix_span};
+use pentad_core::turns::{Cut, Span};
 
 pub use self::rows::Rows;
 use self::scope::Scope;

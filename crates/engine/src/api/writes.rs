@@ -118,7 +118,7 @@ impl Store {
         batch.contents.prepare_full_keys(self.keyspace);
         // A transaction that has a *turn* holds back other writes to its keys. A write by the thread that
         // runs the transaction must not wait for that turn, so the batch names it.
-        let turn = batch.admission.turn.or_else(pentad_turns::turn_of_thread);
+        let turn = batch.admission.turn.or_else(pentad_core::turns::turn_of_thread);
         batch.in_turn(turn);
         Job::Commit(batch)
     }

@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 use std::ops::{Bound, RangeBounds};
 
-use pentad_turns::clip_key;
+use pentad_core::turns::clip_key;
 
 /// The 64-bit XXH3 hash (seed 0) of a key. It never changes, because entries can be stored under the hash
 /// alone.

@@ -178,7 +178,7 @@ impl OpenStore {
             buffers: Default::default(),
             state: Arc::clone(state),
             queue: Queue::new(state.options.queue_bytes_max),
-            turns: pentad_turns::Queue::default(),
+            turns: pentad_core::turns::Queue::default(),
             writer: Mutex::new(Some(writer)),
             context: Some(context),
             range_tombstones: live_tombstones(ranges, &state.index, state.published.sequence()),

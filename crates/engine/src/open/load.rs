@@ -360,7 +360,7 @@ pub(super) fn load(
         buffers: Default::default(),
         state: Arc::new(state),
         queue: Queue::new(options.queue_bytes_max),
-        turns: pentad_turns::Queue::default(),
+        turns: pentad_core::turns::Queue::default(),
         writer: Mutex::new(writer),
         context,
         range_tombstones,

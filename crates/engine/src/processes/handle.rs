@@ -23,7 +23,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use arc_swap::Guard;
-use pentad_turns::{Claim, Ticket, turn_of_thread};
+use pentad_core::turns::{Claim, Ticket, turn_of_thread};
 
 use super::background::Tasks;
 use super::follower::{Follower, Generation};

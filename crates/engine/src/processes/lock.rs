@@ -18,7 +18,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use pentad_turns::{Claim, Lease, Renewals};
+use pentad_core::turns::{Claim, Lease, Renewals};
 
 use super::member::{Member, RequestKind};
 use super::request::{self, Connection, Grant, Purpose};

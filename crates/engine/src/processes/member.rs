@@ -72,7 +72,7 @@ pub(crate) struct Member {
     /// `Some` while this member leads. The mutex is held during a takeover.
     server: Mutex<Option<Server>>,
     /// Orders the transactions of this process, so that only the first on each key asks the leader.
-    pub(super) own_turns: pentad_turns::Queue,
+    pub(super) own_turns: pentad_core::turns::Queue,
     /// The turns and writes of this process that wait in the leader.
     pub(super) waits: Waits,
     /// Takes over the locks that the previous leader has granted.
@@ -146,7 +146,7 @@ impl Member {
             follower,
             task: OnceLock::new(),
             session: Mutex::new(Session { slot: None, connection: None, request, needs_sync: false }),
-            own_turns: pentad_turns::Queue::default(),
+            own_turns: pentad_core::turns::Queue::default(),
             waits: Waits::default(),
             handover,
             has_led: server.is_some().into(),

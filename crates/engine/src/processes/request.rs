@@ -29,7 +29,7 @@ use std::net::Shutdown;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_turns::{Claim, Cut, KeySet, Lease, Ticket};
+use pentad_core::turns::{Claim, Cut, KeySet, Lease, Ticket};
 
 use super::follower::Follower;
 use super::watchdog::Watchdog;

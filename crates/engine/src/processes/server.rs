@@ -34,7 +34,7 @@ use std::sync::{Arc, PoisonError, Weak};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use pentad_turns::{Claim, KeySet, Queue, Ticket};
+use pentad_core::turns::{Claim, KeySet, Queue, Ticket};
 
 use super::follower::Generation;
 use super::handover::Handover;

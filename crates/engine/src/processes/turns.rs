@@ -34,7 +34,7 @@ use std::task::{Poll, Waker};
 use std::thread::Builder;
 use std::time::Duration;
 
-use pentad_turns::{Claim, KeySet, Ticket, turn_of_thread};
+use pentad_core::turns::{Claim, KeySet, Ticket, turn_of_thread};
 
 use super::member::{Member, RequestKind, lock};
 use super::request::{self, Connection, JOBS_MAX, Purpose};

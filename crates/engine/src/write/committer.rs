@@ -45,7 +45,7 @@ pub(crate) struct Committer {
     pub(crate) state: Arc<StoreState>,
     pub(crate) queue: Queue<Job, JobResult>,
     /// Holds a batch back while a transaction has its *turn*, a short lease, on the keys of that batch.
-    pub(crate) turns: pentad_turns::Queue,
+    pub(crate) turns: pentad_core::turns::Queue,
     /// The end of the log, which the group leader uses. `None` after the close, and in a read-only store.
     pub(crate) writer: Mutex<Option<LogWriter>>,
     /// The memory that each group uses again. The group leader takes this lock after `writer`.

@@ -21,7 +21,7 @@
 
 use std::sync::Arc;
 
-use pentad_turns::{Cut, FENCE, KeySet, TURNED_AWAY, Ticket};
+use pentad_core::turns::{Cut, FENCE, KeySet, TURNED_AWAY, Ticket};
 
 use super::batch::{Batch, Condition, Expect, Operation};
 use super::committer::Committer;

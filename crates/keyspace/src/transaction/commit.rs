@@ -27,7 +27,7 @@
 //!
 //! Invariant: the turn leaves the transaction when its commit begins, so a dropped commit ends the turn.
 
-use pentad_turns::Claim;
+use pentad_core::turns::Claim;
 
 use super::part::Part;
 use super::turn::{GrantedTurn, lock_lost};

@@ -30,8 +30,8 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pentad_draft::{Dependency, End, Memory, Merge, OwnValue, Value, Write};
-use pentad_turns::{Claim, Cut, FENCE, KeySet, Span};
+use pentad_core::draft::{Dependency, End, Memory, Merge, OwnValue, Value, Write};
+use pentad_core::turns::{Claim, Cut, FENCE, KeySet, Span};
 
 use super::stored_rows::{Loan, SpareRows, StoredRows, readable};
 use crate::batch::{Batch, Content, Expect, Expiry, Step};
@@ -46,7 +46,7 @@ use crate::view::{Info, Lookup, READS_AT_ONCE, Row, SHORT_BYTES_MAX, Scan, Value
 /// limits.
 const MEMORY: Memory = Memory { unhashed_bytes_max: 1 << 20, advise: |_| {}, alignment: 1 };
 
-pub(super) type Draft = pentad_draft::Draft<Content, Expiry, StoredRows>;
+pub(super) type Draft = pentad_core::draft::Draft<Content, Expiry, StoredRows>;
 
 #[derive(Debug)]
 pub(super) struct Part {

@@ -14,8 +14,8 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use futures_util::{StreamExt as _, stream};
-use pentad_draft::{End, Merge};
-use pentad_turns::Lease;
+use pentad_core::draft::{End, Merge};
+use pentad_core::turns::Lease;
 
 use super::stored_rows::{Loan, StoredRows};
 use super::turn::lock_lost;

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::StreamExt as _;
-use pentad_draft::{End, encloses};
-use pentad_turns::{Cut, Span};
+use pentad_core::draft::{End, encloses};
+use pentad_core::turns::{Cut, Span};
 
 use crate::error::{ErrorKind, Result};
 use crate::range::KeyRange;

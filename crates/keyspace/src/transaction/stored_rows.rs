@@ -19,8 +19,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use pentad_draft::{End, Source, encloses};
-use pentad_turns::Span;
+use pentad_core::draft::{End, Source, encloses};
+use pentad_core::turns::Span;
 
 use super::scans::Scans;
 use crate::direct::DirectRows;

@@ -14,8 +14,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pentad_draft::Dependency;
-use pentad_turns::{Call, Claim, Lease, Watchdog};
+use pentad_core::draft::Dependency;
+use pentad_core::turns::{Call, Claim, Lease, Watchdog};
 
 use super::Transaction;
 use crate::error::{Error, ErrorKind, Result};
@@ -181,7 +181,7 @@ impl Transaction {
         Ok(Self { dependency, retries, turn, ..Self::begin(keyspace).await? })
     }
 
-    /// The id of this attempt's turn, for [`holding`](pentad_turns::holding).
+    /// The id of this attempt's turn, for [`holding`](pentad_core::turns::holding).
     pub fn turn_id(&self) -> Option<u64> {
         self.turn.as_ref().map(|granted| granted.turn.id)
     }

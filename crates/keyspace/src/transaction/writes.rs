@@ -5,8 +5,8 @@
 //! the selected namespace. Each write also renews the lock of an exclusive transaction (`touch`).
 
 use bytes::Bytes;
-use pentad_draft::{Value, Write};
-use pentad_turns::Cut;
+use pentad_core::draft::{Value, Write};
+use pentad_core::turns::Cut;
 
 use super::{Stage, Transaction};
 use crate::batch::{Content, Durability, Expiry};

@@ -36,8 +36,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_draft::{Dependency, HeldValue, Reads, Writes};
-use pentad_turns::{Claim, Cut, FENCE, KeySet, Span};
+use pentad_core::draft::{Dependency, HeldValue, Reads, Writes};
+use pentad_core::turns::{Claim, Cut, FENCE, KeySet, Span};
 
 use super::Transaction;
 use super::scope::Scope;

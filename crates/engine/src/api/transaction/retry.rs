@@ -6,8 +6,8 @@
 
 use std::any::Any;
 
-use pentad_draft::Dependency;
-use pentad_turns::{Claim, Retries, holding};
+use pentad_core::draft::Dependency;
+use pentad_core::turns::{Claim, Retries, holding};
 
 use super::Transaction;
 use super::commit::CommitAttempt;

@@ -16,8 +16,8 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use pentad_draft::{Dependency, End, Merge, Source};
-use pentad_turns::{Cut, Span};
+use pentad_core::draft::{Dependency, End, Merge, Source};
+use pentad_core::turns::{Cut, Span};
 
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::range::KeySpan;

@@ -7,8 +7,8 @@
 //! Invariant: a read of the snapshot is recorded for the commit, and so is its failure.
 
 use bytes::Bytes;
-use pentad_draft::{Dependency, Draft, End, Memory, OwnValue, Write};
-use pentad_turns::Span;
+use pentad_core::draft::{Dependency, Draft, End, Memory, OwnValue, Write};
+use pentad_core::turns::Span;
 
 use super::Transaction;
 use super::rows::{Failure, Rows, StoredRows, own_value};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use pentad_draft::Spans;
-use pentad_turns::{Cut, Span};
+use pentad_core::draft::Spans;
+use pentad_core::turns::{Cut, Span};
 
 use crate::format::range::KeySpan;
 use crate::format::space::Space;

@@ -3,7 +3,7 @@
 use std::ops::Bound::Unbounded;
 
 use bytes::Bytes;
-use pentad_turns::clip_key;
+use pentad_core::turns::clip_key;
 
 use crate::format::keyspace::Keyspace;
 use crate::state::watched_keys::WatchedKeys;

@@ -58,7 +58,7 @@ impl Payload<'_> {
 
 // Lets a transaction buffer payloads as its values. A stream has no bytes to return.
 #[doc(hidden)]
-impl pentad_draft::HeldValue for Payload<'static> {
+impl pentad_core::draft::HeldValue for Payload<'static> {
     fn to_bytes(&self) -> Option<Bytes> {
         match &self.0 {
             PayloadSource::Borrowed(bytes) => Some(Bytes::copy_from_slice(bytes)),

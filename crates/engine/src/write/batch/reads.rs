@@ -3,8 +3,8 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use pentad_draft::{Keys, Reads};
-use pentad_turns::{Cut, Span};
+use pentad_core::draft::{Keys, Reads};
+use pentad_core::turns::{Cut, Span};
 
 use super::StoreKeyspace;
 use crate::format::keyspace::{Bounds, bounds_of};

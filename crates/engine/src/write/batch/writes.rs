@@ -4,7 +4,7 @@
 //! and a list of entries that point into that buffer. `V` is the type of the values that the log holds
 //! outside its buffer, and `E` is its type of expiry.
 
-use pentad_draft::{Change, Entry, HeldValue, Log, Value, Write};
+use pentad_core::draft::{Change, Entry, HeldValue, Log, Value, Write};
 
 use super::{Contents, Expiry, Payload, Span};
 use crate::env::{prefetch, prefetch_bytes};

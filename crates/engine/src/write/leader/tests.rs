@@ -67,7 +67,7 @@ fn f19_of_two_transactions_in_one_group_that_read_what_the_other_writes_one_comm
     // The commit of a transaction that read some keys and an inclusive range from the snapshot, and puts one
     // key.
     let transaction = |read_keys: &[&str], read_range: Option<(&str, &str)>, written_key: &str| {
-        let mut reads = pentad_draft::Reads::default();
+        let mut reads = pentad_core::draft::Reads::default();
         for key in read_keys {
             reads.add_key(key.as_bytes());
         }

@@ -11,8 +11,8 @@ use std::cell::Cell;
 use super::rules::exclusive::{GAP_TIME, LONG_TIME_MIN, SLOW_TIME_MIN, TICK_TIME_MAX};
 use super::rules::{OFFER_TIME_MIN, TURNS_MAX, WRITE_TIME_MAX};
 use super::*;
-use crate::key_set::tests::keys;
-use crate::span::Cut;
+use crate::turns::key_set::tests::keys;
+use crate::turns::span::Cut;
 
 /// The length of an ordinary turn. It is longer than `WRITE_TIME_MAX`, but too short to wait for overdue
 /// writes.
@@ -318,7 +318,7 @@ fn f32_ranges_and_single_keys_find_each_other() {
 
 /// Queues the turn of an exclusive transaction. The lease is the transaction's means to show that it is
 /// active.
-fn exclusive_turn(queue: &Queue, namespace: &str) -> (Ticket, Arc<crate::Lease>) {
+fn exclusive_turn(queue: &Queue, namespace: &str) -> (Ticket, Arc<crate::turns::Lease>) {
     let claim = Claim::exclusive([namespace]);
     (queue.turn(&claim).unwrap(), Arc::clone(claim.lease().unwrap()))
 }
@@ -429,10 +429,10 @@ fn f39_a_waiter_for_two_namespaces_leaves_the_free_one_to_others() {
 
 #[test]
 fn f39_after_a_long_pause_a_call_waits_for_the_next_renewal() {
-    let lease = crate::Lease::new(String::new());
+    let lease = crate::turns::Lease::new(String::new());
     let context = Context::from_waker(Waker::noop());
     // With a length of zero, every confirmation runs out at once.
-    let mut renewals = crate::Renewals::new(&lease, Duration::ZERO);
+    let mut renewals = crate::turns::Renewals::new(&lease, Duration::ZERO);
     renewals.confirm();
     assert!(lease.poll_held(&context).is_pending() && renewals.begin());
 

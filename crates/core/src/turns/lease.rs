@@ -35,8 +35,8 @@ use std::task::{Context, Poll, Waker};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use crate::queue::lock;
-use crate::thread::thread_number;
+use crate::turns::queue::lock;
+use crate::turns::thread::thread_number;
 
 /// A running call counts as activity for at most this long, because its future may never be polled again.
 const CALL_TIME_MAX: Duration = Duration::from_secs(600);

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::span::{Cut, Span, join, merge};
+use crate::turns::span::{Cut, Span, join, merge};
 
 /// A set above this size joins its closest spans. The size is enough for about 7,000 short keys.
 const BYTES_MAX: usize = 1 << 20;
@@ -51,7 +51,7 @@ impl KeySet {
 
     /// Adds one key.
     pub fn add_key(&mut self, namespace: &str, key: &[u8]) {
-        self.add(namespace, Cut::around(Bytes::copy_from_slice(crate::clip_key(key))));
+        self.add(namespace, Cut::around(Bytes::copy_from_slice(crate::turns::clip_key(key))));
     }
 
     /// Adds all keys of a namespace.

@@ -32,7 +32,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::queue::{Timer, lock};
+use crate::turns::queue::{Timer, lock};
 
 /// The time from a wake to the loss of the turn, before any loss has doubled it.
 const POLL_TIME_MIN: Duration = Duration::from_millis(50);

@@ -8,11 +8,11 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Context, Poll, Waker};
 
+use crate::turns::{Cut, Span};
 use bytes::Bytes;
-use pentad_turns::{Cut, Span};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{Dependency, Draft, End, Memory, Merge, Source, Value, Write};
+use crate::draft::{Dependency, Draft, End, Memory, Merge, Source, Value, Write};
 
 /// A key and its value.
 type Pair = (Bytes, Bytes);

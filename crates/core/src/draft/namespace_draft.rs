@@ -22,13 +22,13 @@
 
 use std::task::{Context, Poll, Waker, ready};
 
-use pentad_turns::{Span, clip_key};
+use crate::turns::{Span, clip_key};
 
-use crate::log::{HeldValue, Write};
-use crate::merge::{Item, Merge, Source};
-use crate::reads::{Dependency, Reads};
-use crate::spans::{End, prefix_span};
-use crate::writes::{CountChange, Memory, Writes};
+use crate::draft::log::{HeldValue, Write};
+use crate::draft::merge::{Item, Merge, Source};
+use crate::draft::reads::{Dependency, Reads};
+use crate::draft::spans::{End, prefix_span};
+use crate::draft::writes::{CountChange, Memory, Writes};
 
 /// The reads and the writes of a transaction in one namespace.
 ///

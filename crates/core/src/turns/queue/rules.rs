@@ -41,8 +41,8 @@ use std::time::{Duration, Instant};
 use self::exclusive::Exclusive;
 use super::index::{Index, Keys};
 use super::table::{Entry, Kind, State, Table};
-use crate::lease::Lease;
-use crate::retries::Claim;
+use crate::turns::lease::Lease;
+use crate::turns::retries::Claim;
 
 /// The most turns in the queue.
 pub(super) const TURNS_MAX: usize = if cfg!(test) { 4_096 } else { 65_536 };

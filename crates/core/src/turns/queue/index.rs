@@ -13,8 +13,8 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::key_set::KeySet;
-use crate::span::Span;
+use crate::turns::key_set::KeySet;
+use crate::turns::span::Span;
 
 /// Hashing more keys would cost a large write more than it saves.
 const HASHED_KEYS_MAX: usize = 32;

@@ -47,8 +47,8 @@ use std::time::{Duration, Instant};
 use self::index::Keys;
 use self::rules::thin::ThinLock;
 use self::rules::{AddedWrite, Rules};
-use crate::key_set::KeySet;
-use crate::retries::Claim;
+use crate::turns::key_set::KeySet;
+use crate::turns::retries::Claim;
 
 /// A sequence that no commit has. A *fence* is the condition that the commit with this sequence has written
 /// some key, so a fence never holds.
@@ -176,7 +176,7 @@ impl Timer {
         // There are two changes, so that the warnings are reported without the lock.
         let warnings = self.0.change(|state| state.rules.check_holders());
         for warning in warnings {
-            crate::warnings::warn("pentad_turns", &warning);
+            crate::warnings::warn("pentad_core::turns", &warning);
         }
         self.0.change(|state| {
             state.rules.expire();

@@ -17,7 +17,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::aligned::{aligned_copy, padding};
+use crate::draft::aligned::{aligned_copy, padding};
 
 /// Owned values up to this length are copied, which is cheaper than keeping their allocations.
 const COPIED_OWNED_MAX: usize = 512;

@@ -25,12 +25,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
+use crate::turns::{Cut, Span};
 use bytes::Bytes;
-use pentad_turns::{Cut, Span};
 
-use crate::reads::{Dependency, RangeRead};
-use crate::spans::{End, Spans, intersection};
-use crate::writes::Overlay;
+use crate::draft::reads::{Dependency, RangeRead};
+use crate::draft::spans::{End, Spans, intersection};
+use crate::draft::writes::Overlay;
 
 /// After an end has skipped this many rows of one gap, a seek is cheaper than skipping further rows.
 const SKIPPED_MAX: usize = 16;

@@ -16,11 +16,11 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::turns::{Cut, Span, clip_key, merge};
 use bytes::Bytes;
-use pentad_turns::{Cut, Span, clip_key, merge};
 
-use crate::key_index::KeyIndex;
-use crate::spans::End;
+use crate::draft::key_index::KeyIndex;
+use crate::draft::spans::End;
 
 /// A merge waits for at least this many new ranges, or new parts of one range.
 const UNMERGED_RANGES_MAX: usize = 64;

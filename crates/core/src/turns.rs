@@ -1,8 +1,5 @@
 //! Turns: short leases on keys, with which an optimistic transaction finishes under contention.
 //!
-//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. This crate only serves
-//! the other crates of Pentad: programs call `transact`.
-//!
 //! | item | job |
 //! | --- | --- |
 //! | [`Retries`] | decides which [`Claim`] a transaction makes after a conflict |
@@ -12,11 +9,8 @@
 //! | [`holding`] | keeps a thread from waiting for its own turn |
 //! | `Lease` | lets the calls of an exclusive transaction renew its lock |
 //! | `Watchdog` | takes the turn from a future that nobody polls |
-//! | `warnings` | carries the warnings of all crates to the program |
 //!
 //! `docs/internals/transactions.md` has the design.
-
-#![forbid(unsafe_code)]
 
 mod clip;
 mod key_set;
@@ -25,8 +19,6 @@ mod queue;
 mod retries;
 mod span;
 mod thread;
-#[doc(hidden)]
-pub mod warnings;
 mod watchdog;
 
 #[doc(hidden)]

@@ -18,15 +18,15 @@ use std::sync::Arc;
 
 use super::Rules;
 use super::exclusive::Exclusive;
-use crate::queue::index::Keys;
-use crate::retries::Claim;
+use crate::turns::queue::index::Keys;
+use crate::turns::retries::Claim;
 
 #[derive(Debug)]
-pub(in crate::queue) struct ThinLock {
+pub(in crate::turns::queue) struct ThinLock {
     /// The random id by which the commit names the turn.
-    pub(in crate::queue) id: u64,
+    pub(in crate::turns::queue) id: u64,
     /// The number that the turn gets in the tables. Its commit gets the next number.
-    pub(in crate::queue) number: u64,
+    pub(in crate::turns::queue) number: u64,
     /// The transaction's request for the lock.
     claim: Claim,
     /// The state of the running turn. The first poll sets it.
@@ -43,25 +43,25 @@ struct Commit {
 
 impl ThinLock {
     /// Whether the transaction runs, and has not begun its commit.
-    pub(in crate::queue) fn is_intact(&self) -> bool {
+    pub(in crate::turns::queue) fn is_intact(&self) -> bool {
         self.running.is_some() && self.commit.is_none()
     }
 
     /// Starts the turn, unless it runs already. `rules` only supplies the clock.
-    pub(in crate::queue) fn start(&mut self, rules: &Rules) {
+    pub(in crate::turns::queue) fn start(&mut self, rules: &Rules) {
         if self.running.is_none() {
             self.running = self.claim.lease().map(|lease| Exclusive::new(lease, (rules.now)()));
         }
     }
 
     /// Notes that the commit is in flight, and returns its number.
-    pub(in crate::queue) fn begin_commit(&mut self, has_fence: bool) -> u64 {
+    pub(in crate::turns::queue) fn begin_commit(&mut self, has_fence: bool) -> u64 {
         self.commit = Some(Commit { has_fence });
         self.number + 1
     }
 
     /// Whether the commit of this lock is in flight and has this number.
-    pub(in crate::queue) fn has_commit(&self, number: u64) -> bool {
+    pub(in crate::turns::queue) fn has_commit(&self, number: u64) -> bool {
         self.commit.is_some() && number == self.number + 1
     }
 }
@@ -69,7 +69,7 @@ impl ThinLock {
 impl Rules {
     /// Makes a thin lock for `claim`. `None` unless the claim is exclusive, it locks at most one namespace,
     /// and the queue is empty.
-    pub(in crate::queue) fn thin_lock(&mut self, id: u64, claim: &Claim) -> Option<ThinLock> {
+    pub(in crate::turns::queue) fn thin_lock(&mut self, id: u64, claim: &Claim) -> Option<ThinLock> {
         if !claim.is_exclusive() || !self.table.is_empty() {
             return None;
         }
@@ -84,7 +84,7 @@ impl Rules {
     }
 
     /// Enters a thin lock into the tables, by repeating its steps under the full rules.
-    pub(in crate::queue) fn inflate(&mut self, thin: ThinLock) {
+    pub(in crate::turns::queue) fn inflate(&mut self, thin: ThinLock) {
         let ThinLock { id, number, claim, running, commit } = thin;
         let keys = Keys::new(claim.keys().clone());
 

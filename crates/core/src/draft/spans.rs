@@ -9,8 +9,8 @@
 
 use std::ops::Bound;
 
+use crate::turns::{Cut, Span, clip_key};
 use bytes::Bytes;
-use pentad_turns::{Cut, Span, clip_key};
 use rpds::RedBlackTreeMapSync;
 
 /// The end of a range from which a caller takes rows.

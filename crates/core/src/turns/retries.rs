@@ -32,9 +32,9 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::key_set::KeySet;
-use crate::lease::Lease;
-use crate::span::{Cut, Span};
+use crate::turns::key_set::KeySet;
+use crate::turns::lease::Lease;
+use crate::turns::span::{Cut, Span};
 
 /// A transaction fails after this many conflicts.
 const RUNS_MAX: u32 = 100;
@@ -111,7 +111,7 @@ impl Claim {
     }
 
     /// Whether the claim is exclusive, and its store keeps the lock for as long as the holder is active. The
-    /// commit then needs no condition but a [fence](crate::FENCE), so neither an expiry nor an eviction can
+    /// commit then needs no condition but a [fence](crate::turns::FENCE), so neither an expiry nor an eviction can
     /// fail it.
     #[doc(hidden)]
     pub fn is_honoured(&self) -> bool {
@@ -119,7 +119,7 @@ impl Claim {
     }
 
     /// Sets whether a long exclusive transaction may turn this claim away; see
-    /// [`Ticket::make_impatient`](crate::Ticket::make_impatient).
+    /// [`Ticket::make_impatient`](crate::turns::Ticket::make_impatient).
     #[doc(hidden)]
     #[must_use]
     pub fn impatient(self, is_impatient: bool) -> Self {
@@ -163,7 +163,7 @@ impl Claim {
         self.length
     }
 
-    /// Whether the turn is a lock, so that the commit may have a [fence](crate::FENCE).
+    /// Whether the turn is a lock, so that the commit may have a [fence](crate::turns::FENCE).
     pub fn is_lock(&self) -> bool {
         self.is_lock
     }

@@ -21,20 +21,20 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use super::Rules;
-use crate::lease::{Lease, Observer};
-use crate::queue::index::Keys;
-use crate::queue::table::{Entry, Kind, State};
+use crate::turns::lease::{Lease, Observer};
+use crate::turns::queue::index::Keys;
+use crate::turns::queue::table::{Entry, Kind, State};
 
 /// The age at which a turn becomes long.
-pub(in crate::queue) const LONG_TIME_MIN: Duration = Duration::from_millis(250);
+pub(in crate::turns::queue) const LONG_TIME_MIN: Duration = Duration::from_millis(250);
 /// How long a gap lasts.
-pub(in crate::queue) const GAP_TIME: Duration = Duration::from_millis(200);
+pub(in crate::turns::queue) const GAP_TIME: Duration = Duration::from_millis(200);
 /// The age at which a turn becomes slow.
-pub(in crate::queue) const SLOW_TIME_MIN: Duration = Duration::from_secs(2);
+pub(in crate::turns::queue) const SLOW_TIME_MIN: Duration = Duration::from_secs(2);
 /// The holder may be dead, so even a turn that nobody wants ends after this idle time.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// A longer pause between two ticks is a stall of this process, during which no renewal could arrive.
-pub(in crate::queue) const TICK_TIME_MAX: Duration = Duration::from_millis(250);
+pub(in crate::turns::queue) const TICK_TIME_MAX: Duration = Duration::from_millis(250);
 /// A lock that others wait for causes a warning at this age, and another one each time its age has doubled.
 const WARNING_SECONDS: u64 = 10;
 
@@ -139,12 +139,12 @@ fn warnings_due(age: Duration) -> u64 {
 
 impl Rules {
     /// The leases of all running exclusive turns.
-    pub(in crate::queue) fn leases(&self) -> impl Iterator<Item = &Lease> {
+    pub(in crate::turns::queue) fn leases(&self) -> impl Iterator<Item = &Lease> {
         self.exclusive.values().map(|turn| turn.observer.lease())
     }
 
     /// Marks an entry as impatient, unless it runs already or has left the queue.
-    pub(in crate::queue) fn make_impatient(&mut self, number: u64) {
+    pub(in crate::turns::queue) fn make_impatient(&mut self, number: u64) {
         if self.table.get(number).is_some_and(|entry| entry.state() != State::Running) {
             self.impatient.insert(number);
             self.reconsider(number);
@@ -193,7 +193,7 @@ impl Rules {
 
     /// Marks the exclusive turns that have become long or slow, and ends those that are lost or idle for too long.
     /// Returns the warnings for the log.
-    pub(in crate::queue) fn check_holders(&mut self) -> Vec<String> {
+    pub(in crate::turns::queue) fn check_holders(&mut self) -> Vec<String> {
         let now = (self.now)();
         let mut ended = Vec::new();
         let mut warnings = Vec::new();

@@ -23,13 +23,13 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::turns::{Cut, Span};
 use bytes::Bytes;
-use pentad_turns::{Cut, Span};
 use rpds::RedBlackTreeMapSync;
 
-use crate::key_index::KeyIndex;
-use crate::log::{Change, HeldValue, Log, OwnValue, Write};
-use crate::spans::Spans;
+use crate::draft::key_index::KeyIndex;
+use crate::draft::log::{Change, HeldValue, Log, OwnValue, Write};
+use crate::draft::spans::Spans;
 
 /// An entry counts as this many bytes beside its key and its value.
 const ENTRY_BYTES: usize = 32;
