@@ -173,6 +173,8 @@ pub(crate) enum Warning {
     FailedClose,
     /// A scrub has found damage.
     Damage,
+    /// The leader of a shared store has refused a writer of an older version.
+    OlderWriter,
 }
 
 impl Default for Options {
@@ -348,7 +350,8 @@ impl Options {
     /// Gets the warnings of this store's engine, instead of the channel of the process. An open warns of a writer in a
     /// shared folder, of a converted [size bound](Options::size_bound), and of an [alignment](Options::alignment) that
     /// the store lacks. A [compaction](crate::Store::compact) warns if a backup has held it back, a [scrub](Options::scrub)
-    /// if it has found damage, and a drop if it cannot close the store.
+    /// if it has found damage, the leader of a [shared](Options::shared) store if it refuses an older writer, and a drop
+    /// if it cannot close the store.
     ///
     /// By default, a warning goes to the handler of `pentad_any::on_warning`, or else to the `log` crate. If no logger
     /// takes it, the process prints it to standard error. A process reports each warning of an open only once.
@@ -364,7 +367,7 @@ impl Options {
         if let Some(warn) = self.on_warning {
             return warn(text);
         }
-        // The other kinds come from an open, and would be the same at every open.
+        // The other kinds would be the same at every open, or at every write of a refused process.
         let is_always_reported = matches!(kind, Warning::HeldLog | Warning::FailedClose | Warning::Damage);
         let bit = 1 << kind as u8;
         let was_reported = REPORTED_KINDS.fetch_or(bit, Ordering::AcqRel) & bit != 0;

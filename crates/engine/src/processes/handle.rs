@@ -353,7 +353,7 @@ impl Handle {
         }
     }
 
-    /// Waits for a turn. `None` if the queue is full, or the leader's version has no turns.
+    /// Waits for a turn. `None` if the queue is full.
     pub(crate) fn turn_blocking(&self, claim: &Claim) -> Result<Option<Turn>> {
         match self.queue_turn(claim)? {
             QueuedTurn::Local(Some(ticket)) => {
@@ -365,8 +365,8 @@ impl Handle {
         }
     }
 
-    /// Waits for a turn without blocking the thread. `None` if the queue is full, the leader's version has no
-    /// turns, or an exclusive turn has already been lost.
+    /// Waits for a turn without blocking the thread. `None` if the queue is full, or an exclusive turn has
+    /// already been lost.
     pub(crate) async fn turn(&self, claim: &Claim) -> Result<Option<Turn>> {
         match self.queue_turn(claim)? {
             QueuedTurn::Local(Some(ticket)) => {

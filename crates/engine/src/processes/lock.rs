@@ -45,10 +45,6 @@ impl Member {
         let mut renewals = Renewals::new(lease, claim.length());
         let Some(lock) = self.ask_for_lock(claim, None)? else { return Ok(None) };
         let id = lock.grant.id;
-        // An older leader grants a turn of a fixed length, and takes no renewals.
-        if !lock.connection.protocol.has_leases() {
-            return Ok(Some(Turn { id, guard: Box::new(lock.connection) }));
-        }
         renewals.confirm();
         // Nothing is sent on this channel. The drop of `guard` disconnects it, which ends the keeper.
         let (guard, ended) = mpsc::channel::<()>();

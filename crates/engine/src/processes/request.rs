@@ -1,5 +1,4 @@
-//! The messages on the socket of a shared store. A *member* process sends them to the *leader*, the process
-//! that commits for all. `write/wire.rs` encodes the batches and results in them.
+//! The messages on the socket of a shared store. `write/wire.rs` encodes the batches and results in them.
 //!
 //! A connection begins with a greeting. Then the member sends one request at a time, and waits for its
 //! answer.
@@ -12,20 +11,16 @@
 //! | claim | `send_claim` | `answer_claim` | a wait in the leader's queue of turns |
 //! | renewal | `send_renewal` | `answer_claim` | after a claim: keeps the lock of an exclusive transaction |
 //!
-//! A *turn* is a short lease on some keys, with which a contended transaction can finish. Writes to those
-//! keys wait for it. A *claim* names the keys of a turn or of a waiting write. The turn of an exclusive
-//! transaction is a *lock*. Only such a transaction has a `Lease`, which it must keep renewing.
+//! Each end of a connection buffers its reads and writes.
 //!
-//! A *slot* is a number that no other living member has. The leader stores the results of a member's jobs
-//! under that number, as *receipts*, so that it can answer a repeated request.
-//!
-//! Each end of a connection buffers its reads and writes. A field that a later version has added is on the
-//! wire only if the [`Protocol`] of the connection has it.
+//! The greeting and its answer are the same in all versions of the protocol. The member sends its version,
+//! and the leader answers with the version that the connection uses. Each end refuses an older peer.
 //!
 //! Invariant: the leader executes a request only after it has received all of it.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::net::Shutdown;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +28,7 @@ use pentad_core::turns::{Claim, Cut, KeySet, Lease, Ticket};
 
 use super::follower::Follower;
 use super::watchdog::Watchdog;
-use crate::env::{Stream, Uninherited, uninterrupted};
+use crate::env::{Peer, Stream, Uninherited, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::maintenance::compaction::{CompactReport, GarbageLimit};
 use crate::maintenance::rate_limiter::RateLimiter;
@@ -46,8 +41,10 @@ use crate::write::job::{Job, JobResult};
 use crate::write::settings::{decode_retention, encode_retention};
 use crate::write::wire::{Decode, Encode, malformed};
 
-/// The newest version of the [`Protocol`].
+/// The version of the protocol. Pentad has spoken it since 0.1.2.
 const VERSION: u64 = 5;
+/// Only a refusal uses this, to name the release of the other end.
+const VERSION_OF_0_1_1: u64 = 4;
 /// The most jobs in a request, and so the most receipts of a slot.
 pub(super) const JOBS_MAX: usize = 1024;
 
@@ -69,38 +66,6 @@ mod job_tag {
     pub(super) const COMMIT: u64 = 0;
     pub(super) const SYNC: u64 = 1;
     pub(super) const PRUNE: u64 = 2;
-}
-
-/// The version of the protocol on a connection: the lower version of its two ends.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Protocol(u64);
-
-impl Protocol {
-    /// Whether members can ask for turns.
-    pub(super) fn has_turns(self) -> bool {
-        self.0 >= 2
-    }
-
-    /// Whether batches carry the request ids of clients.
-    fn has_ids(self) -> bool {
-        self.0 >= 3
-    }
-
-    /// Whether claims can have leases, which renewals extend.
-    pub(super) fn has_leases(self) -> bool {
-        self.0 >= 4
-    }
-
-    /// Whether a batch can say that a key and its hash name one entry.
-    fn merges_hashes(self) -> bool {
-        self.0 >= 5
-    }
-
-    /// Whether the leader can hand all jobs of a `commit_all` back to the member, instead of making them wait
-    /// for a long lock.
-    pub(super) fn returns_all_jobs(self) -> bool {
-        self.0 >= 5
-    }
 }
 
 /// Work other than commits that only the process with the lock can do. A repeat of it is harmless.
@@ -174,10 +139,10 @@ pub(super) enum Request {
 impl Request {
     /// Reads one request. `committer` stages the streams that its batches carry.
     pub(super) fn receive(connection: &mut Connection, committer: &Committer) -> io::Result<Self> {
-        let Connection { input, protocol, .. } = connection;
+        let input = &mut connection.input;
         let command = match input.number()? {
-            request_tag::JOBS => return Self::receive_jobs(input, *protocol, committer),
-            request_tag::CLAIM => return Self::receive_claim(input, *protocol),
+            request_tag::JOBS => return Self::receive_jobs(input, committer),
+            request_tag::CLAIM => return Self::receive_claim(input),
             request_tag::CREATE_NAMESPACE => Command::CreateNamespace(input.text()?),
             request_tag::SET_RETENTION => {
                 Command::SetRetention(decode_retention([input.number()?, input.number()?]))
@@ -192,15 +157,11 @@ impl Request {
         Ok(Self::Command(command))
     }
 
-    fn receive_jobs(
-        input: &mut BufReader<Socket>,
-        protocol: Protocol,
-        committer: &Committer,
-    ) -> io::Result<Self> {
+    fn receive_jobs(input: &mut BufReader<Socket>, committer: &Committer) -> io::Result<Self> {
         let id = u128::from_le_bytes(input.array()?);
         let is_repeated = input.flag()?;
         let jobs = input.list(|input| match input.number()? {
-            job_tag::COMMIT => receive_commit(input, protocol, committer),
+            job_tag::COMMIT => receive_commit(input, committer),
             job_tag::SYNC => Ok(Ok(Job::Sync)),
             job_tag::PRUNE => Ok(Ok(Job::Prune(Sequence(input.number()?)))),
             _ => Err(malformed()),
@@ -208,7 +169,7 @@ impl Request {
         Ok(Self::Jobs { id, is_repeated, jobs })
     }
 
-    fn receive_claim(input: &mut BufReader<Socket>, protocol: Protocol) -> io::Result<Self> {
+    fn receive_claim(input: &mut BufReader<Socket>) -> io::Result<Self> {
         let mut keys = KeySet::default();
         let namespace_count = input.number()?;
         for _ in 0..namespace_count {
@@ -225,16 +186,14 @@ impl Request {
         let mut purpose = if length.is_some() { Purpose::Turn } else { Purpose::Write };
         // The wire has no field for `is_lock`. The lease, which follows, makes a claim exclusive.
         let is_lock = false;
-        let mut claim = Claim::new(keys, length.unwrap_or_default(), is_lock);
-        if protocol.has_leases() {
-            // An impatient claim is refused instead of waiting for a long exclusive transaction.
-            let is_impatient = input.flag()?;
-            let lease = input.option(Decode::text)?.map(Lease::new);
-            claim = claim.impatient(is_impatient).with_lease(lease);
-            let resumes_lock = input.flag()?;
-            if resumes_lock {
-                purpose = Purpose::Resume(Grant { id: input.number()?, epoch: input.number()? });
-            }
+        let claim = Claim::new(keys, length.unwrap_or_default(), is_lock);
+        // An impatient claim is refused instead of waiting for a long exclusive transaction.
+        let is_impatient = input.flag()?;
+        let lease = input.option(Decode::text)?.map(Lease::new);
+        let claim = claim.impatient(is_impatient).with_lease(lease);
+        let resumes_lock = input.flag()?;
+        if resumes_lock {
+            purpose = Purpose::Resume(Grant { id: input.number()?, epoch: input.number()? });
         }
         Ok(Self::Claim(claim, purpose))
     }
@@ -242,18 +201,14 @@ impl Request {
 
 /// Receives a commit. The outer error ends the connection. The inner error fails only this job, whose streams
 /// the leader could not stage.
-fn receive_commit(
-    input: &mut BufReader<Socket>,
-    protocol: Protocol,
-    committer: &Committer,
-) -> io::Result<Result<Job>> {
-    let turn = if protocol.has_turns() { input.option(Decode::number)? } else { None };
+fn receive_commit(input: &mut BufReader<Socket>, committer: &Committer) -> io::Result<Result<Job>> {
+    let turn = input.option(Decode::number)?;
     // Whether the member wants the batch back if a turn holds it back, so that the other jobs need not wait.
-    let may_return = if protocol.has_turns() { input.flag()? } else { false };
-    let client_request = if protocol.has_ids() { input.option(Decode::blob)? } else { None };
+    let may_return = input.flag()?;
+    let client_request = input.option(Decode::blob)?;
     // Whether the member has already waited for the turns. Only an exclusive turn then holds the batch back.
-    let has_waited = if protocol.has_leases() { input.flag()? } else { false };
-    let merges_hashes = if protocol.merges_hashes() { input.flag()? } else { false };
+    let has_waited = input.flag()?;
+    let merges_hashes = input.flag()?;
     Ok(Batch::decode(input, committer)?.map(|mut batch| {
         batch.merges_hashes = merges_hashes;
         batch.as_request(client_request.map(Into::into));
@@ -274,64 +229,37 @@ pub(super) fn send_jobs(
     jobs: &[Job],
     durability: Durability,
 ) -> io::Result<Vec<Option<JobResult>>> {
-    let Connection { input, output, protocol } = connection;
-    // An older leader cannot apply a client's request only once, so such a commit is not sent.
-    let is_refused = |job: &Job| !protocol.has_ids() && job.batch().and_then(Batch::request).is_some();
+    let Connection { input, output } = connection;
     output.number(request_tag::JOBS)?.array(&id.to_le_bytes())?.flag(is_repeated)?;
     output.list(jobs, |output, job| match job {
-        Job::Commit(batch) if !is_refused(job) => {
+        Job::Commit(batch) => {
             // `receive_commit` reads these fields, and explains them.
+            let admission = &batch.admission;
+            let may_return = admission.returned.is_some() && !admission.has_waited;
             output.number(job_tag::COMMIT)?;
-            if protocol.has_turns() {
-                let may_return = batch.admission.returned.is_some() && !batch.admission.has_waited;
-                output.option(batch.admission.turn, Encode::number)?.flag(may_return)?;
-            }
-            if protocol.has_ids() {
-                output.option(batch.request(), Encode::blob)?;
-            }
-            if protocol.has_leases() {
-                output.flag(batch.admission.has_waited)?;
-            }
-            if protocol.merges_hashes() {
-                output.flag(batch.merges_hashes)?;
-            }
+            output.option(admission.turn, Encode::number)?;
+            output.flag(may_return)?;
+            output.option(batch.request(), Encode::blob)?;
+            output.flag(admission.has_waited)?;
+            output.flag(batch.merges_hashes)?;
             batch.encode(output, durability)
         }
-        // A sync takes the place of a refused job, so that the other jobs keep their positions.
-        Job::Sync | Job::Commit(_) => output.number(job_tag::SYNC),
+        Job::Sync => output.number(job_tag::SYNC),
         Job::Prune(before) => output.number(job_tag::PRUNE)?.number(before.0),
     })?;
     output.flush()?;
 
-    let mut results = Vec::with_capacity(jobs.len());
-    for job in jobs {
-        let has_result = if protocol.has_turns() { input.flag()? } else { true };
-        let result = if has_result { Some(input.result(Decode::outcome)?) } else { None };
-        results.push(if is_refused(job) { Some(Err(older_leader())) } else { result });
-    }
-    Ok(results)
-}
-
-fn older_leader() -> Error {
-    let text = "an older version of Pentad leads the shared store, and cannot apply a client's request only once; \
-                restart or upgrade that process";
-    Error::new(ErrorKind::Locked, text)
+    jobs.iter().map(|_| input.option(|input| input.result(Decode::outcome))).collect()
 }
 
 /// Waits in the leader's queue of turns, and returns the id of the turn. `None` if the leader refuses the
-/// claim, or its version does not support it.
+/// claim.
 pub(super) fn send_claim(
     connection: &mut Connection,
     claim: &Claim,
     purpose: Purpose,
 ) -> io::Result<Option<u64>> {
-    let Connection { input, output, protocol } = connection;
-    if !protocol.has_turns() {
-        return Ok(None);
-    }
-    if !protocol.has_leases() && matches!(purpose, Purpose::Resume(_)) {
-        return Ok(None);
-    }
+    let Connection { input, output } = connection;
     let namespaces = Vec::from_iter(claim.namespaces());
     output.number(request_tag::CLAIM)?.list(&namespaces, |output, (name, spans)| {
         output.blob(name.as_bytes())?.list(spans, |output, span| {
@@ -342,15 +270,13 @@ pub(super) fn send_claim(
     // The leader recognizes a write by its missing length.
     let length_ms = u64::try_from(claim.length().as_millis()).unwrap_or(u64::MAX);
     output.option((purpose != Purpose::Write).then_some(length_ms), Encode::number)?;
-    if protocol.has_leases() {
-        output.flag(claim.is_impatient())?;
-        output.option(claim.lease().map(|lease| lease.holder().as_bytes()), Encode::blob)?;
-        // The flag says whether a grant follows.
-        match purpose {
-            Purpose::Resume(Grant { id, epoch }) => output.flag(true)?.number(id)?.number(epoch)?,
-            Purpose::Turn | Purpose::Write => output.flag(false)?,
-        };
-    }
+    output.flag(claim.is_impatient())?;
+    output.option(claim.lease().map(|lease| lease.holder().as_bytes()), Encode::blob)?;
+    // The flag says whether a grant follows.
+    match purpose {
+        Purpose::Resume(Grant { id, epoch }) => output.flag(true)?.number(id)?.number(epoch)?,
+        Purpose::Turn | Purpose::Write => output.flag(false)?,
+    };
     output.flush()?;
     input.get_mut().awaits_turn = true;
     let answer = input.option(Decode::number);
@@ -370,7 +296,7 @@ pub(super) fn send_command(
     connection: &mut Connection,
     command: &Command,
 ) -> io::Result<Result<CompactReport>> {
-    let Connection { input, output, .. } = connection;
+    let Connection { input, output } = connection;
     match command {
         Command::CreateNamespace(name) => {
             output.number(request_tag::CREATE_NAMESPACE)?.blob(name.as_bytes())?
@@ -475,8 +401,6 @@ impl Write for Socket {
 pub(super) struct Connection {
     input: BufReader<Socket>,
     output: BufWriter<Socket>,
-    /// Version 1 until the greeting.
-    pub(super) protocol: Protocol,
 }
 
 impl Connection {
@@ -486,11 +410,11 @@ impl Connection {
         follower: Option<(Arc<Follower>, Option<u64>)>,
     ) -> Self {
         let socket = Socket { stream, follower, awaits_turn: false };
-        Self { input: BufReader::new(socket.clone()), output: BufWriter::new(socket), protocol: Protocol(1) }
+        Self { input: BufReader::new(socket.clone()), output: BufWriter::new(socket) }
     }
 
     /// Sends the greeting, and waits until the leader is ready. The outer error is that of the connection.
-    /// The inner error says that this program does not know the leader's version.
+    /// The inner error refuses a leader with another version of the protocol.
     pub(super) fn greet(
         stream: Uninherited<Stream>,
         inode: Option<u64>,
@@ -500,22 +424,35 @@ impl Connection {
         let mut connection = Self::new(Arc::new(stream), Some((Arc::clone(follower), inode)));
         send_greeting(&mut connection.output, slot)?;
         Ok(match connection.input.number()? {
-            version @ 1..=VERSION => Ok(Self { protocol: Protocol(version), ..connection }),
-            other => {
+            VERSION => Ok(connection),
+            older @ ..VERSION => Err(connection.refusal_of(older, &follower.dir)?),
+            newer => {
                 let text = format!(
-                    "the leader of the store uses protocol {other}, and this program protocol {VERSION}"
+                    "the leader of the store uses protocol {newer}, and this program protocol {VERSION}"
                 );
                 Err(Error::new(ErrorKind::Locked, text))
             }
         })
     }
 
-    /// Reads the greeting, and returns the member's slot. The leader offers the lower of the two versions,
-    /// and the member decides whether it can use that.
-    pub(super) fn receive_greeting(&mut self) -> io::Result<Option<u64>> {
+    /// Reads the greeting, and returns the member's slot. The outer error is that of the connection. The inner
+    /// error refuses an older member of the store in `dir`.
+    pub(super) fn receive_greeting(&mut self, dir: &Path) -> io::Result<Result<Option<u64>>> {
         let version = self.input.number()?;
-        self.protocol = Protocol(version.clamp(1, VERSION));
-        self.input.option(Decode::number)
+        let slot = self.input.option(Decode::number)?;
+        Ok(if version < VERSION { Err(self.refusal_of(version, dir)?) } else { Ok(slot) })
+    }
+
+    /// The error that refuses the other end, which speaks the older `version` of the protocol.
+    fn refusal_of(&self, version: u64, dir: &Path) -> io::Result<Error> {
+        let peer = Peer::of(self.input.get_ref().stream.get()?);
+        let release = if version == VERSION_OF_0_1_1 { "0.1.1" } else { "from before 0.1.1" };
+        let text = format!(
+            "{peer} runs Pentad {release} (protocol {version}), and cannot share {} with this version; stop that \
+             process, or upgrade it to 0.1.3 or later",
+            dir.display()
+        );
+        Ok(Error::new(ErrorKind::Locked, text))
     }
 
     /// Waits for the first byte of a request, or for the end of the connection.
@@ -523,19 +460,16 @@ impl Connection {
         uninterrupted(|| self.input.fill_buf().map(drop))
     }
 
+    /// A newer member decides whether it can use this version. An older member gives up, and names both
+    /// versions in its error.
     pub(super) fn answer_greeting(&mut self) -> io::Result<()> {
-        self.output.number(self.protocol.0)?.flush()
+        self.output.number(VERSION)?.flush()
     }
 
     /// Sends the result of each job, or `None` for a job that a turn has held back.
     pub(super) fn answer_jobs(&mut self, results: &[Option<JobResult>]) -> io::Result<()> {
         for result in results {
-            if self.protocol.has_turns() {
-                self.output.flag(result.is_some())?;
-            }
-            if let Some(result) = result {
-                self.output.result(result, Encode::outcome)?;
-            }
+            self.output.option(result.as_ref(), |output, result| output.result(result, Encode::outcome))?;
         }
         self.output.flush()
     }

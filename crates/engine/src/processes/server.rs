@@ -20,8 +20,8 @@
 //! All commits of a member share one connection, so a commit should not wait there. The member therefore lets
 //! the server *return* a batch that a turn holds back: the server answers without a result, and the member
 //! waits on another connection, with a *claim*, and sends the batch again. `run_once` returns such batches
-//! one by one. The other batches of a request, such as those of `commit_all` and of a member with version 1
-//! of the protocol, share one ticket, for which `pass_turns` waits.
+//! one by one. The other batches of a request, such as those of `commit_all`, share one ticket, for which
+//! `pass_turns` waits.
 //!
 //! Invariant: at most one connection uses a slot at a time. So the late request of a dead member cannot
 //! replace the receipts of the next one, and a repeated request finds the receipts of the first attempt.
@@ -34,7 +34,7 @@ use std::sync::{Arc, PoisonError, Weak};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use pentad_core::turns::{Claim, KeySet, Queue, Ticket};
+use pentad_core::turns::{Claim, Queue, Ticket};
 
 use super::follower::Generation;
 use super::handover::Handover;
@@ -46,7 +46,7 @@ use crate::format::names;
 use crate::log::head::{Flag, Flags};
 use crate::log::publisher::WriterLock;
 use crate::open::open_store::OpenStore;
-use crate::write::batch::{Batch, Expect};
+use crate::options::Warning;
 use crate::write::executor::Executor;
 use crate::write::job::{Job, JobResult};
 use crate::write::receipt::Receipt;
@@ -54,12 +54,6 @@ use crate::write::turns::written_keys;
 
 /// The pause after a failure to accept, such as a lack of descriptors.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-
-/// A member with version 1 of the protocol gets a turn after every this many conflicts in a row.
-const CONFLICTS_PER_TURN: u32 = 3;
-/// From this many conflicts on, it gets no further turn. A transaction gives up after a hundred runs, and a
-/// condition that never holds must not delay others for ever.
-const CONFLICTS_MAX: u32 = 100;
 
 /// A listening socket. Connections wait until [`Server::serve`], and again after [`Server::drain`].
 #[derive(Debug)]
@@ -216,7 +210,7 @@ impl Shared {
         let shared = Arc::clone(self);
         let generation = Arc::clone(generation);
         let weak_stream = Arc::downgrade(&stream);
-        // Every connection ends with an error. Its member repeats the request, or reports the failure.
+        // A connection usually ends with an error. Its member repeats the request, or reports the failure.
         let serve = move || drop(shared.serve(Connection::new(stream, None), &generation.store));
         let thread = Builder::new().name("pentad-serve".to_owned()).spawn(serve)?;
         state.connections.push((weak_stream, thread));
@@ -229,13 +223,19 @@ impl Shared {
         // and ends the connection, so that the member turns to its successor.
         let take_permit = || store.state.permit()?.ok_or(io::Error::from(io::ErrorKind::ConnectionAborted));
         take_permit()?;
-        let slot = connection.receive_greeting()?;
+        let slot = match connection.receive_greeting(&store.state.dir)? {
+            Ok(slot) => slot,
+            Err(refusal) => {
+                // The answer to a greeting has no room for a text, so only this process can give the remedy.
+                store.state.options.warn(Warning::OlderWriter, &refusal.to_string());
+                return connection.answer_greeting();
+            }
+        };
         let slot_lock = slot.map(|slot| Arc::clone(self.state().slots.entry(slot).or_default()));
         let _slot_guard = slot_lock.as_ref().map(|lock| lock.lock().unwrap_or_else(PoisonError::into_inner));
         connection.answer_greeting()?;
 
         let turns = &store.committer.turns;
-        let mut older_member = OlderMember::default();
         loop {
             // The leader holds no permit while it waits for a member.
             connection.wait_for_request()?;
@@ -246,19 +246,10 @@ impl Shared {
                     let slot = slot.ok_or(io::ErrorKind::InvalidData)?;
                     // Waits until the holders of the previous leader's locks have them again.
                     self.handover.finish();
-                    let ticket = pass_turns(store, &jobs, older_member.turn.take(), &connection);
+                    let ticket = pass_turns(store, &jobs);
                     let is_turned_away = ticket.as_ref().is_some_and(Ticket::is_turned_away);
-                    // Only a member that cannot ask for turns needs its conflicts counted.
-                    let transaction_keys = if connection.protocol.has_turns() {
-                        None
-                    } else {
-                        keys_of_transactions(store, &jobs)
-                    };
                     let results = run_once(store, slot, id, is_repeated, is_turned_away, jobs);
                     drop(ticket);
-                    if let Some(keys) = transaction_keys {
-                        older_member.count_conflict(turns, keys, &results);
-                    }
                     drop(permit);
                     connection.answer_jobs(&results)?;
                 }
@@ -301,72 +292,20 @@ impl Shared {
     }
 }
 
-/// A member with version 1 of the protocol cannot ask for turns, so the server takes turns on its behalf.
-#[derive(Default)]
-struct OlderMember {
-    /// How many requests in a row have had no applied commit.
-    conflicts: u32,
-    /// The turn for the member's next request.
-    turn: Option<Ticket>,
-}
-
-impl OlderMember {
-    /// Counts the outcome of a request with transactions on `keys`, and waits for a turn if one is due.
-    fn count_conflict(&mut self, turns: &Queue, keys: KeySet, results: &[Option<JobResult>]) {
-        // Jobs that were held back or have failed have no outcome.
-        let mut outcomes = results.iter().flatten().flatten();
-        let has_lost = outcomes.all(|outcome| !outcome.applied);
-        self.conflicts = if has_lost { self.conflicts.saturating_add(1) } else { 0 };
-        if (1..CONFLICTS_MAX).contains(&self.conflicts) && self.conflicts.is_multiple_of(CONFLICTS_PER_TURN) {
-            // A length of zero gives the shortest turn.
-            let is_lock = false;
-            let turn = turns.turn(&Claim::new(keys, Duration::ZERO, is_lock));
-            if let Some(turn) = &turn {
-                turn.wait();
-            }
-            self.turn = turn;
-        }
-    }
-}
-
-/// The keys that the optimistic transactions among `jobs` write; `None` if there is no such transaction. A
-/// batch counts as one if it has a condition on a range, or requires that a key is unmodified.
-fn keys_of_transactions(store: &OpenStore, jobs: &[Result<Job>]) -> Option<KeySet> {
-    let is_optimistic = |Batch { contents, .. }: &&Batch| {
-        !contents.range_conditions.is_empty()
-            || contents.conditions.iter().any(|condition| matches!(condition.expect, Expect::Unmodified(_)))
-    };
-    let mut batches = jobs.iter().flatten().filter_map(Job::batch).filter(is_optimistic).peekable();
-    batches.peek()?;
-    Some(written_keys(&store.state, batches))
-}
-
 /// Takes one ticket for all batches that cannot be returned to the member one by one, and waits for it.
-/// `None` if there is no such batch. The wait depends on the member's version:
-///
-/// - A member with version 1 has not waited for the turns yet, so the ticket waits for all of them. `turn` is
-///   the one that the server has taken for this member.
-/// - A later member has waited already, so the ticket goes ahead of the turns, and waits only for locks.
-/// - From version 5 on, a long lock turns the ticket away, and the member takes all these batches back. The
-///   holder of the lock may need this connection for its own commit.
-fn pass_turns(
-    store: &OpenStore,
-    jobs: &[Result<Job>],
-    turn: Option<Ticket>,
-    connection: &Connection,
-) -> Option<Ticket> {
+/// `None` if there is no such batch.
+fn pass_turns(store: &OpenStore, jobs: &[Result<Job>]) -> Option<Ticket> {
     let batches = jobs.iter().flatten().filter_map(Job::batch);
     let mut batches = batches.filter(|batch| batch.admission.returned.is_none()).peekable();
     batches.peek()?;
     let keys = || written_keys(&store.state, batches);
     let has_fence = false;
-    let ticket = store.committer.turns.write(turn.as_ref().map(Ticket::id), has_fence, keys);
-    if connection.protocol.has_turns() {
-        ticket.overtake();
-    }
-    if connection.protocol.returns_all_jobs() {
-        ticket.make_impatient();
-    }
+    let ticket = store.committer.turns.write(None, has_fence, keys);
+    // The member has waited already, so the ticket goes ahead of the turns, and waits only for locks.
+    ticket.overtake();
+    // A long lock turns the ticket away, and the member takes all these batches back. The holder of the lock
+    // may need this connection for its own commit.
+    ticket.make_impatient();
     ticket.wait();
     Some(ticket)
 }

@@ -116,7 +116,7 @@ impl Handle {
         let epoch = generation.word(Word::Epoch);
         let leader_options = WriterOptions::decode(generation.word(Word::Options), epoch);
         let own_options = WriterOptions::of(options);
-        // A leader of version 0.1.1 does not record its compression.
+        // A leader with a full disk may not have recorded its compression yet.
         let leader_compresses = leader_options.compresses || recorded.compression() == Some(Compression::Lz4);
         if options.compression.is_some() && own_options.compresses != leader_compresses {
             names.push("`compression`");

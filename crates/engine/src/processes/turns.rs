@@ -20,9 +20,6 @@
 //! A transaction first waits behind the other transactions of its process. It then asks the leader for its
 //! turn, on a connection of its own. Beyond 128 turns, a member's optimistic transactions get none.
 //!
-//! A member with version 1 of the protocol asks for no turns. After every third conflict in a row, the leader
-//! gives it a turn on the keys that it writes. That turn lasts until its next request, or for a second.
-//!
 //! Invariant: no wait uses the connection of the commits, so the other commits of the process go on. A turn
 //! ends with its own connection, also if the process is killed.
 
@@ -162,7 +159,7 @@ impl Turn {
 
 /// The leader's reply at the end of a wait in its queue.
 struct ClaimReply {
-    /// The id of the granted ticket. `None` if the leader refused the claim, or is too old to know turns.
+    /// The id of the granted ticket. `None` if the leader refused the claim.
     ticket_id: Option<u64>,
     /// The ticket lasts until this connection is dropped.
     connection: Option<Connection>,
@@ -387,9 +384,7 @@ impl Member {
     /// leader turns the claim away.
     fn wait_to_write(&self, claim: &Claim) -> Result<Option<Connection>> {
         let ClaimReply { ticket_id, connection } = self.ask(claim, Purpose::Write)?;
-        // A missing ticket means a refusal only if the protocol is new enough to have leases.
-        let can_refuse = connection.as_ref().is_some_and(|connection| connection.protocol.has_leases());
-        if ticket_id.is_none() && can_refuse {
+        if ticket_id.is_none() {
             return Err(turned_away());
         }
         Ok(connection)

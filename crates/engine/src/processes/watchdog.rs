@@ -10,7 +10,7 @@
 //! 3. Once per second, the watchdog reads the state of the leader's process, and sends a *probe*: a greeting
 //!    on a second connection. After too many checks in a row without a sign of life, the wait fails.
 //!
-//! A running leader of any version answers a probe without the commit queue or the disk, except while it
+//! A running leader answers a probe without the commit queue or the disk, except while it
 //! opens or closes the store. So a leader that is merely slow keeps answering.
 //!
 //! The watchdog counts three series of checks without an answer. One check can extend several of them:

@@ -9,4 +9,5 @@ mod model;
 mod paused;
 mod readers;
 mod unlisted;
+mod versions;
 mod writers;
