@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use pentad_core::turns::{Claim, Queue};
 use pentad_engine::{Batch, ErrorKind, Options, Store, verify};
+use pentad_testkit::until;
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 
 /// Runs `work` in a child process, which ends with 0 if `work` returns true.
@@ -26,8 +27,32 @@ fn fork(work: impl FnOnce() -> bool) -> Pid {
     })
 }
 
-fn exit_code(child: Pid) -> Option<i32> {
-    waitpid(Some(child), WaitOptions::empty()).unwrap().unwrap().1.exit_status()
+/// A child that hangs would hold the test's output open, so the drop kills a child that has not ended.
+struct Child {
+    pid: Pid,
+    has_ended: bool,
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        if !self.has_ended {
+            kill_process(self.pid, Signal::KILL).unwrap();
+        }
+    }
+}
+
+/// Waits for the end of a child, and fails if it hangs. `None` if a signal has killed it.
+fn exit_code(pid: Pid) -> Option<i32> {
+    let mut child = Child { pid, has_ended: false };
+    let mut code = None;
+    until("the child ends", || {
+        if let Some((_, status)) = waitpid(Some(pid), WaitOptions::NOHANG).unwrap() {
+            child.has_ended = true;
+            code = status.exit_status();
+        }
+        child.has_ended
+    });
+    code
 }
 
 /// Whether a thread of the pool completes a durable commit.
@@ -56,8 +81,8 @@ fn f27_a_forked_child_neither_keeps_nor_releases_the_lock_of_its_parent() {
         kill_process(getpid(), Signal::KILL).is_ok()
     });
     drop(starter);
-    started.read_exact(&mut [0]).unwrap();
     assert_eq!(exit_code(parent), None, "the parent was killed");
+    started.read_exact(&mut [0]).unwrap();
     let opened = Store::open(&path);
     stopper.write_all(b"!").unwrap();
     let mut store = Some(opened.unwrap());

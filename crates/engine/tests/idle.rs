@@ -29,6 +29,8 @@ fn switches() -> BTreeMap<PathBuf, u64> {
 }
 
 /// Each store once had four threads, and woke them 25 times per second.
+///
+/// Once the stores are idle, the test allows no wakeup at all. The limit only bounds the work until then.
 #[test]
 fn three_hundred_idle_stores_have_two_threads_that_sleep() {
     pentad_testkit::needs_linux!("/proc");
