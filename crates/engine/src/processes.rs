@@ -3,7 +3,7 @@
 //! Begin with [`handle`], which decides how a store is opened and where its commits go.
 //!
 //! - Reads: a [`follower`] keeps its own indexes, and applies the log before each read. Its [`background`]
-//!   tasks do that between reads.
+//!   tasks do that between reads. Its [`stand_ins`] let watches outlast a new open of the store.
 //! - Writes: one [`member`] of a shared store is the *leader*. It holds the lock and runs a [`server`]. The
 //!   others send it [`request`]s, and one of them takes over when it ends. The leader also grants all [`turns`].
 //!   A [`watchdog`] ends the wait for a paused leader. The [`lock`] of an exclusive transaction moves to the next
@@ -32,5 +32,6 @@ mod member;
 pub(crate) mod request;
 mod server;
 mod serving;
+mod stand_ins;
 pub(crate) mod turns;
 mod watchdog;

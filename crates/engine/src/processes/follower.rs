@@ -42,6 +42,7 @@ use arc_swap::{ArcSwap, Guard};
 
 use super::background::Tasks;
 use super::head_reader::HeadReader;
+use super::stand_ins::{StandIn, StandIns};
 use crate::env::SystemClock;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::error::Result;
@@ -72,6 +73,7 @@ pub(crate) struct Follower {
     current: ArcSwap<Generation>,
     /// The earlier generations; `None` after the close. Held while the next generation is opened.
     earlier: Mutex<Option<Vec<Weak<StoreState>>>>,
+    stand_ins: StandIns,
     /// Whether a watch should wait for further commits after the last one.
     // Relaxed: `catch_up` sets it before it releases the applied version, and a watch catches up first.
     has_seen_writer: AtomicBool,
@@ -196,6 +198,7 @@ impl Follower {
                 clock: SystemClock::new(),
                 current: ArcSwap::from_pointee(first),
                 earlier: Mutex::new(Some(Vec::new())),
+                stand_ins: StandIns::default(),
                 has_seen_writer,
                 this: this.clone(),
             }
@@ -423,11 +426,8 @@ impl Follower {
         let old_state = &old.store.state;
         let new_state = &new.store.state;
         let is_watched = old_state.wakeups.has_watches();
-        if is_watched {
-            // This registration stands in for the watches that will move over, so that the new generation
-            // acts as a watched store from the start. Nothing removes the registration.
-            new_state.wakeups.add_watch(|| ());
-        }
+        // The new generation acts as a watched store from the start, for the watches that will move over.
+        let stand_in = is_watched.then(|| StandIn::new(new_state));
 
         // 1. Bring both generations up to date. The new one does most of its replay before the old one is
         // locked. It also catches up last, so that it has every commit of the old one.
@@ -467,6 +467,9 @@ impl Follower {
         old_state.lifecycle.is_replaced.store(true, Ordering::Release);
         earlier.retain(|state| state.strong_count() > 0);
         earlier.push(Arc::downgrade(old_state));
+        if let Some(stand_in) = stand_in {
+            self.stand_ins.keep(old_state, stand_in);
+        }
     }
 
     /// Makes this process the writer. The current generation keeps its indexes if its replayer can finish the
@@ -529,5 +532,9 @@ impl Generations for Follower {
 
     fn expects_commits(&self) -> bool {
         self.has_seen_writer.load(Ordering::Relaxed)
+    }
+
+    fn note_ended_watch(&self) {
+        self.stand_ins.remove_unneeded();
     }
 }

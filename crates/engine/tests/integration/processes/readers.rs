@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pentad_engine::env::sim::HookedDisk;
 use pentad_engine::env::{Environment, RealDisk};
-use pentad_engine::{ErrorKind, Options, Store, WatchEvent, WatchFilter};
+use pentad_engine::{ErrorKind, Options, Retention, Store, WatchEvent, WatchFilter};
 use pentad_testkit::{PATIENCE, Random, until};
 
 use super::fixture::{contents, random_batch, rows, small, stream};
@@ -69,6 +69,45 @@ fn f29_a_sleeping_watch_gets_commits_and_expiries_of_later_writers() {
     }
     reader.close().unwrap();
     assert_eq!(next().unwrap_err().kind(), ErrorKind::Closed);
+}
+
+/// A new open after a compaction once left the handle watched for ever, so that it kept the commits of the
+/// watches' window beyond its retention.
+#[test]
+fn f29_a_reader_keeps_commits_for_a_watch_of_an_earlier_open_only_until_it_ends() {
+    for does_watch_move in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let options = small().retention(Retention::Commits(2));
+        let writer = options.open(dir.path()).unwrap();
+        // Without background tasks, the first read after a compaction opens the store again.
+        let environment = Environment { background: false, ..Environment::real() };
+        let reader = options.environment(environment).open_read_only(dir.path()).unwrap();
+        // Commits ten times, and returns how many commits the reader retains.
+        let retained_after_commits = || {
+            for _ in 0..10 {
+                writer.put("key", "value").unwrap();
+                reader.get("key").unwrap();
+            }
+            reader.sequence().next().0 - reader.oldest_batch().unwrap().0
+        };
+
+        let mut watch = reader.watch(WatchFilter::All, None).unwrap();
+        for _ in 0..3 {
+            assert!(retained_after_commits() >= 10, "the watch extends the retention of each open");
+            compact_all(&writer);
+            writer.put("key", "value").unwrap();
+            reader.get("key").unwrap();
+        }
+        if does_watch_move {
+            // The watch has slept through two opens, whose commits are lost.
+            while !matches!(watch.try_next(), Ok(None)) {
+                watch.skip_lost();
+            }
+            assert!(retained_after_commits() >= 10, "the watch now belongs to the newest open");
+        }
+        drop(watch);
+        assert_eq!(retained_after_commits(), 2);
+    }
 }
 
 /// The number of removed files of the store that this process still maps.
