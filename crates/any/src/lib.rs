@@ -103,12 +103,15 @@ pub use watch::{AsyncWatch, Watch};
 
 #[cfg(feature = "cluster")]
 pub use pentad_client::{self as client, Client, ClientBuilder, Security};
+#[cfg(feature = "tables")]
+pub use pentad_core::{
+    table_key,
+    tables::{Codec, KeyType, TableDefinition, TableKey},
+};
 #[cfg(feature = "directory")]
 pub use pentad_engine::{self as engine, Retention, SizeBound};
-#[cfg(feature = "tables")]
-pub use pentad_engine::{Codec, KeyType, TableDefinition, TableKey, table_key};
 #[doc(inline)]
-pub use pentad_keyspace::turns::warnings::on_warning;
+pub use pentad_keyspace::warnings::on_warning;
 pub use pentad_keyspace::{
     self as keyspace, Address, Backup, Batch, Bytes, Capabilities, Change, Commit, Content, Durability,
     EntryHandleExt, Error, ErrorKind, Estimate, Event, Expect, Expiry, Info, KeyRange, Outcome, Page, Result,

@@ -1,4 +1,4 @@
-//! Typed tables for every place. The engine defines their bytes, so both crates read the same rows.
+//! Typed tables for every place. `pentad-core` defines their bytes, so the engine reads the same rows.
 //!
 //! A table is not an object in the store. Its rows are ordinary keys that begin with the table's name and a
 //! zero byte. So a `Table` is only a pair of a *place*, here the handle through which it reads and writes,
@@ -32,7 +32,7 @@ mod value;
 mod watch;
 mod writes;
 
-use pentad_engine::{TableDefinition, TableKey};
+use pentad_core::tables::{TableDefinition, TableKey};
 use pentad_keyspace::{Batch, Result};
 
 pub(crate) use self::catalog::Catalog;

@@ -7,11 +7,24 @@
 //! | --- | --- |
 //! | [`draft`] | buffers the reads and writes of a transaction |
 //! | [`turns`] | lets a transaction finish under contention |
+//! | `tables` | converts typed rows to bytes and back; needs the feature `tables` |
+//! | [`keys`], [`limits`], [`WatchFilter`] | hash, bound and select keys |
+//! | [`error`], [`numbers`], [`reports`] | the engine's types that the codecs and the keyspace use too |
 //! | `warnings` | carries the warnings of all crates to the program |
 
 #![forbid(unsafe_code)]
 
 pub mod draft;
+pub mod error;
+pub mod keys;
+pub mod limits;
+pub mod numbers;
+pub mod reports;
+#[cfg(feature = "tables")]
+pub mod tables;
 pub mod turns;
 #[doc(hidden)]
 pub mod warnings;
+mod watch_filter;
+
+pub use watch_filter::WatchFilter;

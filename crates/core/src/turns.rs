@@ -5,14 +5,12 @@
 //! | [`Retries`] | decides which [`Claim`] a transaction makes after a conflict |
 //! | [`Queue`] | grants the turns of one store, and holds back other writes to their keys |
 //! | [`KeySet`], [`Span`] | the keys of a turn or of a write |
-//! | `clip_key` | cuts a searched key that is longer than any stored key |
 //! | [`holding`] | keeps a thread from waiting for its own turn |
 //! | `Lease` | lets the calls of an exclusive transaction renew its lock |
 //! | `Watchdog` | takes the turn from a future that nobody polls |
 //!
 //! `docs/internals/transactions.md` has the design.
 
-mod clip;
 mod key_set;
 mod lease;
 mod queue;
@@ -21,8 +19,6 @@ mod span;
 mod thread;
 mod watchdog;
 
-#[doc(hidden)]
-pub use clip::{KEY_BYTES_MAX, clip_key};
 pub use key_set::KeySet;
 #[doc(hidden)]
 pub use lease::{Call, Lease, Observer, Renewals};

@@ -1,6 +1,6 @@
 //! Checks stored bytes against their checksums. Nothing in this folder writes to the store.
 //!
-//! [`verifier`] does the work: it reads segments frame by frame and collects the damage in a [`report`]. Two
+//! [`verifier`] does the work: it reads segments frame by frame and collects the damage in a report. Two
 //! callers decide which segments it reads, and how fast. [`verify`] checks a whole store on request; begin
 //! there. [`scrub`] checks an open store slowly in the background. [`segment`] has the rules, which backups share.
 //!
@@ -8,7 +8,6 @@
 
 pub(crate) mod indexes;
 pub(crate) mod locked_store;
-pub(crate) mod report;
 pub(crate) mod scrub;
 pub(crate) mod segment;
 pub(crate) mod verifier;

@@ -36,7 +36,6 @@ mod backup;
 mod check;
 mod compression;
 pub mod env;
-mod error;
 mod format;
 #[cfg(feature = "fuzz")]
 pub mod fuzzing;
@@ -44,7 +43,6 @@ mod index;
 mod likely;
 mod log;
 mod maintenance;
-mod numbers;
 mod open;
 mod options;
 #[cfg(feature = "sim")]
@@ -61,31 +59,34 @@ mod state;
 mod value;
 mod write;
 
+use pentad_core::{error, numbers};
+
 pub use api::maintenance::verify;
 pub use api::stats::Stats;
 pub use api::store::Store;
 #[cfg(feature = "tables")]
-pub use api::table::{
-    BatchTable, Codec, KeyType, SnapshotTable, Table, TableDefinition, TableKey, TransactionTable,
-};
+pub use api::table::{BatchTable, SnapshotTable, Table, TransactionTable};
 pub use api::transaction::{Rows, Transaction};
 pub use backup::{BackupCheck, BackupInfo, BackupReport, Backups, RestorePoint, RestoreReport};
-pub use check::report::{Damage, TornTail, VerifyReport};
 pub use check::scrub::ScrubStats;
 pub use compression::Compression;
 pub use env::{give_back_freed_memory, report_bus_errors};
 pub use error::{Error, ErrorKind, Result, escape_key};
-pub use format::keyspace::key_hash;
 pub use format::limits::{
     Alignment, BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, COMMIT_OPERATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX,
 };
 #[doc(hidden)]
 pub use log::closed_store::ClosedStore;
 pub use log::recovery::policy::Skipped;
-pub use log::reserve::DiskSpace;
-pub use maintenance::compaction::CompactReport;
 pub use numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 pub use options::{Durability, Options, Retention, SizeBound, VerifyReads};
+pub use pentad_core::keys::key_hash;
+pub use pentad_core::reports::{CompactReport, Damage, DiskSpace, TornTail, VerifyReport};
+#[cfg(feature = "tables")]
+pub use pentad_core::{
+    table_key,
+    tables::{Codec, KeyType, TableDefinition, TableKey},
+};
 pub use progress::{Answer, Progress};
 pub use read::commits::{CommitRecord, Commits};
 pub use read::entry::EntryInfo;

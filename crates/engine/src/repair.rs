@@ -24,9 +24,9 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use pentad_core::reports::Damage;
 
 use crate::api::store::Store;
-use crate::check::report::Damage;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::address::Address;
 use crate::format::bytes::{put_varint, take_varint};

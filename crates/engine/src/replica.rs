@@ -23,5 +23,4 @@ pub use crate::record_log::{
 pub use crate::state::size::{
     oldest::OldEntry,
     protected::{is_exempt_entry, is_protected_namespace},
-    status::SizeStatus,
 };

@@ -19,7 +19,8 @@
 
 use std::ops::Bound;
 
-use pentad_core::turns::{Cut, KeySet, Span, clip_key};
+use pentad_core::limits::clip_key;
+use pentad_core::turns::{Cut, KeySet, Span};
 
 use crate::batch::{Batch, Content, Expect, Step};
 use crate::direct::Drafts;

@@ -6,10 +6,11 @@
 //!
 //! Invariant: a write with an unknown outcome is never reported as not applied.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::io;
 use std::sync::Arc;
 
+pub use pentad_core::error::escape_key;
 use pentad_traits::{ClientApiError, ErrorCode, KvError};
 
 /// A result of this crate.
@@ -262,24 +263,5 @@ impl From<Error> for ClientApiError {
                 Self::General { code: ErrorCode::General, message: message(), required_action: None }
             }
         }
-    }
-}
-
-/// A key for a message: in quotes, escaped, and cut after 64 bytes.
-pub fn escape_key(key: &[u8]) -> String {
-    const SHOWN_BYTES_MAX: usize = 64;
-    let mut shown = String::new();
-    for &byte in &key[..key.len().min(SHOWN_BYTES_MAX)] {
-        match byte {
-            b'\\' | b'"' => shown.extend(['\\', char::from(byte)]),
-            // Printable ASCII.
-            0x20..=0x7e => shown.push(char::from(byte)),
-            _ => write!(shown, "\\x{byte:02x}").expect("a string takes any text"),
-        }
-    }
-    if key.len() > SHOWN_BYTES_MAX {
-        format!("\"{shown}\" … ({} bytes)", key.len())
-    } else {
-        format!("\"{shown}\"")
     }
 }

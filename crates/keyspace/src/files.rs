@@ -1,17 +1,14 @@
 //! `Files`: the statistics, the maintenance and the backups of a store whose files are in this process.
 //!
 //! A server gets the trait from `Keyspace::files`, and offers these calls to its operators.
-//! `pentad-local-backend` implements it for a directory. The structs after the trait repeat the engine's
-//! reports, because this crate does not depend on the engine.
-//!
-//! A *segment* is one file of entries. A *size bound* is an optional limit on the bytes of a store's live
-//! entries. At the bound, the store either refuses puts or evicts entries.
+//! `pentad-local-backend` implements it for a directory.
 
 use std::fmt::Display;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use pentad_core::reports::{CompactReport, Damage, DiskSpace, SizeReport, VerifyReport};
 
 use crate::error::Result;
 use crate::keyspace::{Consistency, Keyspace};
@@ -82,10 +79,10 @@ pub trait Files: Send + Sync {
     fn metrics(&self, add: &mut dyn FnMut(&'static str, &str, &dyn Display));
 
     /// Compacts the store.
-    fn compact(&self, observer: Observer<'_>) -> Result<Compacted>;
+    fn compact(&self, observer: Observer<'_>) -> Result<CompactReport>;
 
     /// Reads the segments, and reports their damage.
-    fn verify(&self, observer: Observer<'_>) -> Result<Verified>;
+    fn verify(&self, observer: Observer<'_>) -> Result<VerifyReport>;
 
     /// Lends the files for a backup of this moment. Compactions wait until the result is dropped.
     fn lend_backup(&self) -> Result<Arc<dyn BackupFiles>>;
@@ -125,37 +122,9 @@ pub struct LentFiles {
     pub former_owners: Vec<Bytes>,
 }
 
-/// The result of [`Files::disk_space`].
-#[derive(Clone, Copy, Debug)]
-pub struct DiskSpace {
-    /// The free bytes on the disk, including the store's reserve; `None` if the system does not report them.
-    pub free_bytes: Option<u64>,
-    /// The part of the free bytes that the store keeps for deletes and compaction. Puts must leave it free.
-    pub kept_bytes: u64,
-    /// Whether the store refuses puts for lack of space.
-    pub is_full: bool,
-}
-
 /// The words in the message of every refusal at a size bound, also from an older node. Such an error has the
 /// kind `DiskFull`, so only these words tell it from a full disk.
 pub const SIZE_REFUSAL: &str = "has reached its size bound";
-
-/// The state of a store with a size bound.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct SizeReport {
-    /// The bytes of the live entries.
-    pub bytes: u64,
-    /// The size bound.
-    pub bytes_max: u64,
-    /// Whether the store evicts entries at the bound, instead of refusing puts.
-    pub evicts: bool,
-    /// The number of entries that this process has evicted.
-    pub evicted_entries: u64,
-    /// Whether the store still lacks the room for the last write that it refused.
-    pub is_refusing: bool,
-    /// The cause and the remedy, if ordinary puts fail. The text contains no numbers.
-    pub why_full: Option<&'static str>,
-}
 
 /// The result of [`Files::report`].
 #[derive(Debug, Default)]
@@ -177,49 +146,9 @@ pub struct Report {
     pub warnings: Vec<String>,
 }
 
-/// The result of a compaction.
-#[derive(Debug)]
-pub struct Compacted {
-    pub segments_before: u64,
-    pub segments_after: u64,
-    pub bytes_before: u64,
-    pub bytes_after: u64,
-    /// The entries that were moved.
-    pub entries: u64,
-    /// The segments that were skipped because a value in them fails its checksum.
-    pub damaged_segments: u64,
-    /// The log segments that were skipped because they follow a damaged segment. Without damage, these are
-    /// the segments that stay for a continuous backup.
-    pub held_back_segments: u64,
-}
-
 /// The explanation for users if a compaction has held back segments although it found no damage.
 pub const HELD_FOR_BACKUP: &str = "a continuous backup keeps the log that it has not copied yet; try again after its \
     next round. Deleted entries stay in the files until then. A server keeps that log for an hour after a backup has stopped";
-
-/// The result of [`Files::verify`]: how much it has read, and the damage that it has found.
-#[derive(Debug)]
-pub struct Verified {
-    pub segments: u64,
-    /// A frame is the checksummed record of one commit.
-    pub frames: u64,
-    pub entries: u64,
-    pub bytes: u64,
-    pub damage: Vec<Damage>,
-}
-
-/// One damaged spot in a file.
-#[derive(Debug)]
-pub struct Damage {
-    pub file: String,
-    pub offset: u64,
-    /// The affected commit, if it is known.
-    pub sequence: Option<u64>,
-    /// The key whose value is affected, if the key itself is readable.
-    pub key: Option<Bytes>,
-    /// A description of the damage.
-    pub what: String,
-}
 
 /// The number of entries in the main keyspace and in all namespaces, except the internal catalog of tables.
 pub async fn all_entries(keyspace: &dyn Keyspace) -> Result<u64> {

@@ -393,7 +393,7 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
 
     /// Compacts the whole store, and blocks meanwhile. Reads and commits go on.
     #[doc(hidden)]
-    fn compact_online(&self, observer: crate::files::Observer<'_>) -> Result<crate::files::Compacted> {
+    fn compact_online(&self, observer: crate::files::Observer<'_>) -> Result<crate::files::CompactReport> {
         let refusal =
             || Error::new(ErrorKind::Unsupported, format!("cannot compact {} from here", self.place()));
         self.files().ok_or_else(refusal)?.compact(observer)

@@ -57,7 +57,6 @@ pub mod expiries;
 #[doc(hidden)]
 pub mod files;
 mod handoff;
-mod hash;
 mod interfaces;
 mod keyspace;
 #[doc(hidden)]
@@ -81,7 +80,6 @@ pub use copies::{carry, copy, transfer};
 pub use entry_handle::EntryHandleExt;
 pub use error::{Error, ErrorKind, Result, escape_key};
 pub use handoff::{Caller, on_thread};
-pub use hash::key_hash;
 pub use interfaces::Interfaces;
 #[doc(hidden)]
 pub use interfaces::{Adapter, Primitives, read_stream};
@@ -95,13 +93,14 @@ pub use value_reader::ValueReader;
 #[doc(hidden)]
 pub use value_reader::{ValueSource, seek_position, skip_bytes};
 pub use view::{Aged, Estimate, Info, Items, Lookup, Row, SHORT_BYTES_MAX, Scan, Values, View};
-pub use watch::{Change, Commit, Event, Watch, WatchFilter, WatchRequest};
+pub use watch::{Change, Commit, Event, Watch, WatchRequest};
 
 pub use async_trait::async_trait;
 pub use bytes::Bytes;
+pub use pentad_core::keys::key_hash;
+pub use pentad_core::{WatchFilter, turns};
 #[doc(hidden)]
-pub use pentad_core::draft;
-pub use pentad_core::turns;
+pub use pentad_core::{draft, warnings};
 #[doc(hidden)]
 pub use pentad_traits as traits;
 pub use pentad_traits::{

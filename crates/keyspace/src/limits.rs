@@ -4,12 +4,10 @@
 //! limits, which its commit checks.
 
 use bytes::Bytes;
-pub use pentad_core::turns::{KEY_BYTES_MAX, clip_key};
+pub use pentad_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX, clip_key};
 
 use crate::error::{Error, ErrorKind, Result, escape_key};
 
-/// The longest value outside a stream, in bytes.
-pub const VALUE_BYTES_MAX: usize = 1 << 30;
 /// The most bytes of keys and values in a batch with more than one operation.
 pub const BATCH_BYTES_MAX: usize = 1 << 30;
 

@@ -7,7 +7,8 @@
 use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
-use pentad_core::turns::{Cut, Span, clip_key};
+use pentad_core::limits::clip_key;
+use pentad_core::turns::{Cut, Span};
 
 /// A range of keys. It is empty if its start is after its end.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -47,7 +47,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use pentad_core::draft::{Dependency, End, Value, Write, prefix_span};
-use pentad_core::turns::{KeySet, Retries, Span, clip_key};
+use pentad_core::limits::clip_key;
+use pentad_core::turns::{KeySet, Retries, Span};
 
 use self::part::{Part, own_value};
 pub use self::rows::Rows;

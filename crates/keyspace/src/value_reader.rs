@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use pentad_core::turns::clip_key;
+use pentad_core::limits::clip_key;
 
 use crate::blocking::wait;
 use crate::error::{Error, ErrorKind, Result, escape_key};

@@ -11,52 +11,9 @@
 
 use bytes::Bytes;
 use futures_util::Stream;
-use pentad_core::turns::clip_key;
+use pentad_core::WatchFilter;
 
 use crate::error::Result;
-use crate::range::KeyRange;
-
-/// Selects the keys that a watch reports.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum WatchFilter {
-    /// All keys.
-    #[default]
-    All,
-    /// One key.
-    Key(Bytes),
-    /// The keys with a prefix.
-    Prefix(Bytes),
-}
-
-impl WatchFilter {
-    /// One key.
-    pub fn key(key: impl AsRef<[u8]>) -> Self {
-        Self::Key(Bytes::copy_from_slice(clip_key(key.as_ref())))
-    }
-
-    /// The keys that start with `prefix`.
-    pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
-        Self::Prefix(Bytes::copy_from_slice(clip_key(prefix.as_ref())))
-    }
-
-    /// The watched keys as a range.
-    pub(crate) fn range(&self) -> KeyRange {
-        match self {
-            Self::All => KeyRange::ALL,
-            Self::Key(key) => KeyRange::only(key.clone()),
-            Self::Prefix(prefix) => KeyRange::prefix(prefix.clone()),
-        }
-    }
-
-    /// Whether `key` is watched.
-    pub fn matches(&self, key: &[u8]) -> bool {
-        match self {
-            Self::All => true,
-            Self::Key(only) => key == only,
-            Self::Prefix(prefix) => key.starts_with(prefix),
-        }
-    }
-}
 
 /// A request for changes. The default watches the new commits of all keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -23,7 +23,7 @@ mod watch;
 use std::sync::Arc;
 
 use futures_util::{TryStreamExt as _, stream};
-use pentad_keyspace::files::{Compacted, Observer, all_entries};
+use pentad_keyspace::files::{CompactReport, Observer, all_entries};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Batch, Bytes, Capabilities, Commit, Consistency, Error, ErrorKind, Info, Items, Keyspace, Lookup,
@@ -236,12 +236,12 @@ impl Keyspace for Bucket {
         true
     }
 
-    fn compact_online(&self, _: Observer<'_>) -> Result<Compacted> {
+    fn compact_online(&self, _: Observer<'_>) -> Result<CompactReport> {
         let store =
             self.writer().map_err(|error| error.context("only the writer of a bucket compacts it"))?;
         let compacted = store.compact_tables(ReplacedTables::Keep)?;
         let entries = wait(all_entries(self))?;
-        Ok(Compacted {
+        Ok(CompactReport {
             segments_before: compacted.tables_before,
             segments_after: compacted.tables_after,
             bytes_before: compacted.bytes_before,

@@ -3,7 +3,7 @@
 /// Formats a warning, and reports it in the name of the calling module.
 macro_rules! warning {
     ($($text:tt)+) => {
-        pentad_keyspace::turns::warnings::warn(module_path!(), &format!($($text)+))
+        pentad_keyspace::warnings::warn(module_path!(), &format!($($text)+))
     };
 }
 

@@ -115,6 +115,7 @@ const LAYERS: &[Layer] = &[
         package: "pentad-any",
         uses: &[
             "pentad-traits",
+            "pentad-core",
             "pentad-keyspace",
             "pentad-engine",
             "pentad-local-backend",

@@ -34,8 +34,6 @@ pub(super) const ORDERS: &[Order] = &[
         source: "crates/engine/src",
         folder: &[],
         modules: &[
-            "numbers",
-            "error",
             "progress",
             "likely",
             "planted",

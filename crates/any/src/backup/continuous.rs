@@ -276,7 +276,7 @@ impl Drop for ContinuousBackup {
             error.to_string()
         };
         let text = format!("a dropped continuous backup may lack the last commits: {cause}");
-        pentad_keyspace::turns::warnings::warn(module_path!(), &text);
+        pentad_keyspace::warnings::warn(module_path!(), &text);
     }
 }
 

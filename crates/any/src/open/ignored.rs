@@ -1,6 +1,6 @@
 //! Warns of the options that a place ignores.
 
-use pentad_keyspace::turns::warnings;
+use pentad_keyspace::warnings;
 use pentad_keyspace::{Address, Durability};
 
 use super::Options;

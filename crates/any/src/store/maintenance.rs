@@ -75,7 +75,8 @@ impl Store {
                 };
                 let damage = files.verify(&mut |_, _| ControlFlow::Continue(()))?.damage;
                 let Some(first) = damage.first() else { return Ok(()) };
-                Err(damage_error(damage.len(), &first.file, first.key.as_deref(), &first.what))
+                let file = first.file.to_string_lossy();
+                Err(damage_error(damage.len(), &file, first.key.as_deref(), &first.what))
             }
             #[cfg(feature = "cluster")]
             Origin::Cluster { client, .. } => on_each_node(client, async |address| {
@@ -126,7 +127,7 @@ fn compact_cluster(client: &crate::Client) -> Result<()> {
 fn warn_of_held_log(address: &str) {
     let reason = pentad_keyspace::files::HELD_FOR_BACKUP;
     let text = format!("the compaction of {address} is incomplete: {reason}");
-    pentad_keyspace::turns::warnings::warn(module_path!(), &text);
+    pentad_keyspace::warnings::warn(module_path!(), &text);
 }
 
 /// Fails if a compaction has left out damaged segments.

@@ -29,6 +29,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{PoisonError, RwLock};
 
 use hashbrown::HashTable;
+#[cfg(feature = "directory")]
 use pentad_engine::env::coarse_uptime_ns;
 use pentad_keyspace::tables::{CATALOG, TableId, catalog_key};
 use pentad_keyspace::{Bytes, Error, ErrorKind, Expect, Lookup, Result, View, key_hash};
@@ -394,4 +395,14 @@ impl Catalog {
         self.invalidate_copies();
         tables.remove(key);
     }
+}
+
+/// A monotonic time. Only the reads of a directory are short enough to need the engine's cheaper clock.
+#[cfg(not(feature = "directory"))]
+fn coarse_uptime_ns() -> u64 {
+    use std::sync::LazyLock;
+    use std::time::Instant;
+
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    u64::try_from(START.elapsed().as_nanos()).unwrap_or(u64::MAX)
 }

@@ -10,7 +10,7 @@
 use std::any::type_name;
 use std::fmt::Display;
 
-use pentad_engine::TableKey;
+use pentad_core::tables::TableKey;
 use pentad_keyspace::{Error, ErrorKind, Result};
 use serde::Serialize;
 

@@ -9,7 +9,7 @@
 
 use std::ops::RangeBounds;
 
-use pentad_engine::TableKey;
+use pentad_core::tables::TableKey;
 use pentad_keyspace::{Result, wait};
 
 use super::checks::PendingCheck;

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_util::{Stream, StreamExt as _};
-use pentad_engine::TableKey;
+use pentad_core::tables::TableKey;
 use pentad_keyspace::{Result, wait};
 
 use super::Table;

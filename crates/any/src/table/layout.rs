@@ -26,7 +26,7 @@ use std::ops::{Bound, Deref, RangeBounds};
 use std::task::{Context, Poll};
 use std::thread::LocalKey;
 
-use pentad_engine::{TableDefinition, TableKey};
+use pentad_core::tables::{TableDefinition, TableKey};
 use pentad_keyspace::limits::VALUE_BYTES_MAX;
 use pentad_keyspace::tables::TableId;
 use pentad_keyspace::{Bytes, Error, ErrorKind, KeyRange, Result, escape_key};

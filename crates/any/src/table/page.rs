@@ -12,7 +12,7 @@
 use std::ops::RangeBounds;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use pentad_engine::TableKey;
+use pentad_core::tables::TableKey;
 use pentad_keyspace::{Error, ErrorKind, Info, KeyRange, Result, Scan};
 
 use super::checks::passed;

@@ -23,7 +23,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::Stream;
-use pentad_engine::TableKey;
+use pentad_core::tables::TableKey;
 use pentad_keyspace::{KeyRange, Result, wait};
 use serde::de::DeserializeOwned;
 

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
-use pentad_engine::TableKey;
+use pentad_core::tables::TableKey;
 use pentad_keyspace::{Error, ErrorKind, Event, Result, WatchFilter};
 use serde::de::DeserializeOwned;
 

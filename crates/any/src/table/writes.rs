@@ -12,7 +12,7 @@
 use std::borrow::Borrow;
 use std::ops::{Deref, RangeBounds};
 
-use pentad_engine::TableKey;
+use pentad_core::tables::TableKey;
 use pentad_keyspace::{Batch, Error, ErrorKind, Expiry, KeyRange, Outcome, Result};
 use serde::Serialize;
 

@@ -30,7 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, stream};
-use pentad_keyspace::limits::clip_key;
+pub use pentad_keyspace::WatchFilter;
 use pentad_protocol::wire::{
     Call, Consistency, Failure, FailureKind, GetMultiRequest, WatchRequest, WatchResponse,
     WatchWithinRequest, WatchedCommit, WatchedExpiry, WithinRequest, call, watch_request, watch_response,
@@ -73,31 +73,6 @@ impl ValueBuffer for Vec<u8> {
 
     fn finish(self: Box<Self>) -> Bytes {
         Bytes::from(*self)
-    }
-}
-
-/// The keys that a watch covers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum WatchFilter {
-    /// Every key.
-    #[default]
-    All,
-    /// One key.
-    Key(Bytes),
-    /// The keys that start with this prefix.
-    Prefix(Bytes),
-}
-
-impl WatchFilter {
-    /// One key.
-    pub fn key(key: impl AsRef<[u8]>) -> Self {
-        Self::Key(Bytes::copy_from_slice(clip_key(key.as_ref())))
-    }
-
-    /// The keys that start with `prefix`.
-    pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
-        Self::Prefix(Bytes::copy_from_slice(clip_key(prefix.as_ref())))
     }
 }
 

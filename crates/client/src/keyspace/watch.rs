@@ -34,11 +34,6 @@ impl RemoteWatch {
     /// Opens a watch of the namespace `name`, and waits until a node has accepted it.
     pub(super) async fn open(client: &Client, name: &str, request: WatchRequest) -> Result<Self> {
         let WatchRequest { filter, from, previous, skip_lost } = request;
-        let filter = match filter {
-            WatchFilter::All => crate::WatchFilter::All,
-            WatchFilter::Key(key) => crate::WatchFilter::Key(key),
-            WatchFilter::Prefix(prefix) => crate::WatchFilter::Prefix(prefix),
-        };
         // The log may be pruned between the read of its ends and the start of the watch. The loop then tries
         // again with the new ends, and gives up when the same start is refused twice.
         let mut refused_start = None;
@@ -153,7 +148,7 @@ impl LogReader {
         while *position < *end {
             let start = WatchFrom { until_now: true, whole_log: true, ..WatchFrom::sequence(*position) };
             let watch = open_watch
-                .get_or_insert_with(|| client.watch_in_namespace(namespace, crate::WatchFilter::All, start));
+                .get_or_insert_with(|| client.watch_in_namespace(namespace, WatchFilter::All, start));
             let event = client.drive(watch.next()).await.transpose()?;
             match event {
                 Some(WatchEvent::Commit(commit)) if commit.sequence < *end => {

@@ -22,7 +22,8 @@
 
 use std::task::{Context, Poll, Waker, ready};
 
-use crate::turns::{Span, clip_key};
+use crate::limits::clip_key;
+use crate::turns::Span;
 
 use crate::draft::log::{HeldValue, Write};
 use crate::draft::merge::{Item, Merge, Source};

@@ -16,7 +16,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::turns::{Cut, Span, clip_key, merge};
+use crate::limits::clip_key;
+use crate::turns::{Cut, Span, merge};
 use bytes::Bytes;
 
 use crate::draft::key_index::KeyIndex;

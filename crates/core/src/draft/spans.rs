@@ -9,7 +9,8 @@
 
 use std::ops::Bound;
 
-use crate::turns::{Cut, Span, clip_key};
+use crate::limits::clip_key;
+use crate::turns::{Cut, Span};
 use bytes::Bytes;
 use rpds::RedBlackTreeMapSync;
 

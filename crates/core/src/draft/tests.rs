@@ -179,7 +179,7 @@ fn f16_a_draft_reads_and_commits_like_an_ordered_map() {
                 assert!(next_row(rows, end) == pop(expected, end), "round {round}, step {step}");
             }
         }
-        assert_eq!(draft.writes.value_bytes(), model.values().map(Bytes::len).sum());
+        assert_eq!(draft.writes.value_bytes(), model.values().map(Bytes::len).sum::<usize>());
 
         // Commit the draft to the stored rows: first the deleted ranges, then the writes.
         for span in draft.writes.deleted_ranges() {

@@ -51,7 +51,7 @@ impl KeySet {
 
     /// Adds one key.
     pub fn add_key(&mut self, namespace: &str, key: &[u8]) {
-        self.add(namespace, Cut::around(Bytes::copy_from_slice(crate::turns::clip_key(key))));
+        self.add(namespace, Cut::around(Bytes::copy_from_slice(crate::limits::clip_key(key))));
     }
 
     /// Adds all keys of a namespace.

@@ -56,7 +56,7 @@ impl Cut {
 
     /// The span of `bounds`. It has copies of their keys.
     pub fn span<K: AsRef<[u8]>>(bounds: &impl RangeBounds<K>) -> Span {
-        let copy = |key: &K| Bytes::copy_from_slice(crate::turns::clip_key(key.as_ref()));
+        let copy = |key: &K| Bytes::copy_from_slice(crate::limits::clip_key(key.as_ref()));
         let start = match bounds.start_bound() {
             Bound::Included(key) => Self::before(copy(key)),
             Bound::Excluded(key) => Self::after(copy(key)),

@@ -7,13 +7,13 @@
 
 use std::path::Path;
 
+use pentad_core::reports::{CompactReport, VerifyReport};
+
 use super::store::Store;
 use crate::check::locked_store::LockedStore;
-use crate::check::report::VerifyReport;
 use crate::compression::Compression;
 use crate::error::Result;
 use crate::log::head::Flags;
-use crate::maintenance::compaction::CompactReport;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::Sequence;
 use crate::open::follow::PinnedStore;

@@ -8,11 +8,12 @@
 
 use std::sync::atomic::Ordering;
 
+use pentad_core::reports::SizeReport;
+
 use super::store::Store;
 use crate::error::Result;
 use crate::options::SizeBound;
 use crate::state::size::oldest::OldEntry;
-use crate::state::size::status::SizeStatus;
 
 /// # The size
 impl Store {
@@ -71,7 +72,7 @@ impl Store {
     /// For servers: how full the store was at its last measurement; `None` without a bound. The call never
     /// waits.
     #[doc(hidden)]
-    pub fn size_status(&self) -> Option<SizeStatus> {
+    pub fn size_status(&self) -> Option<SizeReport> {
         self.state().size.status()
     }
 

@@ -14,11 +14,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pentad_core::reports::DiskSpace;
+
 use super::store::Store;
 use crate::check::scrub::ScrubStats;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{identity, names};
-use crate::log::reserve::DiskSpace;
 use crate::log::segment::Segment;
 use crate::numbers::{LogOffset, Sequence};
 use crate::processes::handle::CurrentState;

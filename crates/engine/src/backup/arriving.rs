@@ -28,6 +28,8 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use pentad_core::reports::Damage;
+
 use super::continuous::{Round, bridge};
 use super::file_check::{FileCheck, OnPiece, read_into};
 use super::markers::{Marker, Markers};
@@ -37,7 +39,6 @@ use super::report::{BackupInfo, BackupReport};
 use super::repository::{Backups, info};
 use super::segment_check::{CheckError, SegmentCheck, damage_in, error_of};
 use super::transfer::{Transfer, remove_if_present};
-use crate::check::report::Damage;
 use crate::env::{Access, File, Lock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::Start;

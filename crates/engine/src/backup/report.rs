@@ -3,7 +3,8 @@
 //! A *single* backup has one state of the store. A *continuous* backup has followed the log, and has every
 //! state between its first and its last commit. `RestorePoint` names one such state.
 
-use crate::check::report::Damage;
+use pentad_core::reports::Damage;
+
 use crate::numbers::{Sequence, Timestamp};
 
 /// A backup in a repository.

@@ -14,13 +14,14 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use pentad_core::reports::{Damage, VerifyReport};
+
 use super::cut::Cut;
 use super::destination::Destination;
 use super::report::{RestorePoint, RestoreReport};
 use super::repository::{Backups, describe, info};
 use super::transfer::Transfer;
 use crate::api::maintenance::verify;
-use crate::check::report::{Damage, VerifyReport};
 use crate::env::uninterrupted;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner, length_of};

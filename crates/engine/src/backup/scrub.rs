@@ -13,11 +13,12 @@
 
 use std::collections::BTreeSet;
 
+use pentad_core::reports::Damage;
+
 use super::file_check::{FileCheck, read_into};
 use super::markers::Marker;
 use super::repository::Backups;
 use super::segment_check::{CheckResult, SegmentCheck, damage_in};
-use crate::check::report::Damage;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, length_of};
 use crate::format::catalog::SegmentRecord;

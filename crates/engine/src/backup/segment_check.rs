@@ -16,8 +16,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use pentad_core::reports::Damage;
 
-use crate::check::report::Damage;
 use crate::check::segment::{StreamChunks, end_damage, frame_damage, header_damage, key_of, order_damage};
 use crate::error::{Error, Result};
 use crate::format::CHUNK_BYTES;

@@ -6,12 +6,13 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 
+use pentad_core::reports::Damage;
+
 use super::file_check::FileCheck;
 use super::report::BackupCheck;
 use super::repository::Backups;
 use super::segment_check::damage_in;
 use super::transfer::Transfer;
-use crate::check::report::Damage;
 use crate::error::{ErrorKind, Result};
 use crate::format::backup::{BackupRecord, length_of};
 use crate::format::names;

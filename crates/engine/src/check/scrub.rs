@@ -18,7 +18,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use super::report::Damage;
+use pentad_core::reports::Damage;
+
 use super::verifier::{Verifier, VerifyInput};
 use super::verify::metadata_damage;
 use crate::env::lock::{Mutex, MutexGuard};
@@ -331,7 +332,7 @@ mod tests {
     use std::path::PathBuf;
 
     use super::{FINDINGS_MAX, Passes};
-    use crate::check::report::Damage;
+    use crate::Damage;
     use crate::numbers::SegmentId;
 
     /// `count` findings in one file.

@@ -12,9 +12,8 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
+use pentad_core::reports::Damage;
 
-use super::report::Damage;
-use crate::error::escape_key;
 use crate::format::bytes::length_u64;
 use crate::format::catalog::SegmentRecord;
 use crate::format::entry::{self, EntryHead};
@@ -24,22 +23,6 @@ use crate::format::segment_header::{self, SegmentHeader};
 use crate::format::{CHUNK_BYTES, checksum};
 use crate::log::frame_reader::{FrameReader, FrameStatus, Source};
 use crate::numbers::FrameNumber;
-
-impl Damage {
-    /// Damage at `offset` of `file`, with the description `what`. Its commit and its key are unknown.
-    pub(crate) fn at(file: &Path, offset: u64, what: impl Into<String>) -> Self {
-        Self { file: file.to_owned(), offset, sequence: None, key: None, what: what.into() }
-    }
-
-    /// A value that fails its checksum. `key` is `None` if its entry has no readable key of the user.
-    pub(crate) fn of_value(file: &Path, offset: u64, key: Option<Bytes>) -> Self {
-        let name = match key.as_deref() {
-            Some(key) => escape_key(key),
-            None => "a hash-only or system entry".to_owned(),
-        };
-        Self { key, ..Self::at(file, offset, format!("the value of {name} fails its checksum")) }
-    }
-}
 
 /// Compares the first `bytes` of a segment with its record in the catalog.
 pub(crate) fn header_damage(

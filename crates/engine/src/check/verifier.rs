@@ -25,8 +25,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use pentad_core::reports::{Damage, VerifyReport};
 
-use super::report::{Damage, VerifyReport};
 use super::segment::{StreamChunks, end_damage, frame_damage, header_damage, key_of, order_damage};
 use crate::env::{Access, Disk, File};
 use crate::error::{Error, ErrorKind, Result};

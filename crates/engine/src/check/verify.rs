@@ -16,8 +16,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use pentad_core::reports::{Damage, VerifyReport};
+
 use super::locked_store::LockedStore;
-use super::report::{Damage, VerifyReport};
 use super::verifier::{Verifier, VerifyInput};
 use crate::env::Disk;
 use crate::error::{Error, ErrorKind, Result};

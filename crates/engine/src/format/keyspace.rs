@@ -11,16 +11,8 @@
 use std::borrow::Cow;
 use std::ops::{Bound, RangeBounds};
 
-use pentad_core::turns::clip_key;
-
-/// The 64-bit XXH3 hash (seed 0) of a key. It never changes, because entries can be stored under the hash
-/// alone.
-///
-/// Source: <https://github.com/Cyan4973/xxHash>, XXH3_64bits.
-#[inline]
-pub fn key_hash(key: &[u8]) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(key)
-}
+pub(crate) use pentad_core::keys::{key_hash, prefix_bounds};
+use pentad_core::limits::clip_key;
 
 /// The lower and the upper bound of a range of keys.
 pub(crate) type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
@@ -116,22 +108,6 @@ impl Keyspace {
     }
 }
 
-/// The bounds of all keys that start with `prefix`: from `prefix` to the least key that is greater than all
-/// of them.
-pub(crate) fn prefix_bounds(prefix: &[u8]) -> Bounds {
-    let prefix = clip_key(prefix);
-    // Drop the trailing `0xff` bytes, and increment the last remaining byte: `[1, 2, 0xff]` ends at `[1, 3]`.
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if let Some(next) = last.checked_add(1) {
-            end.push(next);
-            return (Bound::Included(prefix.to_vec()), Bound::Excluded(end));
-        }
-    }
-    // The prefix is empty or has only `0xff` bytes, so every greater key starts with it.
-    (Bound::Included(prefix.to_vec()), Bound::Unbounded)
-}
-
 /// Copies the bounds of a range into owned bytes.
 pub(crate) fn bounds_of<K: AsRef<[u8]>>(bounds: &impl RangeBounds<K>) -> Bounds {
     let owned = |bound: Bound<&K>| bound.map(|key| clip_key(key.as_ref()).to_vec());
@@ -142,7 +118,7 @@ pub(crate) fn bounds_of<K: AsRef<[u8]>>(bounds: &impl RangeBounds<K>) -> Bounds 
 mod tests {
     use std::ops::Bound;
 
-    use super::{Keyspace, key_hash};
+    use super::Keyspace;
 
     #[test]
     fn f16_bounds_of_a_namespace_hold_its_keys_and_no_others() {
@@ -165,12 +141,5 @@ mod tests {
         assert_eq!(one.strip(&one.full(b"key")), b"key");
         assert_eq!(Keyspace::of_full(&one.full(b"")), one);
         assert_ne!(one.hash(b"key"), Keyspace::OWN.hash(b"key"));
-    }
-
-    #[test]
-    fn golden_values_never_change() {
-        assert_eq!(key_hash(b""), 0x2d06_8005_38d3_94c2);
-        assert_eq!(key_hash(b"a"), 0xe6c6_32b6_1e96_4e1f);
-        assert_eq!(key_hash(b"abc"), 0x78af_5f94_892f_3950);
     }
 }

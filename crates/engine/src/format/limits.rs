@@ -2,11 +2,10 @@
 //!
 //! Invariant: every length within these limits fits its field in an entry, so the encoders cannot fail.
 
-/// Longest key in bytes.
-pub const KEY_BYTES_MAX: usize = 65_535;
+pub use pentad_core::limits::KEY_BYTES_MAX;
 
 /// Longest value outside a stream, in bytes.
-pub const VALUE_BYTES_MAX: u64 = 1 << 30;
+pub const VALUE_BYTES_MAX: u64 = pentad_core::limits::VALUE_BYTES_MAX as u64;
 
 /// Most operations in one commit of a store that is not [shared](crate::Options::shared).
 pub const COMMIT_OPERATIONS_MAX: usize = 1 << 24;

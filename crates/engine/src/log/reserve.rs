@@ -31,6 +31,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 pub(crate) use self::budget::{SEGMENTS_LEFT, SpaceBudget, half};
+use pentad_core::reports::DiskSpace;
+
 use self::budget::{Usage, whole_pages};
 use self::file::Allocation;
 use super::segment_table::SegmentTable;
@@ -49,18 +51,6 @@ const WHOLE_SEGMENT_BYTES_MIN: u64 = 4 << 20;
 const LONG_SEGMENT_BYTES: u64 = 64 << 20;
 /// On a nearly full disk, a range of this many keys is always deleted with one range tombstone.
 const RANGE_TOMBSTONE_KEYS: usize = 512;
-
-/// The space on the disk of a store; see [`Store::disk_space`](crate::Store::disk_space).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DiskSpace {
-    /// The free bytes on the disk, including the store's reserve; `None` if they are not reported.
-    pub free_bytes: Option<u64>,
-    /// The part of the free bytes that the store keeps for deletes and compaction. Puts must leave it free.
-    pub kept_bytes: u64,
-    /// Whether the store refuses puts for lack of space. Short puts may still fit into allocated blocks.
-    pub is_full: bool,
-}
 
 /// The reserve of an open store.
 #[derive(Debug)]
@@ -157,7 +147,7 @@ impl Reserve {
         let kept_bytes = usage.scarce_reserve_bytes();
         let needed = self.refused_below().max(kept_bytes + usage.catalog_change_bytes());
         let free_bytes = usage.free_bytes.map(|_| usage.available_bytes());
-        DiskSpace { free_bytes, kept_bytes, is_full: usage.available_bytes() < needed }
+        DiskSpace::new(free_bytes, kept_bytes, usage.available_bytes() < needed)
     }
 
     /// The budget for a new segment that does not use the reserve.

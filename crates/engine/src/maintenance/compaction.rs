@@ -44,5 +44,4 @@ mod swap;
 mod verify;
 
 pub(crate) use picker::{CompactionState, GarbageLimit};
-pub use rewrite::CompactReport;
 pub(crate) use streams::StreamEntries;

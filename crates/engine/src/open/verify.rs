@@ -8,10 +8,11 @@
 
 use std::path::{Path, PathBuf};
 
+use pentad_core::reports::{Damage, VerifyReport};
+
 use super::open_store::OpenStore;
 use crate::check::indexes::compare_with_log;
 use crate::check::locked_store::LockedStore;
-use crate::check::report::{Damage, VerifyReport};
 use crate::check::verify::{verify_locked, verify_open};
 use crate::env::Disk;
 use crate::error::{Error, ErrorKind, Result};

@@ -23,6 +23,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use arc_swap::Guard;
+use pentad_core::reports::CompactReport;
 use pentad_core::turns::{Claim, Ticket, turn_of_thread};
 
 use super::background::Tasks;
@@ -36,7 +37,6 @@ use crate::likely::likely_ok;
 use crate::log::head::{Flag, Flags, Word};
 use crate::log::leadership::Permit;
 use crate::log::publisher::WriterLock;
-use crate::maintenance::compaction::CompactReport;
 use crate::open::follow::{PinnedStore, required_flags};
 use crate::open::load::find_and_hold;
 use crate::open::open_store::OpenStore;

@@ -25,6 +25,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use pentad_core::reports::CompactReport;
+
 use super::follower::{Follower, Generation};
 use super::handover::Handover;
 use super::request::{self, Command, Connection, JOBS_MAX};
@@ -39,7 +41,6 @@ use crate::log::create::new_nonce;
 use crate::log::head::{Flag, Flags, Word};
 use crate::log::leadership::{Hooks, depose};
 use crate::log::publisher::WriterLock;
-use crate::maintenance::compaction::CompactReport;
 use crate::open::follow::PinnedStore;
 use crate::open::open_store::OpenStore;
 use crate::options::Options;

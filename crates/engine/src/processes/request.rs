@@ -24,13 +24,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pentad_core::reports::CompactReport;
 use pentad_core::turns::{Claim, Cut, KeySet, Lease, Ticket};
 
 use super::follower::Follower;
 use super::watchdog::Watchdog;
 use crate::env::{Peer, Stream, Uninherited, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
-use crate::maintenance::compaction::{CompactReport, GarbageLimit};
+use crate::maintenance::compaction::GarbageLimit;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::Sequence;
 use crate::open::open_store::OpenStore;

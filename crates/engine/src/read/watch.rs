@@ -1,7 +1,7 @@
 //! Change streams: all retained and all new commits, in order, each exactly once.
 //!
 //! Begin with [`cursor`], which holds the position of a [`Watch`](crate::Watch). [`record`] reads a commit
-//! from the log, [`filter`] selects its keys, and [`event`] defines the result. [`into_stream`] adapts a
+//! from the log, a [`WatchFilter`] selects its keys, and [`event`] defines the result. [`into_stream`] adapts a
 //! watch to `futures`. [`dispatcher`] spares a watch the commits of other keys.
 //!
 //! Invariant: a watch reads both old and new commits from the log, by sequence. So no gap or repeat separates
@@ -11,11 +11,10 @@
 mod cursor;
 mod dispatcher;
 mod event;
-mod filter;
 mod into_stream;
 mod record;
 
 pub use cursor::Watch;
 pub use event::{WatchEvent, WatchedChange, WatchedCommit};
-pub use filter::WatchFilter;
 pub use into_stream::WatchStream;
+pub use pentad_core::WatchFilter;

@@ -3,6 +3,7 @@
 use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
+use pentad_core::WatchFilter;
 
 use crate::format::keyspace::{Bounds, Keyspace};
 
@@ -17,6 +18,15 @@ pub(crate) struct WatchedKeys {
 }
 
 impl WatchedKeys {
+    pub(crate) fn new(keyspace: Keyspace, filter: WatchFilter) -> Self {
+        let is_single = matches!(filter, WatchFilter::Key(_));
+        let prefix = match filter {
+            WatchFilter::All => Bytes::new(),
+            WatchFilter::Key(prefix) | WatchFilter::Prefix(prefix) => prefix,
+        };
+        Self { keyspace, prefix, is_single, bounds: (Bound::Unbounded, Bound::Unbounded) }
+    }
+
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         let has_prefix = if self.is_single { key == self.prefix } else { key.starts_with(&self.prefix) };
         let (lower, upper) = &self.bounds;

@@ -21,10 +21,12 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
+use pentad_core::WatchFilter;
 
 use super::deadlines::Deadlines;
 use crate::error::{ErrorKind, Result};
 use crate::keyspace::{At, Keyspace};
+use crate::range::KeyRange;
 use crate::view::{Scan, View};
 use crate::watch::{Event, Watch, WatchRequest};
 
@@ -69,7 +71,12 @@ impl SnapshotWatch {
         request: WatchRequest,
         snapshot: &dyn View,
     ) -> Result<Self> {
-        let scan = Scan { deadlines: true, ..Scan::keys(request.filter.range()) };
+        let range = match &request.filter {
+            WatchFilter::All => KeyRange::ALL,
+            WatchFilter::Key(key) => KeyRange::only(key.clone()),
+            WatchFilter::Prefix(prefix) => KeyRange::prefix(prefix.clone()),
+        };
+        let scan = Scan { deadlines: true, ..Scan::keys(range) };
         let events = keyspace.watch(request).await?;
         let mut deadlines = Deadlines::default();
         if let Some(snapshot) = snapshot.namespace(keyspace.name()).await? {

@@ -1,23 +1,18 @@
 //! Implements `Files` for `Directory`: the statistics, the maintenance and the backups that a server offers
 //! to its operators.
 //!
-//! Most methods call the engine, and copy its answer into a type of `pentad-keyspace`. `metrics` names the
-//! figures that a server exports. `lend_backup` starts a thread that keeps the files of a backup while the
-//! server sends them.
-//!
-//! The trait documents each method. Two of the engine's terms recur here. The *incarnation* is the id of a
-//! store's history, which survives a restart and changes with a restore. `own_keyspace` is the main keyspace,
-//! even if this `Directory` is a namespace.
+//! Most methods only call the engine. `metrics` names the figures that a server exports. `lend_backup` starts a
+//! thread that keeps the files of a backup while the server sends them.
 //!
 //! Invariant: the name of a metric never changes its meaning, because dashboards and alerts depend on it.
 
 use std::fmt::Display;
 use std::sync::{Arc, mpsc};
 
-use pentad_engine::replica::{LentBackup, SizeStatus};
-use pentad_engine::{self as engine, Progress, Sequence, VerifyReport};
+use pentad_engine::replica::LentBackup;
+use pentad_engine::{Progress, Sequence};
 use pentad_keyspace::files::{
-    BackupFiles, Compacted, Damage, DiskSpace, Files, Observer, Report, SizeReport, Verified,
+    BackupFiles, CompactReport, DiskSpace, Files, Observer, Report, SizeReport, VerifyReport,
 };
 use pentad_keyspace::{Error, ErrorKind, KeyRange, Result, Watch, WatchRequest, on_thread, wait};
 
@@ -60,21 +55,11 @@ impl Files for Directory {
     }
 
     fn disk_space(&self) -> DiskSpace {
-        let engine::DiskSpace { free_bytes, kept_bytes, is_full, .. } = self.store.disk_space();
-        DiskSpace { free_bytes, kept_bytes, is_full }
+        self.store.disk_space()
     }
 
     fn size(&self) -> Option<SizeReport> {
-        let SizeStatus { bound, bytes, evicted_entries, is_refusing, why_full, .. } =
-            self.store.size_status()?;
-        Some(SizeReport {
-            bytes,
-            bytes_max: bound.bytes(),
-            evicts: bound.evicts(),
-            evicted_entries,
-            is_refusing,
-            why_full,
-        })
+        self.store.size_status()
     }
 
     fn undo_limit(&self) -> Option<String> {
@@ -193,34 +178,14 @@ impl Files for Directory {
         }
     }
 
-    fn compact(&self, observer: Observer<'_>) -> Result<Compacted> {
-        let report = self
-            .store
-            .compact_with(&mut |progress: Progress| observer(progress.done_bytes, progress.total_bytes))
-            .map_err(keyspace_error)?;
-        Ok(Compacted {
-            segments_before: report.segments_before,
-            segments_after: report.segments_after,
-            bytes_before: report.bytes_before,
-            bytes_after: report.bytes_after,
-            entries: report.entries,
-            damaged_segments: report.damaged_segments,
-            held_back_segments: report.held_back_segments,
-        })
+    fn compact(&self, observer: Observer<'_>) -> Result<CompactReport> {
+        let mut observer = |progress: Progress| observer(progress.done_bytes, progress.total_bytes);
+        self.store.compact_with(&mut observer).map_err(keyspace_error)
     }
 
-    fn verify(&self, observer: Observer<'_>) -> Result<Verified> {
-        let report =
-            self.store.verify(&mut |progress: Progress| observer(progress.done_bytes, progress.total_bytes));
-        let VerifyReport { segments, frames, entries, bytes, damage, .. } = report.map_err(keyspace_error)?;
-        let damage = damage.into_iter().map(|engine::Damage { file, offset, sequence, key, what }| Damage {
-            file: file.display().to_string(),
-            offset,
-            sequence: sequence.map(u64::from),
-            key,
-            what,
-        });
-        Ok(Verified { segments, frames, entries, bytes, damage: damage.collect() })
+    fn verify(&self, observer: Observer<'_>) -> Result<VerifyReport> {
+        let mut observer = |progress: Progress| observer(progress.done_bytes, progress.total_bytes);
+        self.store.verify(&mut observer).map_err(keyspace_error)
     }
 
     fn lend_backup(&self) -> Result<Arc<dyn BackupFiles>> {

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
 use pentad_engine::{self as engine, ErrorKind, Sequence, Store, Timestamp, WatchEvent};
-use pentad_keyspace::{Bytes, Change, Commit, Event, KeyRange, Result, Watch, WatchFilter, WatchRequest};
+use pentad_keyspace::{Bytes, Change, Commit, Event, KeyRange, Result, Watch, WatchRequest};
 
 use crate::errors::keyspace_error;
 
@@ -27,11 +27,6 @@ pub(super) struct DirectoryWatch {
 impl DirectoryWatch {
     pub(super) fn open(store: &Store, request: WatchRequest) -> engine::Result<Self> {
         let WatchRequest { filter, from, previous, skip_lost } = request;
-        let filter = match filter {
-            WatchFilter::All => engine::WatchFilter::All,
-            WatchFilter::Key(key) => engine::WatchFilter::Key(key),
-            WatchFilter::Prefix(prefix) => engine::WatchFilter::Prefix(prefix),
-        };
         // The first commit has the sequence 1.
         let requested = from.map(|from| Sequence(from.max(1)));
         let mut first = requested;

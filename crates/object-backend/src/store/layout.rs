@@ -34,6 +34,8 @@
 use bytes::{BufMut as _, Bytes};
 
 use super::deadlines::Watermark;
+pub use pentad_keyspace::key_hash;
+
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Retention;
 
@@ -189,11 +191,6 @@ impl EntryKey {
             kind => Err(damaged(format!("no entry belongs to a row of the kind {kind:#04x}"))),
         }
     }
-}
-
-/// The hash of a key: XXH3 with 64 bits. It never changes, because entries can be stored under it.
-pub fn key_hash(key: &[u8]) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(key)
 }
 
 /// The state of the indexes by hash and by age, in all namespaces. It only advances. A new store starts as

@@ -12,7 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_keyspace::files::{Compacted, Damage, Observer, Verified};
+use pentad_keyspace::files::{CompactReport, Damage, Observer, VerifyReport};
 use pentad_protocol::wire;
 use pentad_protocol::wire::maintenance_response::Event;
 use pentad_protocol::wire::maintenance_server::Maintenance;
@@ -134,7 +134,7 @@ impl Job {
             service.backend.refresh(CATCH_UP_MAX).await?;
         }
         let report = self.compact_and_release().await?;
-        let Compacted { bytes_before, bytes_after, .. } = report;
+        let CompactReport { bytes_before, bytes_after, .. } = report;
         let text = format!("a requested compaction has replaced {bytes_before} bytes by {bytes_after}");
         service.host.telemetry.events.info(text);
         service.backend.after_compaction().await?;
@@ -146,7 +146,7 @@ impl Job {
     /// On a full disk, a compaction works in steps, and each step needs the space of the files that the
     /// previous step has replaced. The Raft snapshot of a node still keeps those files. So this function has
     /// the backend release them after each attempt, and continues for as long as that helps.
-    async fn compact_and_release(&self) -> Result<Compacted> {
+    async fn compact_and_release(&self) -> Result<CompactReport> {
         let backend = &self.service.backend;
         let store_report = || Some(backend.current().ok()?.keyspace.files()?.report());
         // An attempt has made progress if this counter of the store has changed.
@@ -172,11 +172,11 @@ impl Job {
     /// Verifies the store. Returns an event for each damaged place, and then one with the totals.
     async fn verify(self) -> Result<Vec<Event>> {
         let service = Arc::clone(&self.service);
-        let Verified { segments, frames, entries, bytes, damage } =
+        let VerifyReport { segments, frames, entries, bytes, damage, .. } =
             self.run(|source, observer| source.files()?.verify(observer)).await?;
         if let Some(first) = damage.first() {
             let count = damage.len();
-            let file = &first.file;
+            let file = first.file.display();
             let text =
                 format!("a requested verification has found damage in {file}; damaged places: {count}");
             service.host.telemetry.events.warn(text);
@@ -212,7 +212,7 @@ impl Job {
     }
 }
 
-fn compacted_message(report: Compacted) -> wire::Compacted {
+fn compacted_message(report: CompactReport) -> wire::Compacted {
     wire::Compacted {
         segments_before: report.segments_before,
         segments_after: report.segments_after,
@@ -225,5 +225,7 @@ fn compacted_message(report: Compacted) -> wire::Compacted {
 }
 
 fn damage_event(Damage { file, offset, sequence, key, what }: Damage) -> Event {
+    let file = file.display().to_string();
+    let sequence = sequence.map(u64::from);
     Event::Damage(wire::Damage { file, offset, sequence, key, what })
 }

@@ -13,8 +13,9 @@
 use std::io;
 use std::path::Path;
 
+use pentad_core::reports::TornTail;
+
 use super::{Verifier, frame_before};
-use crate::check::report::TornTail;
 use crate::env::File;
 use crate::error::{Error, Result};
 use crate::format::bytes::length_u64;

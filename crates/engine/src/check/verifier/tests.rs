@@ -5,9 +5,10 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
+use pentad_core::reports::Damage;
+
 use super::{Verifier, VerifyInput};
 use crate::api::store::Store;
-use crate::check::report::Damage;
 use crate::env::Environment;
 use crate::env::sim::{SimClock, SimDisk, SimRandom};
 use crate::format::catalog::Catalog;

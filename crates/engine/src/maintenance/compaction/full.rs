@@ -21,9 +21,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use pentad_core::reports::CompactReport;
+
 use super::key_range::KeyRange;
 use super::output::{Origin, Output};
-use super::rewrite::CompactReport;
 use super::source::{Source, Sources, frames_of, note_damage, verified_header};
 use crate::error::{Error, Result};
 use crate::format::entry::{EntryHead, Layout, Moved};

@@ -32,6 +32,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pentad_core::reports::CompactReport;
+
 use super::dictionaries::Dictionaries;
 use super::output::Output;
 use super::picker::{Choice, GarbageLimit};
@@ -47,38 +49,6 @@ use crate::progress::Wait;
 
 /// This many entries are prefetched together before their copy, so that their cache misses overlap.
 const PREFETCH_ENTRIES: usize = 16;
-
-/// The result of a compaction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CompactReport {
-    /// Input segments, without streams.
-    pub segments_before: u64,
-    /// Output segments.
-    pub segments_after: u64,
-    /// Bytes of the removed segments, including streams that are no longer referenced.
-    pub bytes_before: u64,
-    /// Bytes of the output segments.
-    pub bytes_after: u64,
-    /// Entries that were moved.
-    pub entries: u64,
-    /// Segments that were skipped because a value in them fails its checksum.
-    pub damaged_segments: u64,
-    /// Intact log segments that were skipped. If `damaged_segments` is above 0, they follow a damaged one,
-    /// and the log must have no gap. Otherwise they stay for a continuous backup. They may hold deleted
-    /// entries.
-    pub held_back_segments: u64,
-}
-
-impl CompactReport {
-    /// Adds the work of one part. The two counts of skipped segments stay as they are.
-    pub(super) fn add(&mut self, part: &Self) {
-        self.segments_before += part.segments_before;
-        self.segments_after += part.segments_after;
-        self.bytes_before += part.bytes_before;
-        self.bytes_after += part.bytes_after;
-        self.entries += part.entries;
-    }
-}
 
 impl Maintenance {
     /// Runs a full compaction that the user has requested.

@@ -33,9 +33,10 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
+use pentad_core::reports::CompactReport;
+
 use super::output::{Origin, Output};
 use super::picker::Sizes;
-use super::rewrite::CompactReport;
 use super::savings::Savings;
 use super::scan::{Scan, TombstoneRule};
 use super::sorted_run::SortedRun;

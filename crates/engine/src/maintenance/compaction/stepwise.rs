@@ -28,8 +28,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pentad_core::reports::CompactReport;
+
 use super::picker::count_fitting;
-use super::rewrite::CompactReport;
 use super::savings::Savings;
 use super::scan::TombstoneRule;
 use crate::compression::Compression;

@@ -21,8 +21,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use pentad_core::reports::CompactReport;
+
 use super::output::Output;
-use super::rewrite::CompactReport;
 use crate::error::Result;
 use crate::format::catalog::Catalog;
 use crate::format::segment_header::SegmentKind;

@@ -4,8 +4,9 @@
 
 use std::sync::atomic::Ordering;
 
+use pentad_core::reports::SizeReport;
+
 use super::Size;
-use crate::options::SizeBound;
 
 /// Less room holds hardly any entry.
 const ROOM_BYTES_MIN: u64 = 64;
@@ -18,24 +19,8 @@ const FULL: &str = "the store has reached its size bound. Puts that add data are
 const FULL_OF_PROTECTED: &str = "tokens, leases and table types fill the size bound, and are never evicted. Delete \
                                  some, or raise --size-max. `pentad stats` shows the size of each namespace";
 
-/// A bounded store at its last measurement.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct SizeStatus {
-    /// The bound.
-    pub bound: SizeBound,
-    /// The size.
-    pub bytes: u64,
-    /// The entries that this process has evicted since the open.
-    pub evicted_entries: u64,
-    /// Whether a refusing store still lacks the room for the last write that it refused.
-    pub is_refusing: bool,
-    /// The cause and the remedy, if ordinary puts fail.
-    pub why_full: Option<&'static str>,
-}
-
 impl Size {
-    pub(crate) fn status(&self) -> Option<SizeStatus> {
+    pub(crate) fn status(&self) -> Option<SizeReport> {
         let bound = self.bound?;
         let bytes = self.measured_bytes.load(Ordering::Relaxed);
         let room = bound.bytes().saturating_sub(bytes);
@@ -48,7 +33,14 @@ impl Size {
             (room < ROOM_BYTES_MIN || (is_refusing && has_little_room)).then_some(FULL)
         };
         let evicted_entries = self.evicted_entries.load(Ordering::Relaxed);
-        Some(SizeStatus { bound, bytes, evicted_entries, is_refusing, why_full })
+        Some(SizeReport {
+            bytes,
+            bytes_max: bound.bytes(),
+            evicts: bound.evicts(),
+            evicted_entries,
+            is_refusing,
+            why_full,
+        })
     }
 
     pub(super) fn note_measurement(&self, bytes: u64) {

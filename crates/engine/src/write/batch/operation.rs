@@ -25,7 +25,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_core::turns::clip_key;
+use pentad_core::limits::clip_key;
 
 use self::omission::is_short_row;
 use super::buffer_pool::{self, POOLED_BYTES_MIN};

@@ -14,6 +14,7 @@ macro_rules! number {
             /// # Panics
             ///
             /// After 2^64 - 1, which no store reaches.
+            #[inline]
             pub fn next(self) -> Self {
                 Self(self.0.checked_add(1).expect("a 64-bit counter does not run out"))
             }
@@ -26,6 +27,7 @@ macro_rules! number {
         }
 
         impl From<$name> for u64 {
+            #[inline]
             fn from(number: $name) -> u64 {
                 number.0
             }

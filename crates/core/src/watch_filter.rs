@@ -1,16 +1,11 @@
 //! The keys that a watch reports.
 
-use std::ops::Bound::Unbounded;
-
 use bytes::Bytes;
-use pentad_core::turns::clip_key;
 
-use crate::format::keyspace::Keyspace;
-use crate::state::watched_keys::WatchedKeys;
+use crate::limits::clip_key;
 
-/// The keys whose changes a [`Watch`](crate::Watch) reports.
+/// The keys whose changes a watch reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WatchFilter {
     /// Every key.
     #[default]
@@ -32,16 +27,8 @@ impl WatchFilter {
         Self::Prefix(Bytes::copy_from_slice(clip_key(prefix.as_ref())))
     }
 
-    pub(super) fn into_keys(self, keyspace: Keyspace) -> WatchedKeys {
-        let is_single = matches!(self, Self::Key(_));
-        let prefix = match self {
-            Self::All => Bytes::new(),
-            Self::Key(prefix) | Self::Prefix(prefix) => prefix,
-        };
-        WatchedKeys { keyspace, prefix, is_single, bounds: (Unbounded, Unbounded) }
-    }
-
     /// Whether the filter includes `key`.
+    #[inline]
     pub fn matches(&self, key: &[u8]) -> bool {
         match self {
             Self::All => true,

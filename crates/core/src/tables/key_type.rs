@@ -76,7 +76,7 @@ impl fmt::Debug for KeyType {
 
 #[cfg(test)]
 mod tests {
-    use crate::TableKey;
+    use crate::tables::TableKey;
 
     /// Existing stores depend on these names.
     #[test]

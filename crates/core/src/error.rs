@@ -1,5 +1,5 @@
-//! The engine's only public error type: a kind that says how to react, and a text that says what failed and
-//! where.
+//! The error type of the engine and of the table codecs: a kind that says how to react, and a text that says what
+//! failed and where.
 //!
 //! The engine builds an error with `Error::new`, or with `Error::io` after a failed system call, or with
 //! `Error::damaged` for corruption. An error never changes, because clones share it. A layer that knows more
@@ -63,7 +63,7 @@ pub enum ErrorKind {
     /// The stored value does not have the form that the operation needs, for example a counter that is not a
     /// number. Nothing was written.
     WrongType,
-    /// A condition of [`Batch::ensure`](crate::Batch::ensure) does not hold. Nothing was written. Read the
+    /// A condition of `Batch::ensure` does not hold. Nothing was written. Read the
     /// current state and decide again.
     ConditionFailed,
 }
@@ -71,8 +71,7 @@ pub enum ErrorKind {
 /// An error of the engine. Cheap to clone: all commits of a failed group share one.
 ///
 /// If a system call has failed, `source` returns its [`io::Error`].
-#[derive(Clone, thiserror::Error)]
-#[error(transparent)]
+#[derive(Clone)]
 pub struct Error {
     inner: Arc<Inner>,
 }
@@ -82,21 +81,20 @@ pub struct Error {
 impl UnwindSafe for Error {}
 impl RefUnwindSafe for Error {}
 
-#[derive(Debug, thiserror::Error)]
-#[error("{text}")]
 struct Inner {
     kind: ErrorKind,
     text: String,
     /// The error of the system call that has failed.
-    #[source]
     io: Option<io::Error>,
     /// Distinguishes a store of a newer version from the other causes of `NotAStore`.
     is_newer_format: bool,
 }
 
+// Only the crates of Pentad build errors.
+#[doc(hidden)]
 impl Error {
     /// An error of `kind` with the message `text`.
-    pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
+    pub fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
         Self::with_source(kind, text.into(), None)
     }
 
@@ -108,40 +106,43 @@ impl Error {
     }
 
     /// The refusal of a directory that a newer version has written.
-    pub(crate) fn newer_format(what: impl fmt::Display) -> Self {
+    pub fn newer_format(what: impl fmt::Display) -> Self {
         let text = format!("{what}; use a newer Pentad");
         Self { inner: Arc::new(Inner { kind: ErrorKind::NotAStore, text, io: None, is_newer_format: true }) }
     }
 
     /// A failed system call: `action` is the verb for what was tried on `path`, for example "open".
-    pub(crate) fn io(action: &str, path: &Path, error: &io::Error) -> Self {
+    pub fn io(action: &str, path: &Path, error: &io::Error) -> Self {
         let kind = if is_full(error) { ErrorKind::DiskFull } else { ErrorKind::Io };
         let text = format!("cannot {action} {}: {error}", path.display());
         Self::with_source(kind, text, Some(error))
     }
 
     /// A copy of this error with another kind, for example when an I/O error poisons the store.
-    pub(crate) fn with_kind(&self, kind: ErrorKind) -> Self {
+    pub fn with_kind(&self, kind: ErrorKind) -> Self {
         Self::with_source(kind, self.inner.text.clone(), self.inner.io.as_ref())
     }
 
     /// A copy of this error, whose message first says that the value of `key` cannot be read.
-    pub(crate) fn reading(&self, key: &[u8]) -> Self {
+    pub fn reading(&self, key: &[u8]) -> Self {
         self.with_context(&format!("the value of {} cannot be read", escape_key(key)))
     }
 
     /// A copy of this error, with `context` before its message.
-    pub(crate) fn with_context(&self, context: &str) -> Self {
+    pub fn with_context(&self, context: &str) -> Self {
         let text = format!("{context}: {}", self.inner.text);
         Self::with_source(self.inner.kind, text, self.inner.io.as_ref())
     }
 
     /// The error for bytes of a file that fail their checksum or make no sense.
-    pub(crate) fn damaged(file: &Path, offset: u64, what: impl fmt::Display) -> Self {
+    pub fn damaged(file: &Path, offset: u64, what: impl fmt::Display) -> Self {
         Self::new(ErrorKind::Damaged, format!("{} is damaged at offset {offset}: {what}", file.display()))
     }
+}
 
+impl Error {
     /// The kind, which says how to react.
+    #[inline]
     pub fn kind(&self) -> ErrorKind {
         self.inner.kind
     }
@@ -155,6 +156,18 @@ impl Error {
     /// [`ErrorKind::NotAStore`], and nothing is damaged.
     pub fn is_newer_format(&self) -> bool {
         self.inner.is_newer_format
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.inner.text)
+    }
+}
+
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(self.inner.io.as_ref()?)
     }
 }
 
@@ -194,7 +207,7 @@ fn copy_of(error: &io::Error) -> io::Error {
 }
 
 /// Whether an operation failed because the disk is full or a quota is used up.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

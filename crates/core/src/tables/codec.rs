@@ -16,14 +16,12 @@ use serde::de::value::SeqDeserializer;
 
 use super::json;
 use super::output::Output;
+use crate::limits::VALUE_BYTES_MAX;
 
 /// The first byte of a value in postcard. UTF-8 never has this byte, so JSON cannot begin with it.
 const POSTCARD: u8 = 0xf5;
 /// The first byte of a raw value, which `TableDefinition` writes itself. UTF-8 never has this byte either.
 pub(super) const RAW: u8 = 0xf6;
-/// The longest stored value, with its first byte.
-#[expect(clippy::cast_possible_truncation, reason = "the limit fits into 32 bits")]
-pub(super) const STORED_BYTES_MAX: usize = crate::VALUE_BYTES_MAX as usize;
 /// The capacity with which the buffer for JSON begins.
 const JSON_CAPACITY_BYTES: usize = 128;
 
@@ -66,7 +64,7 @@ pub(super) fn encode<V: Serialize>(
 
 fn encode_json<V: Serialize>(value: &V, decoder: Option<Decoder<V>>) -> Result<Vec<u8>, String> {
     let refused = |error| format!("cannot be written as JSON: {error}");
-    let mut output = Output::new(Vec::with_capacity(JSON_CAPACITY_BYTES), STORED_BYTES_MAX);
+    let mut output = Output::new(Vec::with_capacity(JSON_CAPACITY_BYTES), VALUE_BYTES_MAX);
     let written = json::write(value, &mut output);
     // If the value is too long, that has also failed the encoder, and only the output knows the reason.
     let bytes = output.finish()?;
@@ -97,7 +95,7 @@ fn encode_postcard<V: Serialize>(
     mut buffer: Vec<u8>,
 ) -> Result<Vec<u8>, String> {
     buffer.push(POSTCARD);
-    let mut output = Output::new(buffer, STORED_BYTES_MAX);
+    let mut output = Output::new(buffer, VALUE_BYTES_MAX);
     let written = postcard::serialize_with_flavor(value, &mut output);
     let bytes = output.finish()?;
     written.map_err(|error| format!("cannot be written as postcard: {error}"))?;
@@ -127,7 +125,8 @@ pub(super) fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
 #[cfg(test)]
 mod tests {
     use super::Codec;
-    use crate::{ErrorKind, TableDefinition};
+    use crate::error::ErrorKind;
+    use crate::tables::TableDefinition;
 
     const JSON: TableDefinition<u8, (u32, String)> = TableDefinition::new("t");
 

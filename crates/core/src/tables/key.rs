@@ -56,8 +56,7 @@ pub trait TableKey {
 /// Calls take the struct by value, or by reference if the field is a `String` or a `Vec<u8>`.
 ///
 /// ```
-/// use pentad_engine::{Store, TableDefinition, table_key};
-///
+/// # use pentad_core::{table_key, tables::TableDefinition};
 /// struct UserId(u64);
 /// table_key!(UserId(u64));
 /// struct Email(String);
@@ -65,11 +64,10 @@ pub trait TableKey {
 ///
 /// const CONFIRMED: TableDefinition<(UserId, Email), bool> = TableDefinition::new("confirmed");
 ///
-/// let store = Store::in_memory()?;
-/// store.table(CONFIRMED).put((UserId(7), &Email("ada@example.org".into())), true)?;
-/// let ((user, email), _) = store.table(CONFIRMED).prefix(UserId(7)).next().unwrap()?;
+/// let key = CONFIRMED.key(&(UserId(7), &Email("ada@example.org".into())));
+/// let (user, email) = CONFIRMED.read_key(&key)?;
 /// assert_eq!((user.0, &email.0[..]), (7, "ada@example.org"));
-/// # Ok::<(), pentad_engine::Error>(())
+/// # Ok::<(), pentad_core::error::Error>(())
 /// ```
 #[macro_export]
 macro_rules! table_key {
@@ -85,23 +83,23 @@ macro_rules! table_key {
     // The three rules above end here. `$given` is the type that callers pass, with the lifetime `$life`.
     // `$inner` turns such a key into the argument for the field's own `write`.
     (@implement $name:ident, $field:ty, $life:lifetime, $given:ty, |$key:ident| $inner:expr) => {
-        impl $crate::TableKey for $name {
+        impl $crate::tables::TableKey for $name {
             type Given<$life> = $given;
             type Head<$life> = $given;
             type Read = Self;
 
-            const KEY_TYPE: $crate::KeyType = <$field as $crate::TableKey>::KEY_TYPE;
+            const KEY_TYPE: $crate::tables::KeyType = <$field as $crate::tables::TableKey>::KEY_TYPE;
 
             fn write($key: &Self::Given<'_>, is_last: bool, out: &mut ::std::vec::Vec<u8>) {
-                <$field as $crate::TableKey>::write($inner, is_last, out);
+                <$field as $crate::tables::TableKey>::write($inner, is_last, out);
             }
 
             fn write_head($key: &Self::Head<'_>, out: &mut ::std::vec::Vec<u8>) {
-                <$field as $crate::TableKey>::write($inner, true, out);
+                <$field as $crate::tables::TableKey>::write($inner, true, out);
             }
 
             fn read(bytes: &mut &[u8], is_last: bool) -> ::std::option::Option<Self> {
-                <$field as $crate::TableKey>::read(bytes, is_last).map(Self)
+                <$field as $crate::tables::TableKey>::read(bytes, is_last).map(Self)
             }
         }
     };

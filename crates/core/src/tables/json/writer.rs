@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde_json::ser::{CompactFormatter, Formatter, Serializer};
 
 use super::reader::is_scalar;
-use crate::api::table::output::Output;
+use crate::tables::output::Output;
 
 /// The deepest nesting that the parser of `serde_json` accepts.
 const DEPTH_MAX: u32 = 127;
@@ -26,7 +26,7 @@ const DEPTH_MAX: u32 = 127;
 const ROUNDS_TWICE: f32 = 7.038531e-26;
 
 /// Writes `value` as compact JSON into the empty `output`.
-pub(in crate::api::table) fn write<V: Serialize>(value: &V, output: &mut Output) -> serde_json::Result<()> {
+pub(in crate::tables) fn write<V: Serialize>(value: &V, output: &mut Output) -> serde_json::Result<()> {
     let mut format = Format::default();
     value.serialize(&mut Serializer::with_formatter(&mut *output, &mut format))?;
     if format.has_scalar_key && format.has_ambiguous_key {

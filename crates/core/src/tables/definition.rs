@@ -1,6 +1,6 @@
 //! `TableDefinition`: converts the typed rows of a table to keys and values of the store, and back.
 //!
-//! A definition reads and writes no store. The table handles of this crate and of `pentad-any` call it for
+//! A definition reads and writes no store. The table handles of the engine and of `pentad-any` call it for
 //! each row. A *stored key* is the key that a row has in the store:
 //!
 //! ```text
@@ -18,12 +18,13 @@ use bytes::{Buf as _, Bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::codec::{Codec, Decoder, RAW, STORED_BYTES_MAX, decode, encode};
+use super::codec::{Codec, Decoder, RAW, decode, encode};
 use super::key::{PART_BYTES_MAX, TableKey};
 use super::key_text::describe_row;
 use super::output::too_long;
 use crate::error::{Error, ErrorKind, Result, escape_key};
-use crate::format::keyspace::prefix_bounds;
+use crate::keys::prefix_bounds;
+use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The room that a new stored key has after the name of its table: enough for the NUL and a short key.
 const KEY_CAPACITY_BYTES: usize = 16;
@@ -40,31 +41,16 @@ const IS_LAST: bool = true;
 /// Rows are ordinary keys of the store: the name of the table, a NUL, and the bytes of the key
 /// ([`TableKey`]). So one transaction, batch or snapshot can span several tables and other keys.
 ///
+/// `Store::table` opens a definition, and has a longer example.
+///
 /// ```
-/// use pentad_engine::{Error, Store, TableDefinition};
-///
+/// # use pentad_core::tables::TableDefinition;
 /// const STOCK: TableDefinition<&str, u64> = TableDefinition::new("stock");
-/// const ORDERS: TableDefinition<(&str, u32), Vec<String>> = TableDefinition::new("orders"); // by customer and number
 ///
-/// fn main() -> Result<(), Error> {
-///     let store = Store::in_memory()?;
-///     store.table(STOCK).put("tea", 3)?;
-///
-///     store.transact(|transaction| {
-///         let mut stock = transaction.table(STOCK);
-///         let left = stock.get("tea")?.unwrap_or(0) - 1;
-///         stock.put("tea", left)?;
-///         transaction.table(ORDERS).put(("ada", 1), vec!["tea".to_owned()])?;
-///         Ok(())
-///     })?;
-///
-///     assert_eq!(store.table(STOCK).get("tea")?, Some(2));
-///     for row in store.table(ORDERS).prefix("ada") {
-///         let ((customer, number), items) = row?;
-///         assert_eq!((customer.as_str(), number, items.len()), ("ada", 1, 1));
-///     }
-///     Ok(())
-/// }
+/// let (key, value) = STOCK.row(&"tea", &3)?;
+/// assert_eq!(key, b"stock\0tea");
+/// assert_eq!(value, b"3");
+/// # Ok::<(), pentad_core::error::Error>(())
 /// ```
 pub struct TableDefinition<K, V> {
     name: &'static str,
@@ -243,7 +229,7 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     /// Does the work of [`TableDefinition::write_value`], and may reuse the memory of `buffer`.
     #[doc(hidden)]
     pub fn write_value_with(self, mut buffer: Vec<u8>, key: &[u8], value: &V) -> Result<Vec<u8>> {
-        self.check_length(key, crate::KEY_BYTES_MAX)?;
+        self.check_length(key, KEY_BYTES_MAX)?;
         buffer.clear();
         if let Some(RawCodec { as_bytes, .. }) = self.raw {
             let bytes = as_bytes(value);
@@ -261,10 +247,10 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     #[doc(hidden)]
     #[inline]
     pub fn check_value_length(self, key: &[u8], bytes: usize) -> Result<()> {
-        if bytes <= STORED_BYTES_MAX {
+        if bytes <= VALUE_BYTES_MAX {
             return Ok(());
         }
-        Err(self.refused_value(key, &too_long(bytes, STORED_BYTES_MAX)))
+        Err(self.refused_value(key, &too_long(bytes, VALUE_BYTES_MAX)))
     }
 
     #[cold]

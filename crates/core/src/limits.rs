@@ -1,10 +1,13 @@
-//! `clip_key`: bounds the memory for a key that is only searched for, or that is the bound of a range.
+//! The limits on keys and values that hold in every place.
 //!
-//! A caller may pass gigabytes as a key. No stored key is longer than [`KEY_BYTES_MAX`], so one further byte
-//! decides every comparison with a stored key, and the rest need not be copied.
+//! A caller may pass gigabytes as a key that is only searched for, or as the bound of a range. No stored key is
+//! longer than [`KEY_BYTES_MAX`], so one further byte decides every comparison, and [`clip_key`] cuts off the rest.
 
 /// The longest key of any store, in bytes.
 pub const KEY_BYTES_MAX: usize = 65_535;
+
+/// The longest value outside a stream, in bytes.
+pub const VALUE_BYTES_MAX: usize = 1 << 30;
 
 /// The beginning of `key` that matters for a search. A clipped key is still too long, so it equals no stored
 /// key, and no stored key begins with it. It has another hash than the whole key.

@@ -1,0 +1,17 @@
+//! The bytes of typed tables: converts a program's own key and value types to bytes and back.
+//!
+//! `definition` has the bytes of a row, `key` the order of keys, and `codec` the values. The handles that read and
+//! write rows belong to the engine and to `pentad-any`.
+
+mod codec;
+mod definition;
+mod json;
+mod key;
+mod key_text;
+mod key_type;
+mod output;
+
+pub use codec::Codec;
+pub use definition::TableDefinition;
+pub use key::TableKey;
+pub use key_type::KeyType;
