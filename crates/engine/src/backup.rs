@@ -1,9 +1,9 @@
 //! Backups: consistent copies of a store, taken while writes continue.
 //!
-//! A *repository* is a directory with the backups of one store or cluster. It has one *record* per backup: a
-//! catalog that lists the backup's segments. Backups share the files of these segments. Sealed segments never
-//! change, so a backup adds only the new ones: as hard links if the file system has them, otherwise as
-//! copies. The active segment is copied up to the end of the log. The record is written last and makes the
+//! A *repository* is a directory with the backups of one store or cluster. It has one *manifest* per backup:
+//! a catalog that lists the backup's segments. Backups share the files of these segments. Sealed segments
+//! never change, so a backup adds only the new ones: as hard links if the file system has them, otherwise as
+//! copies. The active segment is copied up to the end of the log. The manifest is written last and makes the
 //! backup valid.
 //!
 //! There are three kinds of backups. They share this code, and `docs/format.md` §12 describes their files.
@@ -46,8 +46,8 @@
 //! | --- | --- |
 //! | new bytes | before they are written or linked |
 //! | a resumed copy, or a received linked segment | by reading the file back before it gets its name |
-//! | old bytes in a single backup or a first base | by reading them again before the record is written |
-//! | bytes that a failed round has left | by reading them again before the record is written |
+//! | old bytes in a single backup or a first base | by reading them again before the manifest is written |
+//! | bytes that a failed round has left | by reading them again before the manifest is written |
 //! | old bytes in a continuous backup | by the lengths of the files in each round, and by a slow scrub |
 //! | the newest backup | before a rule removes older backups, except files that all their states need too |
 //! | the snapshot of a replica | by its receiver |

@@ -45,7 +45,7 @@
 //! - The lock of the live keys is taken alone or inside `writer`.
 //! - A lookup takes only the lock of a collision bucket.
 //! - A scan takes two locks of the ordered index: for the write buffer of unsorted records, and for the
-//!   *gaps*, the cached ranges without a live key. It skips each lock if that part is empty.
+//!   *empty spans*, the cached ranges without a live key. It skips each lock if that part is empty.
 
 mod apply;
 mod checkpoint;

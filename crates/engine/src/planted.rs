@@ -115,7 +115,7 @@ bugs! {
     NamespaceNumberReused,
     /// Removes the entries of a dropped namespace that a live snapshot sees.
     NamespaceSweptTooEarly,
-    /// Writes the record of a backup before the names of its files are durable.
+    /// Writes the manifest of a backup before the names of its files are durable.
     BackupRecordFirst,
     /// Does not log the truncation of a record log.
     TruncationNotLogged,
@@ -133,9 +133,9 @@ bugs! {
     /// Does not read the versions that only older views see, in ranges of such views.
     PastNotRead,
     /// Skips keys in ranges of older views that were still live for them.
-    GapHidesOlder,
-    /// Keeps skipping a gap after a key in it was written.
-    GapOutlivesPut,
+    SpanHidesOlder,
+    /// Keeps skipping an empty span after a key in it was written.
+    SpanOutlivesPut,
     /// Lets the first key of a block share bytes with the previous block, which seeks do not read.
     BlockWithoutRestart,
     /// Sorts a new version behind the older ones in the write buffer.

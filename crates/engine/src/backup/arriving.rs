@@ -1,8 +1,8 @@
-//! `ArrivingBackup`: writes the parts of one backup into the repository, and then its record.
+//! `ArrivingBackup`: writes the parts of one backup into the repository, and then its manifest.
 //!
 //! Every kind of backup ends here: a local one, a received one, and each round of a continuous one. A `Round`
-//! names the *records* to write, each of which lists the files of one backup. There is one record, or two if
-//! a continuous backup ends and its successor begins. The checks of files use the first.
+//! names the *manifests* to write, each of which lists the files of one backup. There is one manifest, or two
+//! if a continuous backup ends and its successor begins. The checks of files use the first.
 //!
 //! 1. `new` plans the *parts*, the byte ranges of segments that the store must send.
 //! 2. The caller passes the bytes of each part to `write`, in order. A part may begin with bytes that the
@@ -10,7 +10,7 @@
 //! 3. A complete part is synced, and its file gets its final name. A part that could not be verified during
 //!    the copy waits for step 4.
 //! 4. `finish` reads the waiting parts back, verifies the reused files of earlier backups, and writes the
-//!    record.
+//!    manifest.
 //!
 //! The `Delivery` of a part says which file it uses. `Whole` begins a partial file, and `Resumption`
 //! completes the partial file of a failed backup, whose bytes it writes again because they were never synced.
@@ -20,8 +20,8 @@
 //! begin. A *linked* segment, a file of a record log with values of the store, has its checksums in the
 //! store's log. That kind is unrelated to `link`, with which a local backup replaces step 2 by a hard link.
 //!
-//! Invariants: a file gets its name after its new bytes are verified and durable. The record is written last,
-//! so a backup exists completely or not at all. If a file of the repository causes a failure, the next
+//! Invariants: a file gets its name after its new bytes are verified and durable. The manifest is written
+//! last, so a backup exists completely or not at all. If a file of the repository causes a failure, the next
 //! attempt does without it: a partial file is removed, and any other file gets a *marker*, an empty file that
 //! names it as damaged or abandoned. `reject_mismatch` has the one exception.
 
@@ -100,7 +100,7 @@ impl ArrivingBackup {
         }
         let markers = backups.markers()?;
         let plan = Plan::of(&backups, &round, sent, &markers)?;
-        let backup = info(round.records.last().expect("every round writes a record"));
+        let backup = info(round.manifests.last().expect("every round writes a manifest"));
         Ok(Self {
             report: BackupReport { backup, copied: 0, copied_bytes: 0, linked: 0, reused: plan.reused },
             backups,
@@ -125,7 +125,7 @@ impl ArrivingBackup {
     }
 
     /// Whether this round copies a part of the next base, the full copy with which a continuous backup
-    /// begins. No record names that part yet, so a removal of backups would remove it.
+    /// begins. No manifest names that part yet, so a removal of backups would remove it.
     #[doc(hidden)]
     pub fn is_preparing_base(&self) -> bool {
         self.round.is_preparing_base
@@ -249,7 +249,7 @@ impl ArrivingBackup {
         let begins_with_frame = matches!(part.delivery, Delivery::Whole | Delivery::Extension);
         if self.verifies && begins_with_frame && segment.kind != SegmentKind::Linked {
             let name = names::segment(segment.id, segment.kind);
-            check = Some(SegmentCheck::new(&self.round.records[0], segment, name.into(), part.known)?);
+            check = Some(SegmentCheck::new(&self.round.manifests[0], segment, name.into(), part.known)?);
         }
         Ok(OpenPart { file, at: part.range.start, check })
     }
@@ -303,7 +303,7 @@ impl ArrivingBackup {
         // The file may belong to another history, so the check must not expect the end that the store has.
         let mut endless = part.segment.clone();
         endless.sealed.get_or_insert_default().length = u64::MAX;
-        let mut check = SegmentCheck::new(&self.round.records[0], &endless, part.path.clone(), 0)?;
+        let mut check = SegmentCheck::new(&self.round.manifests[0], &endless, part.path.clone(), 0)?;
         let checked = read_into(self.backups.disk(), &mut check, part.known, &mut |_| Ok(()));
         damage_in(checked)
     }
@@ -320,8 +320,8 @@ impl ArrivingBackup {
         Ok(error_of(damage).with_context(COPIED_AGAIN))
     }
 
-    /// Gives the file of a complete part the name under which the record lists it. A partial file is renamed.
-    /// An extended file gets a second name, because the earlier backup still needs the first.
+    /// Gives the file of a complete part the name under which the manifest lists it. A partial file is
+    /// renamed. An extended file gets a second name, because the earlier backup still needs the first.
     fn give_final_name(&self, part: &Part) -> Result<()> {
         let disk = self.backups.disk();
         let to = self.backups.segment(&part.segment);
@@ -356,7 +356,7 @@ impl ArrivingBackup {
         Ok(true)
     }
 
-    /// Verifies the files that the backup shares with earlier ones, and writes its record. The backup is
+    /// Verifies the files that the backup shares with earlier ones, and writes its manifest. The backup is
     /// durable when this returns.
     ///
     /// # Errors
@@ -381,13 +381,13 @@ impl ArrivingBackup {
         if let Some(former_end) = self.round.bridged {
             self.start_at_former_end(former_end)?;
         }
-        // The names of the segments must be durable before a record refers to them.
-        self.backups.renew_unrecorded_names(std::mem::take(&mut self.plan.reused_names))?;
+        // The names of the segments must be durable before a manifest refers to them.
+        self.backups.renew_unlisted_names(std::mem::take(&mut self.plan.reused_names))?;
         if !planted(Bug::BackupRecordFirst) {
             self.backups.sync_dir(&self.backups.segments_dir())?;
         }
-        for record in &self.round.records {
-            self.backups.write_record(record)?;
+        for manifest in &self.round.manifests {
+            self.backups.write_manifest(manifest)?;
         }
         Ok(self.report)
     }
@@ -396,7 +396,7 @@ impl ArrivingBackup {
     /// leader ends. If the new log does not have that state, the cluster has lost commits, and this records
     /// the loss instead.
     fn start_at_former_end(&mut self, former_end: Start) -> Result<()> {
-        let base = &mut self.round.records[0];
+        let base = &mut self.round.manifests[0];
         match bridge::start_at(&self.backups, base, former_end)? {
             Some(start) => base.start = Some(start),
             None => self.backups.record_rollback(base.number)?,
@@ -414,9 +414,9 @@ impl ArrivingBackup {
             // `since` matters only for a linked segment. Its check may skip the values that the previous
             // round has verified, but not if this round has copied these values again.
             let since = self.round.previous.as_ref().filter(|previous| {
-                part.delivery == Delivery::Extension || previous.catalog.record(part.segment.id).is_none()
+                part.delivery == Delivery::Extension || previous.catalog.segment(part.segment.id).is_none()
             });
-            let check = FileCheck { since, ..FileCheck::new(&self.backups, &self.round.records[0]) };
+            let check = FileCheck { since, ..FileCheck::new(&self.backups, &self.round.manifests[0]) };
             match damage_in(check.run_at(&part.segment, &part.path, on_piece))? {
                 None => self.give_final_name(part)?,
                 // The check of a linked segment has met damage in a file of the log.
@@ -437,7 +437,7 @@ impl ArrivingBackup {
     fn reread(&mut self, on_piece: &mut OnPiece<'_>) -> Result<()> {
         let mut result = Ok(());
         for segment in std::mem::take(&mut self.plan.reread) {
-            let check = FileCheck::new(&self.backups, &self.round.records[0]);
+            let check = FileCheck::new(&self.backups, &self.round.manifests[0]);
             if let Some(damage) = damage_in(check.run(&segment, on_piece))? {
                 result = Err(self.reject_damage(&damage)?);
             }

@@ -1,8 +1,8 @@
-//! `Round`: decides which records one run of a backup writes, and which segments it needs for them.
+//! `Round`: decides which manifests one run of a backup writes, and which segments it needs for them.
 //!
-//! A single backup is one round with one new record. A *continuous* backup begins in the same way, with a
+//! A single backup is one round with one new manifest. A *continuous* backup begins in the same way, with a
 //! full copy that is called its *base*. Each later round adds the new log with its streams, and replaces the
-//! record. It never adopts a compaction, so every state since the base is a prefix of its log.
+//! manifest. It never adopts a compaction, so every state since the base is a prefix of its log.
 //!
 //! A *history* is a series of backups that continue each other: those of one cluster, or of one *incarnation*
 //! of a store, which a restore changes. Each replica of a cluster has its own incarnation and its own files.
@@ -15,19 +15,20 @@
 //!    begin a base that starts at that end. This is a *bridge*.
 //! 3. The sender's log does not continue the last backup: begin a base, and report the interruption.
 //! 4. Extend the last backup. If it has become too large or too old, also copy a share of the next base. The
-//!    round that copies the last share writes both records.
+//!    round that copies the last share writes both manifests.
 //!
-//! The functions use four records:
+//! The functions use four manifests:
 //!
-//! | record | describes |
+//! | manifest | describes |
 //! | --- | --- |
 //! | `current` | the store as it is now, after its compactions |
 //! | `base` | the same, as the beginning of a new continuous backup |
 //! | `previous` | the last continuous backup, as the repository has it |
 //! | `extended` | `previous` with the log that the store has written since |
 //!
-//! Invariants: the log of a record has no hole. A new base begins exactly where its predecessor ends, unless
-//! the store has dropped log that no round has copied. No round extends a backup that lacks a file for good.
+//! Invariants: the log of a manifest has no hole. A new base begins exactly where its predecessor ends,
+//! unless the store has dropped log that no round has copied. No round extends a backup that lacks a file for
+//! good.
 
 pub(super) mod bridge;
 
@@ -37,8 +38,8 @@ use super::markers::Markers;
 use super::report::BackupInfo;
 use super::repository::{Backups, incarnation_of, info};
 use crate::error::{ErrorKind, Result};
-use crate::format::backup::{BackupRecord, Start, length_of};
-use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::backup::{Manifest, Start, length_of};
+use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::format::identity::Identity;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::numbers::{FrameNumber, Timestamp};
@@ -54,28 +55,28 @@ const BASE_BYTES_PER_ROUND_MIN: u64 = 64 << 20;
 /// The work of one round.
 #[derive(Debug)]
 pub(super) struct Round {
-    /// The record that this round extends, as it was before.
-    pub(super) previous: Option<BackupRecord>,
-    /// The records to write, in this order. There are two if the round extends a backup and completes the
+    /// The manifest that this round extends, as it was before.
+    pub(super) previous: Option<Manifest>,
+    /// The manifests to write, in this order. There are two if the round extends a backup and completes the
     /// next base. The extended backup then comes first.
-    pub(super) records: Vec<BackupRecord>,
+    pub(super) manifests: Vec<Manifest>,
     /// The segments that the store has, and that the repository must have afterwards.
-    pub(super) segments: Vec<SegmentRecord>,
+    pub(super) segments: Vec<SegmentDescription>,
     /// The earlier backup that the store cannot continue.
     pub(super) interrupted: Option<BackupInfo>,
-    /// The end of another replica's backup, if the new record is to start there.
+    /// The end of another replica's backup, if the new manifest is to start there.
     pub(super) bridged: Option<Start>,
     /// Whether some of `segments` belong to a base that later rounds complete.
     pub(super) is_preparing_base: bool,
 }
 
 impl Round {
-    /// A round that writes one new record.
-    pub(super) fn of_new(record: BackupRecord) -> Self {
+    /// A round that writes one new manifest.
+    pub(super) fn of_new(manifest: Manifest) -> Self {
         Self {
             previous: None,
-            segments: record.catalog.segments.clone(),
-            records: vec![record],
+            segments: manifest.catalog.segments.clone(),
+            manifests: vec![manifest],
             interrupted: None,
             bridged: None,
             is_preparing_base: false,
@@ -87,7 +88,7 @@ impl Round {
     /// between rounds.
     pub(super) fn continuous(
         backups: &Backups,
-        mut current: BackupRecord,
+        mut current: Manifest,
         span_max: Duration,
         interval: Duration,
     ) -> Result<Self> {
@@ -96,9 +97,9 @@ impl Round {
             let identity = Identity::decode(&current.catalog.identity);
             current.catalog.time = Timestamp(identity.map_or(0, |identity| identity.created_ns));
         }
-        // The record of a new backup that would begin now.
-        let base = BackupRecord { start: Some(Start::of(&current.catalog)), ..current };
-        let Some(Predecessor { record: previous, is_newest }) = newest_continuous(backups, &base)? else {
+        // The manifest of a new backup that would begin now.
+        let base = Manifest { start: Some(Start::of(&current.catalog)), ..current };
+        let Some(Predecessor { manifest: previous, is_newest }) = newest_continuous(backups, &base)? else {
             return Ok(Self::of_new(base));
         };
         let markers = backups.markers()?;
@@ -139,23 +140,23 @@ impl Round {
     /// Whether this round copies a base, or a part of one.
     pub(super) fn copies_base(&self) -> bool {
         let begins_backup = self.previous.is_none();
-        let completes_next_base = self.records.len() > 1;
+        let completes_next_base = self.manifests.len() > 1;
         begins_backup || self.is_preparing_base || completes_next_base
     }
 
     /// Adds the missing segments of `base` to this round, until their size reaches `budget_bytes`. If no
-    /// segment is left over, it also adds the record of `base`.
+    /// segment is left over, it also adds the manifest of `base`.
     fn prepare_base(
         &mut self,
         backups: &Backups,
         markers: &Markers,
-        base: BackupRecord,
+        base: Manifest,
         budget_bytes: u64,
     ) -> Result<()> {
         let mut planned_bytes = 0;
         let mut copied_earlier = Vec::new();
         for segment in &base.catalog.segments {
-            let is_in_extended_backup = same_file(&self.records[0], segment).is_some();
+            let is_in_extended_backup = same_file(&self.manifests[0], segment).is_some();
             if is_in_extended_backup {
                 continue;
             }
@@ -178,7 +179,7 @@ impl Round {
                 self.segments.push(segment.clone());
             }
         }
-        self.records.push(base);
+        self.manifests.push(base);
         Ok(())
     }
 }
@@ -191,19 +192,19 @@ fn share_of_round(base_bytes: u64, interval: Duration) -> u64 {
 
 /// The continuous backup that a round may extend.
 struct Predecessor {
-    record: BackupRecord,
+    manifest: Manifest,
     /// Whether no other backup of its history is newer.
     is_newest: bool,
 }
 
 /// The newest continuous backup with the same history as `base`: that of the same cluster, or of the same
 /// incarnation of a store.
-fn newest_continuous(backups: &Backups, base: &BackupRecord) -> Result<Option<Predecessor>> {
+fn newest_continuous(backups: &Backups, base: &Manifest) -> Result<Option<Predecessor>> {
     let mut is_newest = true;
     for number in backups.numbers()?.into_iter().rev() {
-        match backups.record(number) {
-            Ok(record) if backups.history_id(&record) != backups.history_id(base) => {}
-            Ok(record) if record.start.is_some() => return Ok(Some(Predecessor { record, is_newest })),
+        match backups.manifest(number) {
+            Ok(manifest) if backups.history_id(&manifest) != backups.history_id(base) => {}
+            Ok(manifest) if manifest.start.is_some() => return Ok(Some(Predecessor { manifest, is_newest })),
             // A single backup, which has no `start`.
             Ok(_) => is_newest = false,
             // A list or a restore reports the damage. It must not prevent new backups.
@@ -215,12 +216,7 @@ fn newest_continuous(backups: &Backups, base: &BackupRecord) -> Result<Option<Pr
 }
 
 /// Whether `base` comes from another replica than `previous`, and can start where `previous` ends.
-fn can_bridge(
-    backups: &Backups,
-    markers: &Markers,
-    previous: &BackupRecord,
-    base: &BackupRecord,
-) -> Result<bool> {
+fn can_bridge(backups: &Backups, markers: &Markers, previous: &Manifest, base: &Manifest) -> Result<bool> {
     let is_same_replica = incarnation_of(previous) == incarnation_of(base);
     if is_same_replica || markers.is_abandoned(previous) {
         return Ok(false);
@@ -230,10 +226,10 @@ fn can_bridge(
     Ok(is_same_timeline && bridge::reaches_back_to(&base.catalog, previous.catalog.last_sequence))
 }
 
-/// The segment of `record` that has the same file as `segment`: the same id, nonce and length. The *nonce* is
-/// a random value that tells apart two segments with the same id.
-fn same_file<'a>(record: &'a BackupRecord, segment: &SegmentRecord) -> Option<&'a SegmentRecord> {
-    let candidate = record.catalog.record(segment.id)?;
+/// The segment of `manifest` that has the same file as `segment`: the same id, nonce and length. The *nonce*
+/// is a random value that tells apart two segments with the same id.
+fn same_file<'a>(manifest: &'a Manifest, segment: &SegmentDescription) -> Option<&'a SegmentDescription> {
+    let candidate = manifest.catalog.segment(segment.id)?;
     let is_same = candidate.nonce == segment.nonce && length_of(candidate) == length_of(segment);
     is_same.then_some(candidate)
 }
@@ -244,9 +240,9 @@ fn same_file<'a>(record: &'a BackupRecord, segment: &SegmentRecord) -> Option<&'
 fn extend_if_whole(
     backups: &Backups,
     markers: &Markers,
-    previous: &BackupRecord,
-    current: &BackupRecord,
-) -> Result<Option<BackupRecord>> {
+    previous: &Manifest,
+    current: &Manifest,
+) -> Result<Option<Manifest>> {
     let Some(extended) = extend(previous, current) else { return Ok(None) };
     if markers.is_abandoned(previous) {
         return Ok(None);
@@ -260,8 +256,8 @@ fn extend_if_whole(
     Ok(Some(extended))
 }
 
-/// The record `previous` with the later log of `current`; `None` if that log does not continue `previous`.
-fn extend(previous: &BackupRecord, current: &BackupRecord) -> Option<BackupRecord> {
+/// The manifest `previous` with the later log of `current`; `None` if that log does not continue `previous`.
+fn extend(previous: &Manifest, current: &Manifest) -> Option<Manifest> {
     let old = &previous.catalog;
     let new = &current.catalog;
     if incarnation_of(previous) != incarnation_of(current) {
@@ -273,7 +269,7 @@ fn extend(previous: &BackupRecord, current: &BackupRecord) -> Option<BackupRecor
         // An idle node sends its last snapshot, which can lack later frames that have no commit. The backup
         // stays as it is, if the snapshot ends in one of its segments.
         let new_last_log = new.of_kind(SegmentKind::Log).next_back()?;
-        let is_in_backup = old.record(new_last_log.id)?.nonce == new_last_log.nonce;
+        let is_in_backup = old.segment(new_last_log.id)?.nonce == new_last_log.nonce;
         return is_in_backup.then(|| previous.clone());
     }
     // The backup keeps its segments, and so also the commits and the versions that its base had retained.
@@ -286,7 +282,7 @@ fn extend(previous: &BackupRecord, current: &BackupRecord) -> Option<BackupRecor
         ..new.clone()
     };
     let last_log = old.of_kind(SegmentKind::Log).next_back()?;
-    match new.record(last_log.id) {
+    match new.segment(last_log.id) {
         Some(in_store) if length_of(in_store) >= length_of(last_log) => {}
         // A recovery drops an empty segment.
         None if length_of(last_log) == segment_header::LENGTH => {
@@ -297,12 +293,12 @@ fn extend(previous: &BackupRecord, current: &BackupRecord) -> Option<BackupRecor
         Some(_) | None => return None,
     }
     add_later_segments(&mut catalog, last_log, new)?;
-    Some(BackupRecord { taken_ns: current.taken_ns, catalog, ..*previous })
+    Some(Manifest { taken_ns: current.taken_ns, catalog, ..*previous })
 }
 
 /// Adds to `catalog` the log of `new` from the segment `last_log` on, and the segments with its values.
 /// Returns `None` if that log has a hole, or if a segment contradicts `catalog`.
-fn add_later_segments(catalog: &mut Catalog, last_log: &SegmentRecord, new: &Catalog) -> Option<()> {
+fn add_later_segments(catalog: &mut Catalog, last_log: &SegmentDescription, new: &Catalog) -> Option<()> {
     let mut last_frame = last_frame_of(last_log);
     for segment in &new.segments {
         match segment.kind {
@@ -317,7 +313,7 @@ fn add_later_segments(catalog: &mut Catalog, last_log: &SegmentRecord, new: &Cat
             }
             SegmentKind::Stream | SegmentKind::Linked => {}
         }
-        match catalog.record_mut(segment.id) {
+        match catalog.segment_mut(segment.id) {
             None => catalog.add(segment.clone()),
             // After a crash, a store uses the ids of its lost compactions again.
             Some(existing) if existing.nonce != segment.nonce => return None,
@@ -330,6 +326,6 @@ fn add_later_segments(catalog: &mut Catalog, last_log: &SegmentRecord, new: &Cat
     reaches_end.then_some(())
 }
 
-fn last_frame_of(segment: &SegmentRecord) -> FrameNumber {
+fn last_frame_of(segment: &SegmentDescription) -> FrameNumber {
     segment.sealed.unwrap_or_default().last_frame
 }

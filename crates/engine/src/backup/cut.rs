@@ -24,8 +24,8 @@ use super::report::RestorePoint;
 use crate::env::{Access, Environment, File};
 use crate::error::{Error, Result};
 use crate::format::backup::{Start, length_of};
-use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
-use crate::format::entry::{EntryHead, Place, Subject};
+use crate::format::catalog::{Catalog, Sealed, SegmentDescription};
+use crate::format::entry::{EntryHeader, Place, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::identity::Identity;
 use crate::format::names;
@@ -83,7 +83,7 @@ impl<'a> Cut<'a> {
     }
 
     /// Whether the new store needs a segment. Ask for the log in its order, and then for the other segments.
-    pub(super) fn needs(&self, segment: &SegmentRecord) -> bool {
+    pub(super) fn needs(&self, segment: &SegmentDescription) -> bool {
         match segment.kind {
             SegmentKind::Log => !self.is_reached,
             SegmentKind::Compacted => true,
@@ -95,8 +95,8 @@ impl<'a> Cut<'a> {
         }
     }
 
-    /// Reads the copy of a log segment. If the point lies in it, shortens the file and the record.
-    pub(super) fn read(&mut self, segment: &mut SegmentRecord) -> Result<()> {
+    /// Reads the copy of a log segment. If the point lies in it, shortens the file and the description.
+    pub(super) fn read(&mut self, segment: &mut SegmentDescription) -> Result<()> {
         let ends_by_start = segment.sealed.unwrap_or_default().last_frame <= self.start.frame;
         if ends_by_start {
             return Ok(());
@@ -114,7 +114,7 @@ impl<'a> Cut<'a> {
     }
 
     /// Reads the frames up to the point of the restore. Returns the end of the frames that stay.
-    fn read_frames(&mut self, file: &dyn File, path: &Path, segment: &SegmentRecord) -> Result<Sealed> {
+    fn read_frames(&mut self, file: &dyn File, path: &Path, segment: &SegmentDescription) -> Result<Sealed> {
         let io = |e| Error::io("read", path, &e);
         let mut frames = FrameReader {
             source: FileSource::new(file, None),
@@ -141,7 +141,9 @@ impl<'a> Cut<'a> {
                 if !matches!(status, FrameStatus::Valid(_)) {
                     return Err(damaged());
                 }
-                frames.entries(offset, &header, &mut |head, _| self.note_entry(head)).map_err(io)?;
+                frames
+                    .entries(offset, &header, &mut |entry_header, _| self.note_entry(entry_header))
+                    .map_err(io)?;
                 self.frame = header.number;
                 self.sequence = self.sequence.max(header.sequence);
                 self.time = self.time.max(header.time);
@@ -164,8 +166,8 @@ impl<'a> Cut<'a> {
     }
 
     /// Notes the segment that has the value of a kept entry, or the range tombstone that the entry removes.
-    fn note_entry(&mut self, head: &EntryHead<'_>) {
-        match (head.place, head.subject) {
+    fn note_entry(&mut self, entry_header: &EntryHeader<'_>) {
+        match (entry_header.place, entry_header.subject) {
             (Place::External { segment, .. }, _) => {
                 self.referenced.insert(segment);
             }
@@ -197,8 +199,8 @@ impl<'a> Cut<'a> {
     }
 
     /// Writes a new log segment with one metadata frame, which puts the removed range tombstones again.
-    /// Returns the record of that segment.
-    fn write_ranges(&self, catalog: &Catalog) -> Result<SegmentRecord> {
+    /// Returns the description of that segment.
+    fn write_ranges(&self, catalog: &Catalog) -> Result<SegmentDescription> {
         let id = catalog.next_segment;
         let kind = SegmentKind::Log;
         let frame_number = catalog.last_frame.next();
@@ -236,7 +238,7 @@ impl<'a> Cut<'a> {
             file.sync_whole()
         };
         write().map_err(|e| Error::io("write", &path, &e))?;
-        Ok(SegmentRecord {
+        Ok(SegmentDescription {
             id,
             kind,
             nonce,

@@ -16,8 +16,8 @@ use super::repository::Backups;
 use super::segment_check::{CheckError, CheckResult, LinkedValue, SegmentCheck};
 use crate::env::{Access, Disk, File};
 use crate::error::Result;
-use crate::format::backup::{BackupRecord, length_of};
-use crate::format::catalog::SegmentRecord;
+use crate::format::backup::{Manifest, length_of};
+use crate::format::catalog::SegmentDescription;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{checksum, names};
 
@@ -88,37 +88,37 @@ pub(super) fn read_into(
 /// Verifies files of one backup.
 pub(super) struct FileCheck<'a> {
     pub(super) backups: &'a Backups,
-    pub(super) record: &'a BackupRecord,
+    pub(super) manifest: &'a Manifest,
     /// The directory of the store, if the files are to be read there and not in the repository.
     pub(super) store: Option<&'a Path>,
-    /// An earlier record of the same backup, whose linked values were verified already and are skipped.
-    pub(super) since: Option<&'a BackupRecord>,
+    /// An earlier manifest of the same backup, whose linked values were verified already and are skipped.
+    pub(super) since: Option<&'a Manifest>,
 }
 
 impl<'a> FileCheck<'a> {
-    pub(super) fn new(backups: &'a Backups, record: &'a BackupRecord) -> Self {
-        Self { backups, record, store: None, since: None }
+    pub(super) fn new(backups: &'a Backups, manifest: &'a Manifest) -> Self {
+        Self { backups, manifest, store: None, since: None }
     }
 
     /// Verifies the file of `segment`.
-    pub(super) fn run(&self, segment: &SegmentRecord, on_piece: &mut OnPiece<'_>) -> CheckResult {
+    pub(super) fn run(&self, segment: &SegmentDescription, on_piece: &mut OnPiece<'_>) -> CheckResult {
         self.run_at(segment, &self.path_of(segment), on_piece)
     }
 
     /// Verifies the copy of `segment` at `path`.
     pub(super) fn run_at(
         &self,
-        segment: &SegmentRecord,
+        segment: &SegmentDescription,
         path: &Path,
         on_piece: &mut OnPiece<'_>,
     ) -> CheckResult {
         let disk = self.backups.disk();
-        let mut check = SegmentCheck::new(self.record, segment, path.to_owned(), 0)?;
+        let mut check = SegmentCheck::new(self.manifest, segment, path.to_owned(), 0)?;
         if segment.kind != SegmentKind::Linked {
             return read_into(disk, &mut check, WHOLE_FILE, on_piece);
         }
         let mut reader = Reader::open(disk, path)?;
-        let is_new_segment = self.since.is_none_or(|since| since.catalog.record(segment.id).is_none());
+        let is_new_segment = self.since.is_none_or(|since| since.catalog.segment(segment.id).is_none());
         if is_new_segment {
             check.feed(reader.piece(0, segment_header::LENGTH)?)?;
         }
@@ -137,8 +137,8 @@ impl<'a> FileCheck<'a> {
     }
 
     /// Reads the log, and returns the values that its entries have in the segment `linked`.
-    fn linked_values(&self, linked: &SegmentRecord) -> CheckResult<Vec<LinkedValue>> {
-        let logs = Vec::from_iter(self.record.catalog.of_kind(SegmentKind::Log));
+    fn linked_values(&self, linked: &SegmentDescription) -> CheckResult<Vec<LinkedValue>> {
+        let logs = Vec::from_iter(self.manifest.catalog.of_kind(SegmentKind::Log));
         // The first such entry can be in the log segment that was active when the store linked the file. That
         // is the last log segment with a lower id.
         let first_log = logs.partition_point(|log| log.id < linked.id).saturating_sub(1);
@@ -149,9 +149,9 @@ impl<'a> FileCheck<'a> {
             if values_end >= length_of(linked) {
                 break;
             }
-            let verified_log = self.since.and_then(|since| since.catalog.record(log.id));
+            let verified_log = self.since.and_then(|since| since.catalog.segment(log.id));
             let start = verified_log.map_or(0, length_of);
-            let mut check = SegmentCheck::new(self.record, log, self.path_of(log), start)?;
+            let mut check = SegmentCheck::new(self.manifest, log, self.path_of(log), start)?;
             // A list makes the check collect the linked values of all entries that it passes.
             check.linked_values = Some(Vec::new());
             read_into(self.backups.disk(), &mut check, WHOLE_FILE, &mut |_| Ok(()))?;
@@ -165,7 +165,7 @@ impl<'a> FileCheck<'a> {
         Ok(values)
     }
 
-    fn path_of(&self, segment: &SegmentRecord) -> PathBuf {
+    fn path_of(&self, segment: &SegmentDescription) -> PathBuf {
         match self.store {
             Some(dir) => dir.join(names::segment(segment.id, segment.kind)),
             None => self.backups.segment(segment),

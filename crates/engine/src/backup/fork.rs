@@ -10,15 +10,15 @@ use std::ops::RangeInclusive;
 use self::timelines::Timelines;
 use super::markers::Markers;
 use super::repository::{incarnation_of, info};
-use crate::format::backup::BackupRecord;
-use crate::format::catalog::SegmentRecord;
+use crate::format::backup::Manifest;
+use crate::format::catalog::SegmentDescription;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::Sequence;
 
 /// The sequences that may name different commits in the histories of two backups. `earlier` has the lower number.
 pub(super) fn reused_sequences(
-    earlier: &BackupRecord,
-    later: &BackupRecord,
+    earlier: &Manifest,
+    later: &Manifest,
     markers: &Markers,
     timelines: &Timelines,
 ) -> Option<RangeInclusive<Sequence>> {
@@ -36,10 +36,10 @@ pub(super) fn reused_sequences(
         return (is_recorded || (has_gone_back && !may_overlap)).then_some(Sequence(1)..=end);
     }
     // A continuous backup can go on after a single one with a higher number.
-    let end_of = |record: &BackupRecord| (record.catalog.epoch, record.catalog.last_frame);
+    let end_of = |manifest: &Manifest| (manifest.catalog.epoch, manifest.catalog.last_frame);
     let (old, new) = if end_of(earlier) <= end_of(later) { (earlier, later) } else { (later, earlier) };
     let last = old.catalog.of_kind(SegmentKind::Log).rfind(|segment| last_commit(segment) > Sequence(0))?;
-    let may_have_lost = match new.catalog.record(last.id) {
+    let may_have_lost = match new.catalog.segment(last.id) {
         // A recovery seals the segment after its last durable frame. It has moved or lost the later ones.
         Some(same) => last_commit(same) < last_commit(last),
         None => !may_overlap && info(new).first_sequence < old.catalog.last_sequence,
@@ -55,6 +55,6 @@ pub(super) fn reused_sequences(
     Some(last_shared.next()..=old.catalog.last_sequence)
 }
 
-fn last_commit(segment: &SegmentRecord) -> Sequence {
+fn last_commit(segment: &SegmentDescription) -> Sequence {
     segment.sealed.unwrap_or_default().last_sequence
 }

@@ -1,7 +1,7 @@
 //! `LentBackup`: the sending side of a backup. It reads the store's own files, so the sender makes no copy.
 //!
 //! 1. `Store::lend_backup` captures the end of the backup, and keeps compaction from removing files.
-//! 2. The sender passes the encoded `record` to the receiver, which answers with the parts that it lacks.
+//! 2. The sender passes the encoded `manifest` to the receiver, which answers with the parts that it lacks.
 //! 3. The sender `read`s these parts, and the receiver writes them into its repository.
 //!
 //! `BackupSource` lends the files of a store that another process writes. It cannot stop that process's
@@ -18,7 +18,7 @@ use super::repository::incarnation_of;
 use crate::api::store::Store;
 use crate::env::{Access, Environment, uninterrupted};
 use crate::error::{Error, Result};
-use crate::format::backup::{BackupRecord, length_of};
+use crate::format::backup::{Manifest, length_of};
 use crate::format::catalog::Catalog;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{frame, names};
@@ -28,8 +28,8 @@ use crate::numbers::{FrameNumber, SegmentId, Sequence};
 /// A backup whose files are still those of the store; see [`Store::lend_backup`].
 #[derive(Debug)]
 pub struct LentBackup {
-    /// The encoded record of the backup.
-    record: Vec<u8>,
+    /// The encoded manifest of the backup.
+    manifest: Vec<u8>,
     /// The segments, by the names that their files have in a repository.
     segments: HashMap<String, LentSegment>,
     environment: Environment,
@@ -62,13 +62,13 @@ pub struct BackupPosition {
 }
 
 impl BackupPosition {
-    /// The position in the record of a lent backup.
+    /// The position in the manifest of a lent backup.
     ///
     /// # Errors
     ///
-    /// The record is invalid, or of a newer version.
-    pub fn of_record(record: &[u8]) -> Result<Self> {
-        decode_sent(record).map(|record| Self::of(&record))
+    /// The manifest is invalid, or of a newer version.
+    pub fn of_record(manifest: &[u8]) -> Result<Self> {
+        decode_sent(manifest).map(|manifest| Self::of(&manifest))
     }
 
     /// Whether the log has gained nothing but *sync markers* since `earlier`. These are frames without a
@@ -85,14 +85,14 @@ impl BackupPosition {
         is_same_segment && self.sequence == earlier.sequence && has_only_headers
     }
 
-    fn of(record: &BackupRecord) -> Self {
-        let last_log = record.catalog.of_kind(SegmentKind::Log).next_back();
+    fn of(manifest: &Manifest) -> Self {
+        let last_log = manifest.catalog.of_kind(SegmentKind::Log).next_back();
         Self {
-            incarnation: incarnation_of(record),
-            sequence: record.catalog.last_sequence,
+            incarnation: incarnation_of(manifest),
+            sequence: manifest.catalog.last_sequence,
             segment: last_log.map_or(0, |log| log.id.0),
             length: last_log.map_or(0, length_of),
-            frame: record.catalog.last_frame,
+            frame: manifest.catalog.last_frame,
         }
     }
 }
@@ -140,9 +140,9 @@ impl LentBackup {
             (names::backed_up(segment), LentSegment { id: segment.id, path, length: length_of(segment) })
         }));
         // The number is a placeholder. The receiver replaces it by the next free number of its repository.
-        let record = BackupRecord { number: 1, taken_ns: environment.clock.wall_ns(), catalog, start: None };
-        let position = BackupPosition::of(&record);
-        Self { record: record.encode(), segments, environment, position, pins: None }
+        let manifest = Manifest { number: 1, taken_ns: environment.clock.wall_ns(), catalog, start: None };
+        let position = BackupPosition::of(&manifest);
+        Self { manifest: manifest.encode(), segments, environment, position, pins: None }
     }
 
     /// Keeps `pins`, which has a pin on each segment, for as long as the backup exists.
@@ -206,9 +206,9 @@ impl LentBackup {
         self.position
     }
 
-    /// The record for [`Backups::receive`](crate::Backups::receive).
+    /// The manifest for [`Backups::receive`](crate::Backups::receive).
     pub fn record(&self) -> &[u8] {
-        &self.record
+        &self.manifest
     }
 
     /// The length of a segment; `None` if the backup has none of that name.

@@ -1,7 +1,7 @@
 //! `Markers`: empty files that name the segment files on which no new backup may build.
 //!
 //! A backup, a scrub or a removal writes a marker when it finds a bad file in the repository. The marker lies
-//! beside the records, and has the name of that file with the suffix `.damaged` or `.abandoned`. The next
+//! beside the manifests, and has the name of that file with the suffix `.damaged` or `.abandoned`. The next
 //! backup reads all markers before it makes its plan. It removes a marker when a new copy has replaced the
 //! file.
 //!
@@ -14,8 +14,8 @@ use std::path::Path;
 use super::repository::Backups;
 use super::transfer::{length_at, remove_if_present};
 use crate::error::Result;
-use crate::format::backup::{BackupRecord, length_of};
-use crate::format::catalog::SegmentRecord;
+use crate::format::backup::{Manifest, length_of};
+use crate::format::catalog::SegmentDescription;
 use crate::format::names;
 use crate::log::catalog_file::write_file;
 
@@ -51,8 +51,8 @@ impl Markers {
 
     /// Whether a file of this backup is marked as abandoned, so that the store no longer continues the
     /// backup.
-    pub(super) fn is_abandoned(&self, record: &BackupRecord) -> bool {
-        let mut files = record.catalog.segments.iter().map(names::backed_up);
+    pub(super) fn is_abandoned(&self, manifest: &Manifest) -> bool {
+        let mut files = manifest.catalog.segments.iter().map(names::backed_up);
         files.any(|file| self.has(Marker::Abandoned, file.as_ref()))
     }
 }
@@ -85,7 +85,7 @@ impl Backups {
 
     /// Whether the file of `segment` exists, is long enough, and has no known damage. This reads none of its
     /// bytes.
-    pub(super) fn has_file(&self, segment: &SegmentRecord, markers: &Markers) -> Result<bool> {
+    pub(super) fn has_file(&self, segment: &SegmentDescription, markers: &Markers) -> Result<bool> {
         let path = self.segment(segment);
         if markers.has(Marker::Damaged, &path) {
             return Ok(false);

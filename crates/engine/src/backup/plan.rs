@@ -31,7 +31,7 @@ use super::segment_check::{CheckError, CheckResult};
 use super::transfer::length_at;
 use crate::error::Result;
 use crate::format::backup::{Owner, length_of};
-use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{UNIT, names};
@@ -57,7 +57,7 @@ pub(super) enum Delivery {
 pub(super) struct Part {
     /// The name of the segment and the offsets, as the sender gets them.
     pub(super) range: MissingPart,
-    pub(super) segment: SegmentRecord,
+    pub(super) segment: SegmentDescription,
     pub(super) delivery: Delivery,
     /// The file that gets the bytes.
     pub(super) path: PathBuf,
@@ -71,8 +71,8 @@ pub(super) struct Part {
 pub(super) struct Plan {
     /// The parts in the order in which they must arrive.
     pub(super) parts: Vec<Part>,
-    /// The segments with old bytes that must be read again before a record names them.
-    pub(super) reread: Vec<SegmentRecord>,
+    /// The segments with old bytes that must be read again before a manifest names them.
+    pub(super) reread: Vec<SegmentDescription>,
     /// The file names of the reused segments that the previous round did not have. A failed backup may have left
     /// them.
     pub(super) reused_names: BTreeSet<String>,
@@ -89,7 +89,7 @@ impl Plan {
         let mut last_reused_log = None;
         for segment in &round.segments {
             let is_log = segment.kind == SegmentKind::Log;
-            // The scrub of a continuous backup verifies the files in its record. Other old bytes, such as
+            // The scrub of a continuous backup verifies the files in its manifest. Other old bytes, such as
             // those that a failed round has left, must be read again.
             let length_in_previous_round = planner.previous_of(segment).map(length_of);
             if backups.has_file(segment, markers)? {
@@ -139,13 +139,13 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    /// The entry for `segment` in the record of the previous round, where it may be shorter.
-    fn previous_of(&self, segment: &SegmentRecord) -> Option<&'a SegmentRecord> {
-        self.round.previous.as_ref()?.catalog.record(segment.id)
+    /// The entry for `segment` in the manifest of the previous round, where it may be shorter.
+    fn previous_of(&self, segment: &SegmentDescription) -> Option<&'a SegmentDescription> {
+        self.round.previous.as_ref()?.catalog.segment(segment.id)
     }
 
     /// The part that creates the file of `segment`: an extension, a resumption or a whole copy.
-    fn part_to_copy(&mut self, segment: &SegmentRecord) -> Result<Part> {
+    fn part_to_copy(&mut self, segment: &SegmentDescription) -> Result<Part> {
         if let Some((earlier_copy, length)) = self.extendable_copy(segment)? {
             return self.part(segment, Delivery::Extension, earlier_copy, length);
         }
@@ -161,7 +161,12 @@ impl<'a> Planner<'a> {
     /// Begins the plan with a part that compares the store's segment `log` with `stored`, its copy in the
     /// repository. Does nothing if they share no frame, if another part compares that file, or if the file is
     /// unusable.
-    fn prepend_comparison(&self, plan: &mut Plan, log: &SegmentRecord, stored: &SegmentRecord) -> Result<()> {
+    fn prepend_comparison(
+        &self,
+        plan: &mut Plan,
+        log: &SegmentDescription,
+        stored: &SegmentDescription,
+    ) -> Result<()> {
         let path = self.backups.segment(stored);
         let common_length = length_of(log).min(length_of(stored));
         let has_frames = common_length > segment_header::LENGTH;
@@ -174,7 +179,13 @@ impl<'a> Planner<'a> {
 
     /// A part for the file at `path`, which has the first `known` bytes of `segment`. The part begins before
     /// `known`, so that the overlap can be compared.
-    fn part(&self, segment: &SegmentRecord, delivery: Delivery, path: PathBuf, known: u64) -> Result<Part> {
+    fn part(
+        &self,
+        segment: &SegmentDescription,
+        delivery: Delivery,
+        path: PathBuf,
+        known: u64,
+    ) -> Result<Part> {
         let mut start = known.saturating_sub(COMPARED_BYTES);
         if segment.kind == SegmentKind::Log && start > 0 {
             // Two histories can end with the same long value. The header of its frame tells them apart, so
@@ -195,7 +206,7 @@ impl<'a> Planner<'a> {
     ///
     /// The search goes backwards through the file, window by window. Frames begin at multiples of `UNIT`,
     /// which is eight bytes, so it tries to decode a header at each such offset.
-    fn last_frame_start(&self, segment: &SegmentRecord, path: &Path, end: u64) -> CheckResult<u64> {
+    fn last_frame_start(&self, segment: &SegmentDescription, path: &Path, end: u64) -> CheckResult<u64> {
         let mut reader = Reader::open(self.backups.disk(), path)?;
         let mut window_end = end - end % UNIT;
         while window_end > 0 {
@@ -214,10 +225,10 @@ impl<'a> Planner<'a> {
     }
 
     /// The file and the length of an earlier copy that can be extended to `segment`.
-    fn extendable_copy(&mut self, segment: &SegmentRecord) -> Result<Option<(PathBuf, u64)>> {
+    fn extendable_copy(&mut self, segment: &SegmentDescription) -> Result<Option<(PathBuf, u64)>> {
         let previous = self.previous_of(segment);
         let may_grow = match segment.kind {
-            // A later round looks for an earlier copy only if its previous record has the segment.
+            // A later round looks for an earlier copy only if its previous manifest has the segment.
             SegmentKind::Log => previous.is_some() || self.round.previous.is_none(),
             // A linked segment is a file of a record log. A local backup of a store may have a hard link to
             // that very file, to which the record log still writes. The backups of a cluster have copies.
@@ -247,7 +258,7 @@ impl<'a> Planner<'a> {
 
     /// Whether the file at `path` can be extended to `segment`. The file must end at `named_length`, the
     /// length in its name, because further bytes may belong to another backup.
-    fn can_extend(&self, path: &Path, named_length: u64, segment: &SegmentRecord) -> Result<bool> {
+    fn can_extend(&self, path: &Path, named_length: u64, segment: &SegmentDescription) -> Result<bool> {
         let is_marked = self.markers.has(Marker::Damaged, path) || self.markers.has(Marker::Abandoned, path);
         if is_marked || named_length >= length_of(segment) {
             return Ok(false);

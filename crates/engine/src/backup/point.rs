@@ -73,8 +73,8 @@ impl BackupPoint {
                 last_frame: writer.state.last_frame,
                 last_sequence: Sequence(active.segment.last_sequence()),
             };
-            if let Some(record) = catalog.record_mut(active.segment.id) {
-                record.sealed = Some(sealed);
+            if let Some(description) = catalog.segment_mut(active.segment.id) {
+                description.sealed = Some(sealed);
             }
             measure_linked(state, &mut catalog);
             Ok(Self { catalog, first_unsealed: Some(active.segment.id) })
@@ -100,12 +100,15 @@ impl BackupPoint {
             let on_disk = unlisted::first_unsealed(&*state.environment.disk, &state.dir)?;
             first_unsealed = Some(on_disk.min(active.id));
         }
-        if let Some(record) = catalog.segments.iter_mut().find(|record| record.sealed.is_none()) {
-            let segment = state.log.segments.get(record.id).ok_or_else(|| state.lifecycle.closed_error())?;
-            let frame_before = FrameNumber(record.first_frame.0 - 1);
+        if let Some(description) =
+            catalog.segments.iter_mut().find(|description| description.sealed.is_none())
+        {
+            let segment =
+                state.log.segments.get(description.id).ok_or_else(|| state.lifecycle.closed_error())?;
+            let frame_before = FrameNumber(description.first_frame.0 - 1);
             let last_frame = last_frame_of(state, &segment, frame_before)?;
             let last_sequence = Sequence(segment.last_sequence());
-            record.sealed = Some(Sealed { length: segment.end(), last_frame, last_sequence });
+            description.sealed = Some(Sealed { length: segment.end(), last_frame, last_sequence });
             catalog.last_frame = last_frame;
             catalog.durable_watermark = last_frame;
         }
@@ -125,8 +128,8 @@ impl BackupPoint {
 fn measure_linked(state: &StoreState, catalog: &mut Catalog) {
     let segments = state.log.segments.held();
     for log in segments.logs().iter().filter(|log| log.linked_end() > 0) {
-        let record = segments.linked_by(log).and_then(|linked| catalog.record_mut(linked.id));
-        if let Some(sealed) = record.and_then(|record| record.sealed.as_mut()) {
+        let description = segments.linked_by(log).and_then(|linked| catalog.segment_mut(linked.id));
+        if let Some(sealed) = description.and_then(|description| description.sealed.as_mut()) {
             sealed.length = sealed.length.max(log.linked_end());
         }
     }

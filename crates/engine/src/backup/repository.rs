@@ -1,13 +1,13 @@
 //! `Backups`: a *repository*, the directory that has the backups of one store or cluster. This file opens and
-//! locks it, and reads and writes its records.
+//! locks it, and reads and writes its manifests.
 //!
-//! Each backup has a *record*, `NNNNNNNN.backup`, which lists its files in the directory `segments`. A *history*
-//! is a series of backups that continue each other. A restored copy of a store has the same owner as the
-//! original, but another *incarnation*, a random id. So it begins another history.
+//! Each backup has a *manifest*, `NNNNNNNN.backup`, which lists its files in the directory `segments`. A
+//! *history* is a series of backups that continue each other. A restored copy of a store has the same owner
+//! as the original, but another *incarnation*, a random id. So it begins another history.
 //!
-//! Invariants: a segment is complete and durable before a record refers to it. Segments without a record are
-//! leftovers. Records change atomically, so readers need not exclude a new backup. Writers lock the header.
-//! Readers share a lock on `segments`, which a removal takes after it has locked the header.
+//! Invariants: a segment is complete and durable before a manifest refers to it. Segments without a manifest
+//! are leftovers. Manifests change atomically, so readers need not exclude a new backup. Writers lock the
+//! header. Readers share a lock on `segments`, which a removal takes after it has locked the header.
 
 mod choice;
 mod header;
@@ -18,15 +18,15 @@ use std::path::{Path, PathBuf};
 
 pub(super) use self::choice::describe;
 use self::header::{
-    Contents, create, create_dir_durably, identify, is_loss, owner_by_records, read_header, wrong_owner,
+    Contents, create, create_dir_durably, identify, is_loss, owner_by_manifests, read_header, wrong_owner,
 };
 use super::report::BackupInfo;
 use super::segment_check::CheckError;
 use super::transfer::remove_if_present;
 use crate::env::{Access, Disk, File, Lock, LockMode, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::backup::{BackupFault, BackupRecord, Owner, length_of};
-use crate::format::catalog::SegmentRecord;
+use crate::format::backup::{BackupFault, Manifest, Owner, length_of};
+use crate::format::catalog::SegmentDescription;
 use crate::format::identity::Identity;
 use crate::format::{NUMBERS_END, names};
 use crate::log::catalog_file::write_file;
@@ -114,9 +114,9 @@ impl Backups {
     ///
     /// In the backups that version 0.1.1 took of a cluster, only the header names that cluster. Without the
     /// header, they seem to belong to a single store.
-    pub(super) fn adopt_if_unowned(&self, cluster: Owner, arriving: &BackupRecord) -> Result<()> {
+    pub(super) fn adopt_if_unowned(&self, cluster: Owner, arriving: &Manifest) -> Result<()> {
         let is_of_replica = |number| {
-            self.record(number).is_ok_and(|record| incarnation_of(&record) == incarnation_of(arriving))
+            self.manifest(number).is_ok_and(|manifest| incarnation_of(&manifest) == incarnation_of(arriving))
         };
         let has_guessed_store = matches!(self.owner, Owner::Store(_)) && self.has_lost_header();
         if has_guessed_store && self.numbers()?.into_iter().any(is_of_replica) {
@@ -134,15 +134,15 @@ impl Backups {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Damaged`] when the record of a backup is unreadable. The other backups can still be
+    /// [`ErrorKind::Damaged`] when the manifest of a backup is unreadable. The other backups can still be
     /// restored.
     pub fn list(&self) -> Result<Vec<BackupInfo>> {
         let mut backups = Vec::new();
         for number in self.numbers()? {
-            match self.record(number) {
+            match self.manifest(number) {
                 // Another process has just removed it.
                 Err(error) if error.kind() == ErrorKind::StoreNotFound => {}
-                record => backups.push(info(&record?)),
+                manifest => backups.push(info(&manifest?)),
             }
         }
         Ok(backups)
@@ -177,22 +177,22 @@ impl Backups {
         Err(Error::new(ErrorKind::LimitExceeded, text))
     }
 
-    /// Reads the record of the backup `number`. The error is `StoreNotFound` if there is no such backup, and
-    /// `Damaged` if the record is not what was written.
-    pub(super) fn record(&self, number: u64) -> Result<BackupRecord> {
+    /// Reads the manifest of the backup `number`. The error is `StoreNotFound` if there is no such backup,
+    /// and `Damaged` if the manifest is not what was written.
+    pub(super) fn manifest(&self, number: u64) -> Result<Manifest> {
         let path = self.dir.join(names::backup(number));
-        // A continuous backup may replace the record at any moment. So the length and the bytes of the record
-        // must come from the same open file.
+        // A continuous backup may replace the manifest at any moment. So the length and the bytes of the
+        // manifest must come from the same open file.
         let file = match self.disk().open(&path, Access::Read) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(self.no_such_backup(number)),
             opened => opened.map_err(|e| Error::io("read", &path, &e))?,
         };
-        let bytes = read_record(&*file).map_err(|e| CheckError::of_read(&path, 0, &e).into_error())?;
-        match BackupRecord::decode(&bytes) {
-            Ok(record) if record.number == number => Ok(record),
+        let bytes = read_manifest(&*file).map_err(|e| CheckError::of_read(&path, 0, &e).into_error())?;
+        match Manifest::decode(&bytes) {
+            Ok(manifest) if manifest.number == number => Ok(manifest),
             Err(BackupFault::Version(version)) => Err(newer(&path, version)),
             Ok(_) | Err(BackupFault::Foreign | BackupFault::Damaged) => {
-                Err(Error::damaged(&path, 0, "the record of the backup is not what was written"))
+                Err(Error::damaged(&path, 0, "the manifest of the backup is not what was written"))
             }
         }
     }
@@ -201,17 +201,18 @@ impl Backups {
         Error::new(ErrorKind::StoreNotFound, format!("there is no backup {number} in {}", self.dir.display()))
     }
 
-    /// Completes a backup by writing its record, atomically and durably.
-    pub(super) fn write_record(&self, record: &BackupRecord) -> Result<()> {
-        let name = names::backup(record.number);
+    /// Completes a backup by writing its manifest, atomically and durably.
+    pub(super) fn write_manifest(&self, manifest: &Manifest) -> Result<()> {
+        let name = names::backup(manifest.number);
         let path = self.dir.join(&name);
         let temporary = self.dir.join(name + names::UNFINISHED);
-        write_file(self.disk(), &temporary, &record.encode(), SYNCED)?;
+        write_file(self.disk(), &temporary, &manifest.encode(), SYNCED)?;
         self.disk().rename(&temporary, &path).map_err(|e| Error::io("write", &path, &e))?;
         let synced = self.sync_dir(&self.dir);
-        // A record that a power cut may take must not make a removal give up older backups. The record of a
-        // continuous backup stays, because it has replaced an earlier one, and the next round writes it again.
-        if synced.is_err() && record.start.is_none() {
+        // A manifest that a power cut may take must not make a removal give up older backups. The manifest of
+        // a continuous backup stays, because it has replaced an earlier one, and the next round writes it
+        // again.
+        if synced.is_err() && manifest.start.is_none() {
             remove_if_present(self.disk(), &path)?;
         }
         synced
@@ -223,15 +224,15 @@ impl Backups {
     }
 
     /// The path of the file that has this segment in the repository.
-    pub(super) fn segment(&self, record: &SegmentRecord) -> PathBuf {
-        self.segments_dir().join(names::backed_up(record))
+    pub(super) fn segment(&self, segment: &SegmentDescription) -> PathBuf {
+        self.segments_dir().join(names::backed_up(segment))
     }
 
     /// The history of a backup. For a store this is the incarnation, which a restore changes. All replicas of
     /// a cluster share one history.
-    pub(super) fn history_id(&self, record: &BackupRecord) -> [u8; 16] {
+    pub(super) fn history_id(&self, manifest: &Manifest) -> [u8; 16] {
         match self.owner {
-            Owner::Store(_) => incarnation_of(record),
+            Owner::Store(_) => incarnation_of(manifest),
             Owner::Cluster(id) => id,
         }
     }
@@ -242,7 +243,7 @@ impl Backups {
 
     /// Locks the header, and waits up to the lock timeout. If the header is lost, this first writes it again.
     pub(super) fn lock(&self, mode: LockMode) -> Result<Box<dyn Lock>> {
-        if self.has_lost_header() && owner_by_records(self.disk(), &self.dir) == Some(self.owner) {
+        if self.has_lost_header() && owner_by_manifests(self.disk(), &self.dir) == Some(self.owner) {
             create(self.disk(), &self.dir, self.owner)?;
         }
         let path = self.dir.join(names::REPOSITORY);
@@ -286,35 +287,35 @@ impl Backups {
     }
 }
 
-/// Reads the length that a record claims. One more byte is read from a longer file, so that decoding fails.
-fn read_record(file: &dyn File) -> io::Result<Vec<u8>> {
+/// Reads the length that a manifest claims. One more byte is read from a longer file, so that decoding fails.
+fn read_manifest(file: &dyn File) -> io::Result<Vec<u8>> {
     let mut source = FileSource::new(file, None);
-    let claimed = BackupRecord::claimed_length(source.slice(0, BackupRecord::HEAD_BYTES)?);
+    let claimed = Manifest::claimed_length(source.slice(0, Manifest::HEADER_BYTES)?);
     let length = claimed.unwrap_or(0).saturating_add(1).min(file.length()?);
     Ok(source.slice(0, length)?.to_vec())
 }
 
 /// The incarnation of the store from which a backup came.
-pub(super) fn incarnation_of(record: &BackupRecord) -> [u8; 16] {
+pub(super) fn incarnation_of(manifest: &Manifest) -> [u8; 16] {
     // All unreadable identities share an incarnation of zeros. Restoring such a backup reports the error.
-    Identity::decode(&record.catalog.identity).map(|identity| identity.incarnation).unwrap_or_default()
+    Identity::decode(&manifest.catalog.identity).map(|identity| identity.incarnation).unwrap_or_default()
 }
 
 /// The public description of a backup.
-pub(super) fn info(record: &BackupRecord) -> BackupInfo {
-    let taken = Timestamp(record.taken_ns);
+pub(super) fn info(manifest: &Manifest) -> BackupInfo {
+    let taken = Timestamp(manifest.taken_ns);
     BackupInfo {
-        number: record.number,
-        sequence: record.catalog.last_sequence,
-        oldest: record.catalog.retention_watermark,
+        number: manifest.number,
+        sequence: manifest.catalog.last_sequence,
+        oldest: manifest.catalog.retention_watermark,
         taken,
-        files: record.catalog.segments.len() as u64,
-        bytes: record.catalog.segments.iter().map(length_of).sum(),
-        incarnation: incarnation_of(record),
-        is_continuous: record.start.is_some(),
-        first_sequence: record.start.map_or(record.catalog.last_sequence, |start| start.sequence),
-        first_time: record.start.map_or(taken, |start| start.time),
-        last_time: record.start.map_or(taken, |_| record.catalog.time.max(taken)),
+        files: manifest.catalog.segments.len() as u64,
+        bytes: manifest.catalog.segments.iter().map(length_of).sum(),
+        incarnation: incarnation_of(manifest),
+        is_continuous: manifest.start.is_some(),
+        first_sequence: manifest.start.map_or(manifest.catalog.last_sequence, |start| start.sequence),
+        first_time: manifest.start.map_or(taken, |start| start.time),
+        last_time: manifest.start.map_or(taken, |_| manifest.catalog.time.max(taken)),
     }
 }
 

@@ -9,7 +9,7 @@
 //!
 //! Invariants: the store gets its name only after all its bytes were read back from its own files, verified,
 //! and are durable. Until then no store is at its path. The repository is only read. File names are computed
-//! from numbers in the record, not taken from it.
+//! from numbers in the manifest, not taken from it.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -24,8 +24,8 @@ use super::transfer::Transfer;
 use crate::api::maintenance::verify;
 use crate::env::uninterrupted;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::backup::{BackupRecord, Owner, length_of};
-use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::backup::{Manifest, Owner, length_of};
+use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::format::dictionary::ONE_IS_DAMAGED;
 use crate::format::identity::{Features, Identity, IdentityFault, LogKind};
 use crate::format::names;
@@ -131,9 +131,9 @@ impl<'a> Restore<'a> {
 
     fn run(&self, number: Option<u64>, to: &Path, progress: &mut OnProgress<'_>) -> Result<RestoreReport> {
         let _lock = self.backups.prevent_removals()?;
-        let record = self.choose_backup(number)?;
+        let manifest = self.choose_backup(number)?;
         let destination = Destination::prepare(self.backups, to)?;
-        let (sequence, verified) = match self.fill_and_commit(&record, &destination, progress) {
+        let (sequence, verified) = match self.fill_and_commit(&manifest, &destination, progress) {
             Ok(restored) => restored,
             Err(error) => {
                 return match destination.discard() {
@@ -149,28 +149,29 @@ impl<'a> Restore<'a> {
             Damage { file, ..damage }
         };
         Ok(RestoreReport {
-            backup: info(&record),
+            backup: info(&manifest),
             sequence,
             entries,
             damage: damage.into_iter().map(at_destination).collect(),
         })
     }
 
-    /// The record of the backup `number`. Without a number, it chooses the newest backup that has the point.
-    fn choose_backup(&self, number: Option<u64>) -> Result<BackupRecord> {
+    /// The manifest of the backup `number`. Without a number, it chooses the newest backup that has the
+    /// point.
+    fn choose_backup(&self, number: Option<u64>) -> Result<Manifest> {
         let number = match (number, self.point) {
             (Some(number), _) => number,
             (None, Some(point)) => self.backups.covering(point)?,
             (None, None) => self.backups.newest()?,
         };
-        let record = self.backups.record(number)?;
+        let manifest = self.backups.manifest(number)?;
         if let Some(point) = self.point
-            && !info(&record).covers(point)
+            && !info(&manifest).covers(point)
         {
             let text = format!("backup {number} in {} lacks {}", self.backups.dir.display(), describe(point));
             return Err(Error::new(ErrorKind::NotRetained, text));
         }
-        Ok(record)
+        Ok(manifest)
     }
 
     /// Creates the store in the staging directory, and moves it into place. Fails before the move if the
@@ -178,15 +179,15 @@ impl<'a> Restore<'a> {
     /// verification.
     fn fill_and_commit(
         &self,
-        record: &BackupRecord,
+        manifest: &Manifest,
         destination: &Destination,
         progress: &mut OnProgress<'_>,
     ) -> Result<(Sequence, VerifyReport)> {
         // The destination's handle of the repository gives new files to the owner of an existing directory.
         let restore = Restore { backups: &destination.backups, ..*self };
-        let (sequence, verified) = restore.fill(record, &destination.staging, progress)?;
+        let (sequence, verified) = restore.fill(manifest, &destination.staging, progress)?;
         if !self.accepts_damage && !verified.damage.is_empty() {
-            return Err(self.damage_error(record, &verified.damage));
+            return Err(self.damage_error(manifest, &verified.damage));
         }
         destination.commit()?;
         Ok((sequence, verified))
@@ -196,23 +197,23 @@ impl<'a> Restore<'a> {
     /// verification. The identity file is written last, because it makes the directory a store.
     fn fill(
         &self,
-        record: &BackupRecord,
+        manifest: &Manifest,
         dir: &Path,
         progress: &mut OnProgress<'_>,
     ) -> Result<(Sequence, VerifyReport)> {
         let disk = self.backups.disk();
         make_lock(disk, &dir.join(names::LOCK))?;
         // The copy is the first half of the progress, and the verification is the second half.
-        let total_bytes = record.bytes().saturating_mul(2);
+        let total_bytes = manifest.bytes().saturating_mul(2);
         let mut transfer = Transfer {
             disk,
             progress: &mut *progress,
             done_bytes: 0,
             total_bytes,
-            activity: format!("the restoration of backup {}", record.number),
+            activity: format!("the restoration of backup {}", manifest.number),
         };
-        let identity = self.new_identity(record)?;
-        let mut catalog = self.copy_segments(record, &identity, dir, &mut transfer)?;
+        let identity = self.new_identity(manifest)?;
+        let mut catalog = self.copy_segments(manifest, &identity, dir, &mut transfer)?;
         catalog.identity = identity.encode();
         catalog_file::replace(disk, dir, &catalog).map_err(WriteFailure::into_error)?;
         let must_sync = true;
@@ -234,25 +235,25 @@ impl<'a> Restore<'a> {
     /// Copies the segments that the new store needs, and returns its catalog.
     fn copy_segments(
         &self,
-        record: &BackupRecord,
+        manifest: &Manifest,
         identity: &Identity,
         dir: &Path,
         transfer: &mut Transfer<'_>,
     ) -> Result<Catalog> {
-        let mut copy = |segment: &SegmentRecord| {
+        let mut copy = |segment: &SegmentDescription| {
             let to = dir.join(names::segment(segment.id, segment.kind));
             transfer.copy(&self.backups.segment(segment), &to, length_of(segment))
         };
         // Only a continuous backup has a start. Any other backup is copied as it is.
-        let Some(start) = record.start else {
-            for segment in &record.catalog.segments {
+        let Some(start) = manifest.start else {
+            for segment in &manifest.catalog.segments {
                 copy(segment)?;
             }
-            return Ok(record.catalog.clone());
+            return Ok(manifest.catalog.clone());
         };
         let mut cut = Cut::new(&self.backups.options.environment, dir, identity, start, self.point);
-        let mut catalog = Catalog { segments: Vec::new(), ..record.catalog.clone() };
-        let mut segments = record.catalog.segments.clone();
+        let mut catalog = Catalog { segments: Vec::new(), ..manifest.catalog.clone() };
+        let mut segments = manifest.catalog.segments.clone();
         // The log comes first, because its cut decides which other segments are needed.
         segments.sort_by_key(|segment| segment.kind != SegmentKind::Log);
         for mut segment in segments {
@@ -275,9 +276,9 @@ impl<'a> Restore<'a> {
 
     /// The identity of the new store: the backup's identity with a new incarnation, and the time of the
     /// restore.
-    fn new_identity(&self, record: &BackupRecord) -> Result<Identity> {
-        let path = self.backups.dir.join(names::backup(record.number));
-        let identity = Identity::decode(&record.catalog.identity).map_err(|fault| match fault {
+    fn new_identity(&self, manifest: &Manifest) -> Result<Identity> {
+        let path = self.backups.dir.join(names::backup(manifest.number));
+        let identity = Identity::decode(&manifest.catalog.identity).map_err(|fault| match fault {
             IdentityFault::Version(_) | IdentityFault::Features(_) => {
                 let text = format!(
                     "{} is the backup of a store of a newer version; use a newer Pentad",
@@ -290,14 +291,14 @@ impl<'a> Restore<'a> {
             }
         })?;
         if identity.log_kind() != LogKind::Commits {
-            return Err(Error::damaged(&path, 0, "it is not the record of a backup of a store"));
+            return Err(Error::damaged(&path, 0, "it is not the manifest of a backup of a store"));
         }
         if let Owner::Store(store_id) = self.backups.owner
             && identity.store_id != store_id
             // Without the header, the owner is a guess. The replicas of a cluster have different ids.
             && !self.backups.has_lost_header()
         {
-            return Err(Error::damaged(&path, 0, "it is the record of a backup of another store"));
+            return Err(Error::damaged(&path, 0, "it is the manifest of a backup of another store"));
         }
         let mut incarnation = [0; 16];
         let random = &self.backups.options.environment.random;
@@ -313,13 +314,13 @@ impl<'a> Restore<'a> {
     }
 
     /// The error that refuses a damaged backup. It describes the first damage.
-    fn damage_error(&self, record: &BackupRecord, damage: &[Damage]) -> Error {
+    fn damage_error(&self, manifest: &Manifest, damage: &[Damage]) -> Error {
         let first =
             damage.first().map(|damage| format!(", first at offset {}: {}", damage.offset, damage.what));
         let file = damage.first().and_then(|damage| damage.file.file_name()).unwrap_or_default();
         let text = format!(
             "backup {} in {} is damaged in {} place(s), in {}{}; an earlier backup may be whole",
-            record.number,
+            manifest.number,
             self.backups.dir.display(),
             damage.len(),
             file.display(),

@@ -4,7 +4,7 @@
 //!
 //! 1. It chooses the backups: by a rule (`keep_newest`, `keep_younger_than`), or by their numbers (`remove`).
 //! 2. Under a rule, it verifies the newest remaining backup, and stops if that backup is damaged.
-//! 3. It removes the records, and then every file that no remaining record lists.
+//! 3. It removes the manifests, and then every file that no remaining manifest lists.
 //!
 //! The rules apply to each *history* separately. The backups of a store are one history, and those of each
 //! restored copy of the store are another.
@@ -13,8 +13,8 @@
 //! during all steps. `lock_segments` keeps out restores and verifications, and is held only while step 3
 //! removes files.
 //!
-//! Invariants: a removal needs no free space. A rule removes a backup only in favour of a sound one. Records
-//! go first, and durably, so that no record outlives its files.
+//! Invariants: a removal needs no free space. A rule removes a backup only in favour of a sound one.
+//! Manifests go first, and durably, so that no manifest outlives its files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -27,8 +27,8 @@ use super::segment_check::{damage_in, error_of};
 use super::transfer::{remove_if_present, unfinished};
 use crate::env::LockMode;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::backup::BackupRecord;
-use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::backup::Manifest;
+use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::format::names;
 use crate::format::segment_header::SegmentKind;
 
@@ -43,7 +43,7 @@ impl Backups {
     /// # Errors
     ///
     /// [`ErrorKind::Locked`] while the repository is in use. [`ErrorKind::Damaged`] when the newest backup is
-    /// damaged, or the record of a remaining one. Nothing is removed then. Take a new backup, or use
+    /// damaged, or the manifest of a remaining one. Nothing is removed then. Take a new backup, or use
     /// [`Backups::remove`].
     pub fn keep_newest(&self, count: usize) -> Result<usize> {
         let _lock = self.lock(LockMode::Exclusive)?;
@@ -51,14 +51,14 @@ impl Backups {
         let mut seen_by_history: BTreeMap<[u8; 16], usize> = BTreeMap::new();
         let mut removed = BTreeSet::new();
         for number in self.numbers()?.into_iter().rev() {
-            let is_removed = match self.record(number) {
-                Ok(record) => {
-                    let seen = seen_by_history.entry(self.history_id(&record)).or_default();
+            let is_removed = match self.manifest(number) {
+                Ok(manifest) => {
+                    let seen = seen_by_history.entry(self.history_id(&manifest)).or_default();
                     *seen += 1;
                     *seen > count
                 }
                 Err(error) => {
-                    // A damaged record has no known history. It goes if `count` readable backups are newer.
+                    // A damaged manifest has no known history. It goes if `count` readable backups are newer.
                     let has_enough_newer = seen_by_history.values().sum::<usize>() >= count;
                     if error.kind() != ErrorKind::Damaged || !has_enough_newer {
                         return Err(error);
@@ -91,11 +91,11 @@ impl Backups {
         let mut successor_starts: BTreeMap<[u8; 16], u64> = BTreeMap::new();
         let mut removed = BTreeSet::new();
         for number in self.numbers()?.into_iter().rev() {
-            let record = match self.record(number) {
-                Ok(record) => record,
+            let manifest = match self.manifest(number) {
+                Ok(manifest) => manifest,
                 Err(error) => {
-                    // A damaged record has no known history, so its successor may be in any of them. It goes
-                    // only if even the latest of these successors began long enough ago.
+                    // A damaged manifest has no known history, so its successor may be in any of them. It
+                    // goes only if even the latest of these successors began long enough ago.
                     let latest_start = successor_starts.values().max().copied();
                     if error.kind() != ErrorKind::Damaged || !latest_start.is_some_and(is_expired) {
                         return Err(error);
@@ -105,13 +105,13 @@ impl Backups {
                 }
             };
             // Store time can be ahead of the wall clock.
-            let start_ns = info(&record).first_time.0.min(record.taken_ns);
-            let successor_start = successor_starts.insert(self.history_id(&record), start_ns);
+            let start_ns = info(&manifest).first_time.0.min(manifest.taken_ns);
+            let successor_start = successor_starts.insert(self.history_id(&manifest), start_ns);
             // The newest backup of a history has no successor, and always stays.
             let Some(successor_ns) = successor_start else { continue };
             // For example, a backup of Monday has a successor of Friday. It is the one that goes back to
             // Thursday, so its age counts from Friday.
-            if is_expired(record.taken_ns.max(successor_ns)) {
+            if is_expired(manifest.taken_ns.max(successor_ns)) {
                 removed.insert(number);
             }
         }
@@ -126,8 +126,8 @@ impl Backups {
     /// # Errors
     ///
     /// [`ErrorKind::StoreNotFound`] for an unknown number. [`ErrorKind::Locked`] while the repository is in
-    /// use. [`ErrorKind::Damaged`] when the record of a remaining backup is unreadable, because its files are
-    /// then unknown; remove that backup too. Nothing is removed in these cases.
+    /// use. [`ErrorKind::Damaged`] when the manifest of a remaining backup is unreadable, because its files
+    /// are then unknown; remove that backup too. Nothing is removed in these cases.
     pub fn remove(&self, numbers: &[u64]) -> Result<usize> {
         let _lock = self.lock(LockMode::Exclusive)?;
         let existing = self.numbers()?;
@@ -137,7 +137,7 @@ impl Backups {
         self.remove_locked(&numbers.iter().copied().collect())
     }
 
-    /// Removes the files that no record lists, except those on which a new backup of `catalog` can build:
+    /// Removes the files that no manifest lists, except those on which a new backup of `catalog` can build:
     /// whole, partial and shorter copies of its segments. The caller must hold the lock.
     pub(super) fn remove_leftovers(&self, catalog: &Catalog) -> Result<()> {
         let file_names = self.names_in(&self.segments_dir())?;
@@ -149,7 +149,7 @@ impl Backups {
             }
         }
         match self.remove_sparing(&BTreeSet::new(), useful) {
-            // A running restore or an unreadable record must not prevent a new backup. A later call removes
+            // A running restore or an unreadable manifest must not prevent a new backup. A later call removes
             // the files.
             Err(error)
                 if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Damaged | ErrorKind::NotAStore) =>
@@ -160,22 +160,23 @@ impl Backups {
         }
     }
 
-    /// Gives each of these segment files its name once more, unless a record lists it. A failed sync of the
+    /// Gives each of these segment files its name once more, unless a manifest lists it. A failed sync of the
     /// directory may have dropped the name of such a leftover, and the next sync covers only new names. The caller
     /// must hold the lock.
-    pub(super) fn renew_unrecorded_names(&self, mut file_names: BTreeSet<String>) -> Result<()> {
+    pub(super) fn renew_unlisted_names(&self, mut file_names: BTreeSet<String>) -> Result<()> {
         if file_names.is_empty() {
             return Ok(());
         }
-        // The newest record usually lists them all.
+        // The newest manifest usually lists them all.
         for number in self.numbers()?.into_iter().rev() {
-            let record = match self.record(number) {
+            let manifest = match self.manifest(number) {
                 Err(error) if error.kind() == ErrorKind::Damaged => continue,
-                // The record of a newer version may list any file, and a listed file must never lack its name.
+                // The manifest of a newer version may list any file, and a listed file must never lack its
+                // name.
                 Err(error) if error.kind() == ErrorKind::NotAStore => return Ok(()),
-                record => record?,
+                manifest => manifest?,
             };
-            for segment in &record.catalog.segments {
+            for segment in &manifest.catalog.segments {
                 file_names.remove(&names::backed_up(segment));
             }
             if file_names.is_empty() {
@@ -200,18 +201,18 @@ impl Backups {
         // Fail early if a restore is running, because the removal would be refused after all the reads. The
         // reads themselves do not hold this lock, because a restore must not wait for them.
         drop(self.lock_segments(LockMode::Exclusive)?);
-        let mut histories: BTreeMap<[u8; 16], Vec<BackupRecord>> = BTreeMap::new();
+        let mut histories: BTreeMap<[u8; 16], Vec<Manifest>> = BTreeMap::new();
         for number in self.numbers()? {
-            match self.record(number) {
-                Ok(record) => histories.entry(self.history_id(&record)).or_default().push(record),
+            match self.manifest(number) {
+                Ok(manifest) => histories.entry(self.history_id(&manifest)).or_default().push(manifest),
                 Err(error) if error.kind() == ErrorKind::Damaged && removed.contains(&number) => {}
                 Err(error) => return Err(error),
             }
         }
         let markers = self.markers()?;
-        for records in histories.values() {
+        for manifests in histories.values() {
             let (outgoing, kept): (Vec<_>, Vec<_>) =
-                records.iter().partition(|record| removed.contains(&record.number));
+                manifests.iter().partition(|manifest| removed.contains(&manifest.number));
             if outgoing.is_empty() {
                 continue;
             }
@@ -223,16 +224,11 @@ impl Backups {
 
     /// Verifies the backup `newest`, which replaces the backups `outgoing`. Marks the first damaged file, and
     /// then fails.
-    fn check_successor(
-        &self,
-        newest: &BackupRecord,
-        outgoing: &[&BackupRecord],
-        markers: &Markers,
-    ) -> Result<()> {
+    fn check_successor(&self, newest: &Manifest, outgoing: &[&Manifest], markers: &Markers) -> Result<()> {
         for segment in &newest.catalog.segments {
             // Damage in a file that every older state needs would spoil the older backups too. So there is no
             // gain in reading it.
-            let is_shared = outgoing.iter().all(|record| is_in_every_state(record, segment));
+            let is_shared = outgoing.iter().all(|manifest| is_in_every_state(manifest, segment));
             if is_shared && self.has_file(segment, markers)? {
                 continue;
             }
@@ -259,8 +255,8 @@ impl Backups {
     fn remove_sparing(&self, removed: &BTreeSet<u64>, mut spared: BTreeSet<String>) -> Result<()> {
         for number in self.numbers()?.into_iter().filter(|number| !removed.contains(number)) {
             let context = format!("no file can be removed unless backup {number} is readable or removed too");
-            let record = self.record(number).map_err(|error| error.with_context(&context))?;
-            spared.extend(record.catalog.segments.iter().map(names::backed_up));
+            let manifest = self.manifest(number).map_err(|error| error.with_context(&context))?;
+            spared.extend(manifest.catalog.segments.iter().map(names::backed_up));
         }
         let unused = self.files_except(&spared)?;
         if removed.is_empty() && unused.is_empty() {
@@ -270,7 +266,7 @@ impl Backups {
         for &number in removed {
             remove_if_present(self.disk(), &self.dir.join(names::backup(number)))?;
         }
-        // A power cut may restore removed or replaced records, so the segments are removed only after this
+        // A power cut may restore removed or replaced manifests, so the segments are removed only after this
         // sync.
         self.sync_dir(&self.dir)?;
         for path in &unused {
@@ -279,7 +275,7 @@ impl Backups {
         Ok(())
     }
 
-    /// The segments that are not in `spared`, their markers, and unfinished records.
+    /// The segments that are not in `spared`, their markers, and unfinished manifests.
     fn files_except(&self, spared: &BTreeSet<String>) -> Result<Vec<PathBuf>> {
         let mut files = Vec::new();
         for name in self.names_in(&self.segments_dir())? {
@@ -297,14 +293,14 @@ impl Backups {
     }
 }
 
-/// Whether every restore of `record` needs all of `segment`. A continuous backup can be restored to its
+/// Whether every restore of `manifest` needs all of `segment`. A continuous backup can be restored to its
 /// start, and that state needs only the data that existed then.
-fn is_in_every_state(record: &BackupRecord, segment: &SegmentRecord) -> bool {
-    if record.catalog.record(segment.id) != Some(segment) {
+fn is_in_every_state(manifest: &Manifest, segment: &SegmentDescription) -> bool {
+    if manifest.catalog.segment(segment.id) != Some(segment) {
         return false;
     }
     // A backup without a start has only one state.
-    let Some(start) = record.start else { return true };
+    let Some(start) = manifest.start else { return true };
     match segment.kind {
         SegmentKind::Log => segment.sealed.unwrap_or_default().last_frame <= start.frame,
         SegmentKind::Compacted | SegmentKind::Stream => segment.id < start.next_segment,

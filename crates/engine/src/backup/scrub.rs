@@ -20,8 +20,8 @@ use super::markers::Marker;
 use super::repository::Backups;
 use super::segment_check::{CheckResult, SegmentCheck, damage_in};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::backup::{BackupRecord, length_of};
-use crate::format::catalog::SegmentRecord;
+use crate::format::backup::{Manifest, length_of};
+use crate::format::catalog::SegmentDescription;
 use crate::format::names;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
@@ -39,7 +39,7 @@ pub struct BackupScrub {
     unfinished: Option<SegmentCheck>,
     /// The size of all files of the pass, with at least `FILE_BYTES_MIN` for each.
     pass_bytes: u64,
-    /// The highest number of a backup at the last step. If the highest number falls, a record was lost.
+    /// The highest number of a backup at the last step. If the highest number falls, a manifest was lost.
     newest: Option<u64>,
     /// Damage that no step has returned yet. It stays here if the step that found it fails.
     found: Vec<Damage>,
@@ -57,21 +57,21 @@ impl BackupScrub {
         if self.queue.is_empty() && bytes_max > 0 {
             self.begin_pass(backups)?;
         }
-        // Consecutive files usually belong to the same backup, so the record that was read last is kept.
-        let mut loaded_record = self.check_newest_backup(backups)?;
+        // Consecutive files usually belong to the same backup, so the manifest that was read last is kept.
+        let mut loaded_manifest = self.check_newest_backup(backups)?;
         let mut budget = bytes_max;
         while budget > 0
             && let Some((number, id)) = self.queue.pop()
         {
             let unfinished = self.unfinished.take();
-            if loaded_record.as_ref().is_none_or(|record| record.number != number) {
-                loaded_record = self.load_record(backups, number)?;
+            if loaded_manifest.as_ref().is_none_or(|manifest| manifest.number != number) {
+                loaded_manifest = self.load_manifest(backups, number)?;
             }
-            // Since the pass began, the backup may have been removed, or its record may have changed.
-            let Some(record) = &loaded_record else { continue };
-            let Some(segment) = record.catalog.record(id) else { continue };
+            // Since the pass began, the backup may have been removed, or its manifest may have changed.
+            let Some(manifest) = &loaded_manifest else { continue };
+            let Some(segment) = manifest.catalog.segment(id) else { continue };
             let start = unfinished.as_ref().map_or(0, SegmentCheck::position);
-            let result = self.verify_file(backups, record, segment, unfinished, budget);
+            let result = self.verify_file(backups, manifest, segment, unfinished, budget);
             // The budget pays for the whole rest of the file. If the check has stopped inside the file, that
             // uses up the budget, and so ends the step.
             let unread_bytes = length_of(segment).saturating_sub(start);
@@ -104,8 +104,8 @@ impl BackupScrub {
         let mut seen = BTreeSet::new();
         self.pass_bytes = 0;
         for number in backups.numbers()?.into_iter().rev() {
-            let Some(record) = self.load_record(backups, number)? else { continue };
-            for segment in &record.catalog.segments {
+            let Some(manifest) = self.load_manifest(backups, number)? else { continue };
+            for segment in &manifest.catalog.segments {
                 if seen.insert(names::backed_up(segment)) {
                     self.queue.push((number, segment.id));
                     self.pass_bytes = self.pass_bytes.saturating_add(length_of(segment).max(FILE_BYTES_MIN));
@@ -120,21 +120,21 @@ impl BackupScrub {
         Ok(())
     }
 
-    /// Notes a lost newest record, and the files that the newest backup lacks. Returns the record of that
+    /// Notes a lost newest manifest, and the files that the newest backup lacks. Returns the manifest of that
     /// backup, if it is readable.
-    fn check_newest_backup(&mut self, backups: &Backups) -> Result<Option<BackupRecord>> {
+    fn check_newest_backup(&mut self, backups: &Backups) -> Result<Option<Manifest>> {
         let newest = backups.numbers()?.pop();
         let newest_at_last_step = std::mem::replace(&mut self.newest, newest);
         if let Some(former) = newest_at_last_step
             && newest.is_none_or(|number| number < former)
         {
-            let what = "the record of the newest backup is missing".to_owned();
-            self.note(Damage { what, ..backups.damaged_record(former) });
+            let what = "the manifest of the newest backup is missing".to_owned();
+            self.note(Damage { what, ..backups.damaged_manifest(former) });
         }
         let Some(number) = newest else { return Ok(None) };
-        let Some(record) = self.load_record(backups, number)? else { return Ok(None) };
+        let Some(manifest) = self.load_manifest(backups, number)? else { return Ok(None) };
         let markers = backups.markers()?;
-        for segment in &record.catalog.segments {
+        for segment in &manifest.catalog.segments {
             if !backups.has_file(segment, &markers)? {
                 let what = "the file is missing, too short, or marked as damaged".to_owned();
                 self.note(Damage {
@@ -146,18 +146,18 @@ impl BackupScrub {
                 });
             }
         }
-        Ok(Some(record))
+        Ok(Some(manifest))
     }
 
-    /// The record of a backup; `None` if it was removed, or if it is damaged, which this notes.
-    fn load_record(&mut self, backups: &Backups, number: u64) -> Result<Option<BackupRecord>> {
-        match backups.record(number) {
+    /// The manifest of a backup; `None` if it was removed, or if it is damaged, which this notes.
+    fn load_manifest(&mut self, backups: &Backups, number: u64) -> Result<Option<Manifest>> {
+        match backups.manifest(number) {
             Err(error) if error.kind() == ErrorKind::StoreNotFound => Ok(None),
             Err(error) if error.kind() == ErrorKind::Damaged => {
-                self.note(backups.damaged_record(number));
+                self.note(backups.damaged_manifest(number));
                 Ok(None)
             }
-            record => record.map(Some),
+            manifest => manifest.map(Some),
         }
     }
 
@@ -166,14 +166,14 @@ impl BackupScrub {
     fn verify_file(
         &mut self,
         backups: &Backups,
-        record: &BackupRecord,
-        segment: &SegmentRecord,
+        manifest: &Manifest,
+        segment: &SegmentDescription,
         unfinished: Option<SegmentCheck>,
         bytes_max: u64,
     ) -> CheckResult {
         // The checksums of a linked segment are in the log, so its check cannot be continued later.
         if segment.kind == SegmentKind::Linked {
-            return FileCheck::new(backups, record).run(segment, &mut |_| Ok(()));
+            return FileCheck::new(backups, manifest).run(segment, &mut |_| Ok(()));
         }
         let path = backups.segment(segment);
         let mut check = match unfinished.filter(|check| check.segment.nonce == segment.nonce) {
@@ -183,11 +183,11 @@ impl BackupScrub {
                 check.path = path;
                 check
             }
-            None => SegmentCheck::new(record, segment, path, 0)?,
+            None => SegmentCheck::new(manifest, segment, path, 0)?,
         };
         read_into(backups.disk(), &mut check, bytes_max, &mut |_| Ok(()))?;
         if check.remaining_bytes() > 0 {
-            self.queue.push((record.number, segment.id));
+            self.queue.push((manifest.number, segment.id));
             self.unfinished = Some(check);
         }
         Ok(())

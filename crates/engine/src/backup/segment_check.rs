@@ -21,9 +21,9 @@ use pentad_core::reports::Damage;
 use crate::check::segment::{StreamChunks, end_damage, frame_damage, header_damage, key_of, order_damage};
 use crate::error::{Error, Result};
 use crate::format::CHUNK_BYTES;
-use crate::format::backup::{BackupRecord, length_of};
+use crate::format::backup::{Manifest, length_of};
 use crate::format::bytes::length_u64;
-use crate::format::catalog::SegmentRecord;
+use crate::format::catalog::SegmentDescription;
 use crate::format::dictionary::{self, Placement, Position};
 use crate::format::entry::{LinkedPlace, Place};
 use crate::format::frame::{self, FrameHeader};
@@ -104,7 +104,7 @@ pub(super) struct LinkedValue {
 #[derive(Debug)]
 pub(super) struct SegmentCheck {
     pub(super) path: PathBuf,
-    pub(super) segment: SegmentRecord,
+    pub(super) segment: SegmentDescription,
     identity: Identity,
     /// All bytes before this offset are verified. The next unit begins here.
     verified: u64,
@@ -122,14 +122,14 @@ pub(super) struct SegmentCheck {
 }
 
 impl SegmentCheck {
-    /// A check of a segment of `record` from `start` on, which is 0 or the start of a frame.
+    /// A check of a segment of `manifest` from `start` on, which is 0 or the start of a frame.
     pub(super) fn new(
-        record: &BackupRecord,
-        segment: &SegmentRecord,
+        manifest: &Manifest,
+        segment: &SegmentDescription,
         path: PathBuf,
         start: u64,
     ) -> Result<Self> {
-        let identity = Identity::decode(&record.catalog.identity).map_err(|_| {
+        let identity = Identity::decode(&manifest.catalog.identity).map_err(|_| {
             Error::newer_format(format!("{} belongs to a store of an unknown format", path.display()))
         })?;
         let frame_before_segment = FrameNumber(segment.first_frame.0.saturating_sub(1));
@@ -174,7 +174,7 @@ impl SegmentCheck {
         self.verify_end()
     }
 
-    /// Checks that the segment ends after a whole unit, and with the last frame that its record names.
+    /// Checks that the segment ends after a whole unit, and with the last frame that the manifest names.
     fn verify_end(&self) -> CheckResult {
         if !self.pending.is_empty() {
             return Err(self.damage("the segment ends within a frame"));
@@ -227,7 +227,7 @@ impl SegmentCheck {
         let start = self.verified;
         // The frames of a dictionary are recognized by their offsets, so that a damaged header does not fail
         // the segment while the other copy is sound.
-        if let Some(placement) = Placement::of_record(&self.segment) {
+        if let Some(placement) = Placement::of_segment(&self.segment) {
             let copies = placement.copies(self.segment.sealed.unwrap_or_default().length);
             if copies.iter().any(|copy| copy.frame == start) {
                 let Some(frame) = prefix(bytes, placement.frame_length()) else { return Ok(None) };
@@ -260,9 +260,9 @@ impl SegmentCheck {
         let status = frames.verify(start, VerifyDepth::Payloads).map_err(io)?;
         fail_at(frame_damage(&self.path, &mut frames, start, &status).map_err(io)?)?;
         if let Some(values) = &mut self.linked_values {
-            let visited = frames.entries(start, header, &mut |head, _| {
-                if let Place::Linked(place) = head.place {
-                    values.push(LinkedValue { place, key: key_of(head) });
+            let visited = frames.entries(start, header, &mut |entry_header, _| {
+                if let Place::Linked(place) = entry_header.place {
+                    values.push(LinkedValue { place, key: key_of(entry_header) });
                 }
             });
             visited.map_err(io)?;

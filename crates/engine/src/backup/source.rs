@@ -29,7 +29,7 @@ use super::take::check_outside;
 use crate::env::{Access, is_held_at};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::length_of;
-use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
+use crate::format::catalog::{Catalog, Sealed, SegmentDescription};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{UNIT, names};
 use crate::log::catalog_file;
@@ -247,7 +247,7 @@ impl BackupSource {
     }
 
     /// Reads the frame headers of `log` up to the frame `last`. It goes on from `self.tail` if it can.
-    fn read_tail(&self, log: &SegmentRecord, epoch: u32, last: FrameNumber) -> Result<Tail> {
+    fn read_tail(&self, log: &SegmentDescription, epoch: u32, last: FrameNumber) -> Result<Tail> {
         let empty = Sealed {
             length: segment_header::LENGTH,
             last_frame: FrameNumber(log.first_frame.0 - 1),

@@ -4,7 +4,7 @@
 //! 2. It captures the *backup point*: the catalog and the end of the log between two commits.
 //! 3. An `ArrivingBackup` plans the *parts* of segments that the repository lacks. `LocalBackup` provides
 //!    each part as a hard link if it can, and otherwise as bytes.
-//! 4. The `ArrivingBackup` writes the record, which makes the backup valid.
+//! 4. The `ArrivingBackup` writes the manifest, which makes the backup valid.
 //!
 //! If a file in the repository turns out to be unusable, it is marked or removed, and steps 3 and 4 run
 //! again.
@@ -25,7 +25,7 @@ use super::transfer::{Transfer, length_at};
 use crate::api::store::Store;
 use crate::env::{Disk, LockMode};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::backup::{BackupRecord, Owner, length_of};
+use crate::format::backup::{Manifest, Owner, length_of};
 use crate::format::names;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
@@ -137,18 +137,18 @@ impl Store {
             let number = backups.next_number()?;
             let BackupPoint { catalog, first_unsealed } = BackupPoint::capture(&store.committer, note)?;
             let taken_ns = state.environment.clock.wall_ns();
-            let record = BackupRecord { number, taken_ns, catalog, start: None };
+            let manifest = Manifest { number, taken_ns, catalog, start: None };
             let transfer = Transfer {
                 disk: backups.disk(),
                 progress,
                 done_bytes: 0,
-                total_bytes: record.bytes(),
+                total_bytes: manifest.bytes(),
                 activity: format!("the backup of {}", state.dir.display()),
             };
             let backup = LocalBackup {
                 backups: &backups,
                 dir: &state.dir,
-                record,
+                manifest,
                 first_unsealed,
                 transfer,
                 may_link: true,
@@ -195,7 +195,7 @@ struct LocalBackup<'a> {
     backups: &'a Backups,
     /// The directory of the store.
     dir: &'a Path,
-    record: BackupRecord,
+    manifest: Manifest,
     /// From this segment on, the log of the store may still grow, or may not be durable.
     first_unsealed: Option<SegmentId>,
     /// Reports the progress.
@@ -209,11 +209,11 @@ impl LocalBackup<'_> {
     fn run(mut self, verification: Verification) -> Result<BackupReport> {
         let mut attempts = 1;
         loop {
-            let round = Round::of_new(self.record.clone());
+            let round = Round::of_new(self.manifest.clone());
             // `take_backup` holds the lock of the repository across all attempts.
             let lock = None;
             let mut arriving =
-                ArrivingBackup::new(self.backups.duplicate(), lock, round, &self.record.catalog)?;
+                ArrivingBackup::new(self.backups.duplicate(), lock, round, &self.manifest.catalog)?;
             arriving.verifies = verification == Verification::AllFiles;
             let result = self.deliver(&mut arriving);
             let is_damaged = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Damaged);
@@ -254,9 +254,9 @@ impl LocalBackup<'_> {
             return Ok(false);
         }
         let disk = self.backups.disk();
-        // The file must have the length of the record, with two exceptions. A segment of the kind `Linked` is
-        // a file of a record log, which goes on writing to it. And a disk that cannot truncate mapped files
-        // leaves the unused end of a log segment.
+        // The file must have the length of the manifest, with two exceptions. A segment of the kind `Linked`
+        // is a file of a record log, which goes on writing to it. And a disk that cannot truncate mapped
+        // files leaves the unused end of a log segment.
         let may_be_longer = match segment.kind {
             SegmentKind::Linked => true,
             SegmentKind::Log => !disk.truncates_mapped_files(),
@@ -267,7 +267,7 @@ impl LocalBackup<'_> {
             return Ok(false);
         }
         if arriving.verifies {
-            let check = FileCheck { store: Some(self.dir), ..FileCheck::new(self.backups, &self.record) };
+            let check = FileCheck { store: Some(self.dir), ..FileCheck::new(self.backups, &self.manifest) };
             // The bytes count as done after the link. Until then, `advance(0)` only lets the user cancel.
             check.run(segment, &mut |_| self.transfer.advance(0)).map_err(error_of_store)?;
         }

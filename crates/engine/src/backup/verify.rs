@@ -1,7 +1,8 @@
 //! Verifies backups without restoring them: [`Backups::verify`]. The repository is only read.
 //!
-//! A backup consists of a *record*, which lists its segments, and of one file for each segment. Backups share
-//! the files that they have in common. The verification loads the records first, and then reads each file.
+//! A backup consists of a *manifest*, which lists its segments, and of one file for each segment. Backups
+//! share the files that they have in common. The verification loads the manifests first, and then reads each
+//! file.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -14,7 +15,7 @@ use super::repository::Backups;
 use super::segment_check::damage_in;
 use super::transfer::Transfer;
 use crate::error::{ErrorKind, Result};
-use crate::format::backup::{BackupRecord, length_of};
+use crate::format::backup::{Manifest, length_of};
 use crate::format::names;
 use crate::progress::{Answer, OnProgress, Progress};
 
@@ -52,14 +53,14 @@ impl Backups {
             None => self.numbers()?,
         };
 
-        // Load the records. The files of a backup whose record is damaged cannot be found.
+        // Load the manifests. The files of a backup whose manifest is damaged cannot be found.
         let mut checks = Vec::new();
-        let mut records = Vec::new();
+        let mut manifests = Vec::new();
         for number in numbers {
-            match self.record(number) {
-                Ok(record) => records.push(record),
+            match self.manifest(number) {
+                Ok(manifest) => manifests.push(manifest),
                 Err(error) if error.kind() == ErrorKind::Damaged => {
-                    checks.push(BackupCheck { number, damage: vec![self.damaged_record(number)] });
+                    checks.push(BackupCheck { number, damage: vec![self.damaged_manifest(number)] });
                 }
                 Err(error) => return Err(error),
             }
@@ -70,13 +71,13 @@ impl Backups {
             disk: self.disk(),
             progress,
             done_bytes: 0,
-            total_bytes: total_file_bytes(&records),
+            total_bytes: total_file_bytes(&manifests),
             activity: format!("the verification of {}", self.dir.display()),
         };
         let mut checked_files = HashMap::new();
-        for record in &records {
-            let damage = self.damage_in_files(record, &mut checked_files, &mut transfer)?;
-            checks.push(BackupCheck { number: record.number, damage });
+        for manifest in &manifests {
+            let damage = self.damage_in_files(manifest, &mut checked_files, &mut transfer)?;
+            checks.push(BackupCheck { number: manifest.number, damage });
         }
         checks.sort_by_key(|check| check.number);
         Ok(checks)
@@ -86,18 +87,18 @@ impl Backups {
     /// already read for an earlier backup.
     fn damage_in_files(
         &self,
-        record: &BackupRecord,
+        manifest: &Manifest,
         checked_files: &mut HashMap<PathBuf, Option<Damage>>,
         transfer: &mut Transfer<'_>,
     ) -> Result<Vec<Damage>> {
         let mut damage = Vec::new();
-        for segment in &record.catalog.segments {
+        for segment in &manifest.catalog.segments {
             let path = self.segment(segment);
             let finding = match checked_files.get(&path) {
                 Some(finding) => finding.clone(),
                 None => {
                     let outcome =
-                        FileCheck::new(self, record).run(segment, &mut |bytes| transfer.advance(bytes));
+                        FileCheck::new(self, manifest).run(segment, &mut |bytes| transfer.advance(bytes));
                     damage_in(outcome)?
                 }
             };
@@ -112,16 +113,16 @@ impl Backups {
         Ok(damage)
     }
 
-    /// The finding for backup `number`, whose record is damaged.
-    pub(super) fn damaged_record(&self, number: u64) -> Damage {
-        let what = "the record of the backup is not what was written".to_owned();
+    /// The finding for backup `number`, whose manifest is damaged.
+    pub(super) fn damaged_manifest(&self, number: u64) -> Damage {
+        let what = "the manifest of the backup is not what was written".to_owned();
         Damage { file: self.dir.join(names::backup(number)), offset: 0, sequence: None, key: None, what }
     }
 }
 
 /// The length of all files of these backups together. A shared file counts once.
-fn total_file_bytes(records: &[BackupRecord]) -> u64 {
-    let segments = records.iter().flat_map(|record| &record.catalog.segments);
+fn total_file_bytes(manifests: &[Manifest]) -> u64 {
+    let segments = manifests.iter().flat_map(|manifest| &manifest.catalog.segments);
     let lengths_by_name: HashMap<_, _> =
         segments.map(|segment| (names::backed_up(segment), length_of(segment))).collect();
     lengths_by_name.into_values().fold(0, u64::saturating_add)

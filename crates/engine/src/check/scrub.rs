@@ -23,7 +23,7 @@ use pentad_core::reports::Damage;
 use super::verifier::{Verifier, VerifyInput};
 use super::verify::metadata_damage;
 use crate::env::lock::{Mutex, MutexGuard};
-use crate::format::catalog::SegmentRecord;
+use crate::format::catalog::SegmentDescription;
 use crate::log::frame_reader::ReadThrottle;
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Timestamp};
@@ -280,7 +280,8 @@ impl Scrub {
         // The catalog is copied after the end of the segment was read. So the copy lists every stream segment
         // to which an entry before that end refers.
         let catalog = state.log.catalog.current().clone();
-        let record: SegmentRecord = catalog.segments.iter().find(|record| record.id == segment.id)?.clone();
+        let description: SegmentDescription =
+            catalog.segments.iter().find(|description| description.id == segment.id)?.clone();
         let input = VerifyInput {
             disk: &*state.environment.disk,
             dir: &state.dir,
@@ -290,7 +291,7 @@ impl Scrub {
             published: Some(published),
             throttle: Some(throttle),
         };
-        let outcome = Verifier::new(input, &mut |_| ControlFlow::Continue(())).run_one(&record);
+        let outcome = Verifier::new(input, &mut |_| ControlFlow::Continue(())).run_one(&description);
         // The findings do not count if a compaction has removed the segment meanwhile.
         state.log.segments.get(segment.id)?;
         match outcome {

@@ -5,8 +5,8 @@
 //! function returns the [`Damage`] that it finds, and nothing for a sound part. Its `path` only names the
 //! file in that finding.
 //!
-//! The *record* of a segment is its description in the catalog. A *streamed value* is a long value that has a
-//! segment of its own, without frames.
+//! The *description* of a segment is its description in the catalog. A *streamed value* is a long value that
+//! has a segment of its own, without frames.
 
 use std::io;
 use std::path::Path;
@@ -15,8 +15,8 @@ use bytes::Bytes;
 use pentad_core::reports::Damage;
 
 use crate::format::bytes::length_u64;
-use crate::format::catalog::SegmentRecord;
-use crate::format::entry::{self, EntryHead};
+use crate::format::catalog::SegmentDescription;
+use crate::format::entry::{self, EntryHeader};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::keyspace::Keyspace;
 use crate::format::segment_header::{self, SegmentHeader};
@@ -24,15 +24,15 @@ use crate::format::{CHUNK_BYTES, checksum};
 use crate::log::frame_reader::{FrameReader, FrameStatus, Source};
 use crate::numbers::FrameNumber;
 
-/// Compares the first `bytes` of a segment with its record in the catalog.
+/// Compares the first `bytes` of a segment with its description in the catalog.
 pub(crate) fn header_damage(
     path: &Path,
-    record: &SegmentRecord,
+    description: &SegmentDescription,
     store_id: [u8; 16],
     bytes: &[u8],
 ) -> Option<Damage> {
     let what = match SegmentHeader::decode(bytes) {
-        Some(header) if record.has_header(&header, store_id) => return None,
+        Some(header) if description.has_header(&header, store_id) => return None,
         Some(_) => "the file belongs to another store or another segment",
         None => "the segment's header fails its checksum; the catalog has a copy of its fields",
     };
@@ -52,10 +52,15 @@ pub(crate) fn order_damage(
     Some(Damage::at(path, offset, format!("found frame {}, expected frame {}", header.number, last.next())))
 }
 
-/// Checks that `last`, the frame that ends a sealed segment at offset `end`, is the last frame in its record.
-/// A segment that is not sealed always passes.
-pub(crate) fn end_damage(path: &Path, end: u64, record: &SegmentRecord, last: FrameNumber) -> Option<Damage> {
-    let expected = record.sealed?.last_frame;
+/// Checks that `last`, the frame that ends a sealed segment at offset `end`, is the last frame in its
+/// description. A segment that is not sealed always passes.
+pub(crate) fn end_damage(
+    path: &Path,
+    end: u64,
+    description: &SegmentDescription,
+    last: FrameNumber,
+) -> Option<Damage> {
+    let expected = description.sealed?.last_frame;
     if last == expected {
         return None;
     }
@@ -94,20 +99,20 @@ pub(crate) fn frame_damage(
 
 /// Describes the damaged value of the entry at `start`.
 fn value_damage(path: &Path, frames: &mut FrameReader<impl Source>, start: u64) -> io::Result<Damage> {
-    let length = entry::HEAD_BYTES_MAX.min(frames.end - start);
+    let length = entry::HEADER_BYTES_MAX.min(frames.end - start);
     let bytes = frames.source.slice(start, length)?;
-    let Ok((head, layout)) = EntryHead::decode(bytes, start, frames.alignment) else {
+    let Ok((entry_header, layout)) = EntryHeader::decode(bytes, start, frames.alignment) else {
         return Ok(Damage::of_value(path, start, None));
     };
     // An entry that compaction has moved carries its own sequence. Any other entry has that of its frame,
     // which the caller adds.
-    let sequence = head.moved.map(|moved| moved.sequence);
-    Ok(Damage { sequence, ..Damage::of_value(path, layout.payload, key_of(&head)) })
+    let sequence = entry_header.moved.map(|moved| moved.sequence);
+    Ok(Damage { sequence, ..Damage::of_value(path, layout.payload, key_of(&entry_header)) })
 }
 
 /// The user's key of an entry, if it has one.
-pub(crate) fn key_of(head: &EntryHead<'_>) -> Option<Bytes> {
-    match head.subject {
+pub(crate) fn key_of(entry_header: &EntryHeader<'_>) -> Option<Bytes> {
+    match entry_header.subject {
         entry::Subject::Key(key) => Some(Bytes::copy_from_slice(key)),
         // The stored key begins with the id of its namespace.
         entry::Subject::Named(stored_key) => stored_key.get(Keyspace::BYTES..).map(Bytes::copy_from_slice),
@@ -132,8 +137,9 @@ impl StreamChunks {
         self.0.len() * size_of::<u32>()
     }
 
-    /// Compares all chunks with the stored `table` of their checksums, and the whole value with its record.
-    pub(crate) fn damage(&self, path: &Path, record: &SegmentRecord, table: &[u8]) -> Vec<Damage> {
+    /// Compares all chunks with the stored `table` of their checksums, and the whole value with its
+    /// description.
+    pub(crate) fn damage(&self, path: &Path, description: &SegmentDescription, table: &[u8]) -> Vec<Damage> {
         let mut findings = Vec::new();
         let mut stored_checksums = table.chunks(size_of::<u32>());
         for (chunk_number, (computed, _length)) in (0..).zip(&self.0) {
@@ -143,7 +149,7 @@ impl StreamChunks {
             }
         }
         // A damaged chunk also spoils the checksum of the whole value, which needs no second finding.
-        if findings.is_empty() && checksum::combine(self.0.iter().copied()) != record.payload_checksum {
+        if findings.is_empty() && checksum::combine(self.0.iter().copied()) != description.payload_checksum {
             findings.push(Damage::at(path, segment_header::LENGTH, "a streamed value fails its checksum"));
         }
         findings

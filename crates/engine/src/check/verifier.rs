@@ -1,13 +1,13 @@
 //! Reads segments with `pread` and verifies every acknowledged byte, for `verify` and for the scrub. These
 //! callers decide which segments to read, how fast, and when to stop.
 //!
-//! The *record* of a segment is its description in the catalog. For each record, the verifier checks that the
-//! file exists, has the right header and is long enough. A log segment must also continue the previous one.
-//! The rest depends on the kind of the segment:
+//! The *description* of a segment is its description in the catalog. For each description, the verifier
+//! checks that the file exists, has the right header and is long enough. A log segment must also continue the
+//! previous one. The rest depends on the kind of the segment:
 //!
 //! | segment | check |
 //! | --- | --- |
-//! | sealed: its record has its end | each frame: checksums, order, and references to other segments |
+//! | sealed: its description has its end | each frame: checksums, order, and references to other segments |
 //! | active: the end of the log | the same, but it may end with a torn write (`active.rs`) |
 //! | stream: one long value | the checksum of each chunk, and of the whole value |
 //! | linked: values in a file of a record log | each value, when an entry refers to it (`linked.rs`) |
@@ -30,7 +30,7 @@ use pentad_core::reports::{Damage, VerifyReport};
 use super::segment::{StreamChunks, end_damage, frame_damage, header_damage, key_of, order_damage};
 use crate::env::{Access, Disk, File};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
+use crate::format::catalog::{Catalog, Sealed, SegmentDescription};
 use crate::format::entry::{self, Place};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::{self, SegmentKind};
@@ -92,7 +92,7 @@ enum AfterBadHeader {
 
 impl<'a> Verifier<'a> {
     pub(super) fn new(input: VerifyInput<'a>, progress: &'a mut OnProgress<'a>) -> Self {
-        let streams = input.catalog.of_kind(SegmentKind::Stream).map(|record| record.id).collect();
+        let streams = input.catalog.of_kind(SegmentKind::Stream).map(|description| description.id).collect();
         Self {
             input,
             progress,
@@ -108,16 +108,16 @@ impl<'a> Verifier<'a> {
 
     /// Verifies all segments in the catalog.
     pub(super) fn run(mut self) -> Result<VerifyReport> {
-        let records = self.input.catalog.segments.clone();
+        let descriptions = self.input.catalog.segments.clone();
         // Add up the lengths for the progress. The second loop reports a file that cannot be opened.
-        for record in &records {
-            let path = self.path(record);
+        for description in &descriptions {
+            let path = self.path(description);
             if let Ok(file) = self.input.disk.open(&path, Access::Read) {
                 self.total_bytes += file.length().map_err(|e| Error::io("read the length of", &path, &e))?;
             }
         }
-        for record in &records {
-            self.verify_segment(record)?;
+        for description in &descriptions {
+            self.verify_segment(description)?;
             if self.stopped {
                 let text = format!("the verification of {} was stopped", self.input.dir.display());
                 return Err(Error::new(ErrorKind::Cancelled, text));
@@ -127,13 +127,13 @@ impl<'a> Verifier<'a> {
     }
 
     /// Verifies one segment.
-    pub(super) fn run_one(mut self, record: &SegmentRecord) -> Result<VerifyReport> {
-        self.verify_segment(record)?;
+    pub(super) fn run_one(mut self, description: &SegmentDescription) -> Result<VerifyReport> {
+        self.verify_segment(description)?;
         Ok(self.report)
     }
 
-    fn path(&self, record: &SegmentRecord) -> PathBuf {
-        self.input.dir.join(names::segment(record.id, record.kind))
+    fn path(&self, description: &SegmentDescription) -> PathBuf {
+        self.input.dir.join(names::segment(description.id, description.kind))
     }
 
     /// Adds a damaged place to the report.
@@ -164,8 +164,8 @@ impl<'a> Verifier<'a> {
         }
     }
 
-    fn verify_segment(&mut self, record: &SegmentRecord) -> Result<()> {
-        let path = self.path(record);
+    fn verify_segment(&mut self, description: &SegmentDescription) -> Result<()> {
+        let path = self.path(description);
         self.report.segments += 1;
         let file = match self.input.disk.open(&path, Access::Read) {
             Ok(file) => file,
@@ -176,41 +176,41 @@ impl<'a> Verifier<'a> {
             Err(e) => return Err(Error::io("open", &path, &e)),
         };
         let length = file.length().map_err(|e| Error::io("read the length of", &path, &e))?;
-        self.verify_header(record, &*file, &path)?;
-        self.verify_continuity(record, &path);
+        self.verify_header(description, &*file, &path)?;
+        self.verify_continuity(description, &path);
         if self.stopped {
             return Ok(());
         }
-        if let Some(sealed) = record.sealed
+        if let Some(sealed) = description.sealed
             && length < sealed.length
         {
             let what = format!("the file ends here; {} bytes were written", sealed.length);
             self.add_damage(&path, length, None, None, what);
-            if record.kind == SegmentKind::Stream {
+            if description.kind == SegmentKind::Stream {
                 // The recorded length of a stream is as doubtful as the actual one, so nothing more can be
                 // checked.
                 return Ok(());
             }
         }
-        match (record.kind, record.sealed) {
-            (SegmentKind::Stream, _) => self.verify_stream(record, &*file, &path),
+        match (description.kind, description.sealed) {
+            (SegmentKind::Stream, _) => self.verify_stream(description, &*file, &path),
             // The values in a linked segment are read with the entries that refer to them.
             (SegmentKind::Linked, _) => Ok(()),
-            (_, Some(sealed)) => self.verify_sealed(record, &*file, &path, sealed.length.min(length)),
-            (_, None) => self.verify_active(record, &*file, &path, length),
+            (_, Some(sealed)) => self.verify_sealed(description, &*file, &path, sealed.length.min(length)),
+            (_, None) => self.verify_active(description, &*file, &path, length),
         }
     }
 
     /// Checks that a log segment begins where the previous log segment ends, and sets `last_sequence` to the
     /// commit before it. The catalog has both facts, even if the previous segment is unreadable or missing.
-    fn verify_continuity(&mut self, record: &SegmentRecord, path: &Path) {
-        if record.kind != SegmentKind::Log {
+    fn verify_continuity(&mut self, description: &SegmentDescription, path: &Path) {
+        if description.kind != SegmentKind::Log {
             return;
         }
         let logs = self.input.catalog.of_kind(SegmentKind::Log);
         // The ends of the earlier log segments, newest first.
         let earlier: Vec<Sealed> =
-            logs.rev().filter(|log| log.id < record.id).filter_map(|log| log.sealed).collect();
+            logs.rev().filter(|log| log.id < description.id).filter_map(|log| log.sealed).collect();
         // A segment without commits records no last sequence, so the search goes further back.
         let last_sequence =
             earlier.iter().map(|sealed| sealed.last_sequence).find(|last| *last != UNKNOWN_SEQUENCE);
@@ -219,10 +219,10 @@ impl<'a> Verifier<'a> {
         // The oldest log segment may begin with any frame.
         let Some(previous) = earlier.first() else { return };
         let last = previous.last_frame;
-        if record.first_frame != last.next() {
+        if description.first_frame != last.next() {
             let what = format!(
                 "begins with frame {}, and the segment before ends with frame {last}: a segment is missing",
-                record.first_frame
+                description.first_frame
             );
             self.add_damage(path, 0, self.next_sequence(), None, what);
             // The number of lost commits is unknown.
@@ -230,40 +230,56 @@ impl<'a> Verifier<'a> {
         }
     }
 
-    fn verify_header(&mut self, record: &SegmentRecord, file: &dyn File, path: &Path) -> Result<()> {
+    fn verify_header(
+        &mut self,
+        description: &SegmentDescription,
+        file: &dyn File,
+        path: &Path,
+    ) -> Result<()> {
         let mut bytes = [0; segment_header::BYTES];
         let count = file.read_full_at(&mut bytes, 0).map_err(|e| Error::io("read", path, &e))?;
         self.advance(length_u64(count));
-        self.report.damage.extend(header_damage(path, record, self.input.store_id, &bytes[..count]));
+        self.report.damage.extend(header_damage(path, description, self.input.store_id, &bytes[..count]));
         Ok(())
     }
 
     /// A throttled reader for the frames of a segment, up to offset `end`.
-    fn frames<'f>(&self, record: &SegmentRecord, file: &'f dyn File, end: u64) -> FrameReader<FileSource<'f>>
+    fn frames<'f>(
+        &self,
+        description: &SegmentDescription,
+        file: &'f dyn File,
+        end: u64,
+    ) -> FrameReader<FileSource<'f>>
     where
         'a: 'f,
     {
         let source = FileSource::new(file, self.input.throttle);
-        FrameReader { source, kind: record.kind, nonce: record.nonce, alignment: self.input.alignment, end }
+        FrameReader {
+            source,
+            kind: description.kind,
+            nonce: description.nonce,
+            alignment: self.input.alignment,
+            end,
+        }
     }
 
     /// Verifies a segment whose acknowledged frames are known to reach exactly to offset `end`: a sealed
     /// segment, or the active segment of an open store.
     fn verify_sealed(
         &mut self,
-        record: &SegmentRecord,
+        description: &SegmentDescription,
         file: &dyn File,
         path: &Path,
         end: u64,
     ) -> Result<()> {
-        let mut frames = self.frames(record, file, end);
+        let mut frames = self.frames(description, file, end);
         let offsets = segment_header::LENGTH..end;
         let last_frame =
-            self.verify_acknowledged(record, &mut frames, path, offsets, frame_before(record))?;
+            self.verify_acknowledged(description, &mut frames, path, offsets, frame_before(description))?;
         if self.stopped {
             return Ok(());
         }
-        self.report.damage.extend(end_damage(path, end, record, last_frame));
+        self.report.damage.extend(end_damage(path, end, description, last_frame));
         Ok(())
     }
 
@@ -271,7 +287,7 @@ impl<'a> Verifier<'a> {
     /// frame should follow `last_frame`. Returns the number of the last frame.
     fn verify_acknowledged(
         &mut self,
-        record: &SegmentRecord,
+        description: &SegmentDescription,
         frames: &mut FrameReader<FileSource<'_>>,
         path: &Path,
         offsets: Range<u64>,
@@ -282,7 +298,7 @@ impl<'a> Verifier<'a> {
         while offset < end && !self.stopped {
             let mut status = frames.verify(offset, VerifyDepth::Payloads).map_err(read_error)?;
             if status == FrameStatus::NoFrame {
-                let outcome = self.report_bad_header(record, frames, path, offset..end, last_frame);
+                let outcome = self.report_bad_header(description, frames, path, offset..end, last_frame);
                 match outcome.map_err(read_error)? {
                     AfterBadHeader::Reconstructed(reconstructed) => status = reconstructed,
                     AfterBadHeader::Skipped { next_offset, last_frame: last_lost_frame } => {
@@ -314,14 +330,14 @@ impl<'a> Verifier<'a> {
     /// else to the end of `offsets`.
     fn report_bad_header(
         &mut self,
-        record: &SegmentRecord,
+        description: &SegmentDescription,
         frames: &mut FrameReader<FileSource<'_>>,
         path: &Path,
         offsets: Range<u64>,
         mut last_frame: FrameNumber,
     ) -> std::io::Result<AfterBadHeader> {
         let Range { start: offset, end } = offsets;
-        let sequence = if record.kind == SegmentKind::Log { self.next_sequence() } else { None };
+        let sequence = if description.kind == SegmentKind::Log { self.next_sequence() } else { None };
         // Frames start on multiples of `UNIT`.
         let next_frame = frames.find_header(offset + UNIT)?;
         if let Some(next_frame) = &next_frame {
@@ -417,15 +433,15 @@ impl<'a> Verifier<'a> {
         let mut unlisted_entries = 0;
         if header.kind.has_entries() {
             let streams = &self.streams;
-            frames.entries(offset, header, &mut |head, layout| {
-                if matches!(head.subject, entry::Subject::System(key) if is_unlisted(key)) {
+            frames.entries(offset, header, &mut |entry_header, layout| {
+                if matches!(entry_header.subject, entry::Subject::System(key) if is_unlisted(key)) {
                     unlisted_entries += 1;
                 }
-                match head.place {
+                match entry_header.place {
                     Place::External { segment, .. } if !streams.contains(&segment) => {
-                        missing_streams.push((layout.start, key_of(head), segment));
+                        missing_streams.push((layout.start, key_of(entry_header), segment));
                     }
-                    Place::Linked(place) => linked_values.push((layout.start, key_of(head), place)),
+                    Place::Linked(place) => linked_values.push((layout.start, key_of(entry_header), place)),
                     _ => {}
                 }
             })?;
@@ -443,13 +459,18 @@ impl<'a> Verifier<'a> {
 
     /// Verifies a stream segment. It holds a header, one value, and a table with the checksum of each chunk
     /// of that value.
-    fn verify_stream(&mut self, record: &SegmentRecord, file: &dyn File, path: &Path) -> Result<()> {
+    fn verify_stream(
+        &mut self,
+        description: &SegmentDescription,
+        file: &dyn File,
+        path: &Path,
+    ) -> Result<()> {
         let read_error = |e| Error::io("read", path, &e);
         let mut source = FileSource::new(file, self.input.throttle);
         let mut chunks = StreamChunks::default();
-        for chunk_number in 0..record.payload_length.div_ceil(CHUNK_BYTES) {
+        for chunk_number in 0..description.payload_length.div_ceil(CHUNK_BYTES) {
             let offset_in_value = chunk_number * CHUNK_BYTES;
-            let length = CHUNK_BYTES.min(record.payload_length - offset_in_value);
+            let length = CHUNK_BYTES.min(description.payload_length - offset_in_value);
             let bytes = source.slice(segment_header::LENGTH + offset_in_value, length).map_err(read_error)?;
             chunks.push(bytes);
             self.advance(length_u64(bytes.len()));
@@ -457,16 +478,16 @@ impl<'a> Verifier<'a> {
                 return Ok(());
             }
         }
-        let table_offset = align_up(segment_header::LENGTH + record.payload_length, UNIT);
+        let table_offset = align_up(segment_header::LENGTH + description.payload_length, UNIT);
         let table = source.slice(table_offset, length_u64(chunks.table_bytes())).map_err(read_error)?;
-        self.report.damage.extend(chunks.damage(path, record, table));
+        self.report.damage.extend(chunks.damage(path, description, table));
         Ok(())
     }
 }
 
 /// The number of the frame that the first frame of a segment follows.
-fn frame_before(record: &SegmentRecord) -> FrameNumber {
-    FrameNumber(record.first_frame.0.saturating_sub(1))
+fn frame_before(description: &SegmentDescription) -> FrameNumber {
+    FrameNumber(description.first_frame.0.saturating_sub(1))
 }
 
 #[cfg(test)]

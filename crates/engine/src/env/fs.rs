@@ -3,7 +3,6 @@
 //! `env/windows`.
 
 pub(super) mod disk;
-pub(super) mod fence;
 #[cfg(unix)]
 pub(super) mod file_lock;
 pub(super) mod file_system;
@@ -19,6 +18,7 @@ pub(super) mod preallocate;
 pub(super) mod real_disk;
 pub(super) mod real_file;
 pub(super) mod store_file;
+pub(super) mod takeover_guard;
 #[cfg(any(windows, test, feature = "sim"))]
 pub(super) mod trash;
 mod writeback;

@@ -1,11 +1,11 @@
 //! Encodes and decodes the two files that are specific to a directory of backups (`docs/format.md` §12).
 //!
-//! The `repository` file says whose backups the directory holds. A *record* describes one backup. Its body is
-//! a catalog, the list of the segments that make up the store. The body of a *continuous* backup, which
+//! The `repository` file says whose backups the directory holds. A *manifest* describes one backup. Its body
+//! is a catalog, the list of the segments that make up the store. The body of a *continuous* backup, which
 //! follows the store as it changes, has a [`Start`] before the catalog.
 //!
 //! ```text
-//! offset  repository file            offset  record
+//! offset  repository file            offset  manifest
 //!  0      magic                       0      magic
 //! 16      version                    16      version
 //! 20      zeros                      20      zeros
@@ -19,16 +19,16 @@
 //! A file gets the lowest version that can express it, so that older programs refuse only what they would
 //! misread. The two files count their versions separately:
 //!
-//! | version | repository file | record |
+//! | version | repository file | manifest |
 //! | --- | --- | --- |
 //! | 1 | the owner is a store | any other backup |
 //! | 2 | the owner is a cluster | the backup has linked segments, and is not continuous |
 //! | 3 | unknown | the backup is continuous |
 //!
-//! Invariant: a record that decodes has only sealed segments, which are those with a final length.
+//! Invariant: a manifest that decodes has only sealed segments, which are those with a final length.
 
 use super::bytes::{array_at, is_zero, length_u64, put_at, u32_at, u64_at};
-use super::catalog::{Catalog, SegmentRecord};
+use super::catalog::{Catalog, SegmentDescription};
 use super::segment_header::SegmentKind;
 use super::{NUMBERS_END, VERSION, checksum, magic};
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
@@ -37,9 +37,9 @@ const REPOSITORY_MAGIC: [u8; 16] = magic(b"REPO");
 const BACKUP_MAGIC: [u8; 16] = magic(b"BKUP");
 /// The length of the `repository` file in bytes.
 pub(crate) const REPOSITORY_LENGTH: usize = 64;
-/// The length of a record before its body.
-const HEAD: usize = 64;
-/// The length of a record after its body: zeros and the checksum.
+/// The length of a manifest before its body.
+const HEADER: usize = 64;
+/// The length of a manifest after its body: zeros and the checksum.
 const FOOTER: usize = 8;
 /// Both files end in the checksum of all their other bytes.
 const CHECKSUM_BYTES: usize = 4;
@@ -71,10 +71,11 @@ pub(crate) enum Owner {
 /// refuse them.
 const CLUSTER_VERSION: u32 = 2;
 
-/// The version of a record with linked segments: files of a record log that hold values of the store.
+/// The version of a manifest with linked segments: files of a record log that hold values of the store.
 const LINKED_VERSION: u32 = 2;
 
-/// The version of a record with a [`Start`]. An older program would restore it without its range tombstones.
+/// The version of a manifest with a [`Start`]. An older program would restore it without its range
+/// tombstones.
 const CONTINUOUS_VERSION: u32 = 3;
 
 /// Encodes the `repository` file.
@@ -105,9 +106,9 @@ pub(crate) fn decode_repository(bytes: &[u8]) -> Result<Owner, BackupFault> {
     Ok(if version == CLUSTER_VERSION { Owner::Cluster(id) } else { Owner::Store(id) })
 }
 
-/// The record of one backup: the catalog of the store at that moment, with the end of the log filled in.
+/// The manifest of one backup: the catalog of the store at that moment, with the end of the log filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct BackupRecord {
+pub(crate) struct Manifest {
     /// The number of the backup in its repository, from 1.
     pub(crate) number: u64,
     /// The wall clock at the backup, in nanoseconds since 1970.
@@ -161,20 +162,21 @@ impl Start {
     }
 }
 
-impl BackupRecord {
-    /// How many bytes [`BackupRecord::claimed_length`] needs.
-    pub(crate) const HEAD_BYTES: u64 = HEAD as u64;
+impl Manifest {
+    /// How many bytes [`Manifest::claimed_length`] needs.
+    pub(crate) const HEADER_BYTES: u64 = HEADER as u64;
 
-    /// The file length that a record with this beginning claims; `None` if it is not the record of a backup.
-    pub(crate) fn claimed_length(head: &[u8]) -> Option<u64> {
-        if head.len() < HEAD || head[..16] != BACKUP_MAGIC {
+    /// The file length that a manifest with this beginning claims; `None` if it is not the manifest of a
+    /// backup.
+    pub(crate) fn claimed_length(header: &[u8]) -> Option<u64> {
+        if header.len() < HEADER || header[..16] != BACKUP_MAGIC {
             return None;
         }
-        let body_length = u64_at(head, 40);
-        body_length.checked_add(length_u64(HEAD + FOOTER))
+        let body_length = u64_at(header, 40);
+        body_length.checked_add(length_u64(HEADER + FOOTER))
     }
 
-    /// The lowest version that can express this record.
+    /// The lowest version that can express this manifest.
     fn version(&self) -> u32 {
         let has_linked = self.catalog.of_kind(SegmentKind::Linked).next().is_some();
         match self.start {
@@ -188,13 +190,13 @@ impl BackupRecord {
         let mut body = self.start.map(Start::encode).unwrap_or_default();
         body.extend(self.catalog.encode());
 
-        let mut bytes = vec![0; HEAD + body.len() + FOOTER];
+        let mut bytes = vec![0; HEADER + body.len() + FOOTER];
         put_at(&mut bytes, 0, &BACKUP_MAGIC);
         put_at(&mut bytes, VERSION_AT, &self.version().to_le_bytes());
         put_at(&mut bytes, 24, &self.number.to_le_bytes());
         put_at(&mut bytes, 32, &self.taken_ns.to_le_bytes());
         put_at(&mut bytes, 40, &length_u64(body.len()).to_le_bytes());
-        put_at(&mut bytes, HEAD, &body);
+        put_at(&mut bytes, HEADER, &body);
         put_checksum(&mut bytes);
         bytes
     }
@@ -209,20 +211,20 @@ impl BackupRecord {
             (None, body)
         };
         let catalog = Catalog::decode(catalog_bytes).ok_or(BackupFault::Damaged)?;
-        let record = Self { number: u64_at(bytes, 24), taken_ns: u64_at(bytes, 32), catalog, start };
-        if record.is_valid() { Ok(record) } else { Err(BackupFault::Damaged) }
+        let manifest = Self { number: u64_at(bytes, 24), taken_ns: u64_at(bytes, 32), catalog, start };
+        if manifest.is_valid() { Ok(manifest) } else { Err(BackupFault::Damaged) }
     }
 
-    /// The body of an encoded record; `None` if the length, the checksum or the reserved zeros are wrong.
+    /// The body of an encoded manifest; `None` if the length, the checksum or the reserved zeros are wrong.
     fn verified_body(bytes: &[u8]) -> Option<&[u8]> {
         let has_claimed_length = Self::claimed_length(bytes) == Some(length_u64(bytes.len()));
         if !has_claimed_length || !has_valid_checksum(bytes) {
             return None;
         }
         let body_end = bytes.len() - FOOTER;
-        let reserved = [20..24, 48..HEAD, body_end..bytes.len() - CHECKSUM_BYTES];
+        let reserved = [20..24, 48..HEADER, body_end..bytes.len() - CHECKSUM_BYTES];
         if reserved.into_iter().all(|range| is_zero(&bytes[range])) {
-            Some(&bytes[HEAD..body_end])
+            Some(&bytes[HEADER..body_end])
         } else {
             None
         }
@@ -243,14 +245,14 @@ impl BackupRecord {
 }
 
 /// The length of a sealed segment in bytes; 0 for a segment that is not sealed.
-pub(crate) fn length_of(segment: &SegmentRecord) -> u64 {
+pub(crate) fn length_of(segment: &SegmentDescription) -> u64 {
     segment.sealed.map_or(0, |sealed| sealed.length)
 }
 
 /// Checks the magic of a file, and returns its version, which must be one of `known_versions`.
 fn decode_version(bytes: &[u8], magic: [u8; 16], known_versions: &[u32]) -> Result<u32, BackupFault> {
-    // `HEAD` is the least length of both files, because it equals `REPOSITORY_LENGTH`.
-    if bytes.len() < HEAD || bytes[..16] != magic {
+    // `HEADER` is the least length of both files, because it equals `REPOSITORY_LENGTH`.
+    if bytes.len() < HEADER || bytes[..16] != magic {
         return Err(BackupFault::Foreign);
     }
     let version = u32_at(bytes, VERSION_AT);
@@ -279,13 +281,13 @@ fn has_valid_checksum(bytes: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{BackupFault, BackupRecord, Owner, Start, decode_repository, encode_repository};
-    use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
+    use super::{BackupFault, Manifest, Owner, Start, decode_repository, encode_repository};
+    use crate::format::catalog::{Catalog, Sealed, SegmentDescription};
     use crate::format::segment_header::SegmentKind;
     use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 
-    fn sample() -> BackupRecord {
-        let segment = SegmentRecord {
+    fn sample() -> Manifest {
+        let segment = SegmentDescription {
             id: SegmentId(1),
             kind: SegmentKind::Log,
             nonce: [3; 16],
@@ -310,41 +312,41 @@ mod tests {
             history: Sequence(2),
             segments: vec![segment],
         };
-        BackupRecord { number: 7, taken_ns: 1 << 60, catalog, start: None }
+        Manifest { number: 7, taken_ns: 1 << 60, catalog, start: None }
     }
 
     #[test]
-    fn f37_a_continuous_record_has_its_start_before_the_catalog() {
+    fn f37_a_continuous_manifest_has_its_start_before_the_catalog() {
         let start = Start {
             frame: FrameNumber(1),
             sequence: Sequence(2),
             time: Timestamp(3),
             next_segment: SegmentId(4),
         };
-        let record = BackupRecord { start: Some(start), ..sample() };
-        let bytes = record.encode();
-        // The version is 3. The head is followed by the start, the catalog, and a footer of 8 bytes.
+        let manifest = Manifest { start: Some(start), ..sample() };
+        let bytes = manifest.encode();
+        // The version is 3. The header is followed by the start, the catalog, and a footer of 8 bytes.
         assert_eq!(bytes[16], 3);
         assert_eq!(bytes[64..96], [1_u64, 2, 3, 4].map(u64::to_le_bytes).concat());
-        assert_eq!(bytes[96..bytes.len() - 8], record.catalog.encode());
-        assert_eq!(BackupRecord::decode(&bytes), Ok(record));
+        assert_eq!(bytes[96..bytes.len() - 8], manifest.catalog.encode());
+        assert_eq!(Manifest::decode(&bytes), Ok(manifest));
 
         // This start lies after the last commit of the catalog, which is 3.
-        let late = BackupRecord { start: Some(Start { sequence: Sequence(4), ..start }), ..sample() };
-        assert_eq!(BackupRecord::decode(&late.encode()), Err(BackupFault::Damaged));
+        let late = Manifest { start: Some(Start { sequence: Sequence(4), ..start }), ..sample() };
+        assert_eq!(Manifest::decode(&late.encode()), Err(BackupFault::Damaged));
     }
 
     #[test]
-    fn f04_every_flipped_bit_and_every_cut_of_a_record_is_noticed() {
+    fn f04_every_flipped_bit_and_every_cut_of_a_manifest_is_noticed() {
         let good = sample().encode();
-        assert_eq!(BackupRecord::decode(&good), Ok(sample()));
+        assert_eq!(Manifest::decode(&good), Ok(sample()));
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(BackupRecord::decode(&bad).is_err(), "bit {bit}");
+            assert!(Manifest::decode(&bad).is_err(), "bit {bit}");
         }
         for length in 0..good.len() {
-            assert!(BackupRecord::decode(&good[..length]).is_err(), "cut at {length}");
+            assert!(Manifest::decode(&good[..length]).is_err(), "cut at {length}");
         }
     }
 
@@ -377,9 +379,9 @@ mod tests {
     }
 
     #[test]
-    fn a_record_with_a_segment_that_is_not_sealed_is_refused() {
-        let mut record = sample();
-        record.catalog.segments[0].sealed = None;
-        assert_eq!(BackupRecord::decode(&record.encode()), Err(BackupFault::Damaged));
+    fn a_manifest_with_a_segment_that_is_not_sealed_is_refused() {
+        let mut manifest = sample();
+        manifest.catalog.segments[0].sealed = None;
+        assert_eq!(Manifest::decode(&manifest.encode()), Err(BackupFault::Damaged));
     }
 }

@@ -3,7 +3,7 @@
 //! an open starts from one of them.
 //!
 //! ```text
-//! head (256 bytes) | one record (96 bytes) for each segment | 4 zeros | checksum of all bytes before
+//! header (256 bytes) | one description (96 bytes) for each segment | 4 zeros | checksum of all bytes before
 //! ```
 //!
 //! Commits are appended to the *active* log segment. All other segments are *sealed*: the store appends
@@ -22,13 +22,13 @@ use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 
 const MAGIC: [u8; 16] = magic(b"CATL");
 // The lengths of the parts of the file, in bytes. The footer is four zeros and the checksum.
-const HEAD: usize = 256;
-const RECORD: usize = 96;
+const HEADER: usize = 256;
+const DESCRIPTION: usize = 96;
 const FOOTER: usize = 8;
 const CHECKSUM_BYTES: usize = 4;
-/// The only flag in the head: the store was closed cleanly.
+/// The only flag in the header: the store was closed cleanly.
 const CLOSED: u32 = 1;
-// The values of the state byte in a segment record.
+// The values of the state byte in a segment description.
 const STATE_ACTIVE: u8 = 0;
 const STATE_SEALED: u8 = 1;
 
@@ -61,12 +61,12 @@ pub(crate) struct Catalog {
     /// and `retention_watermark` is about whole commits in the log.
     pub(crate) history: Sequence,
     /// Ascending by id.
-    pub(crate) segments: Vec<SegmentRecord>,
+    pub(crate) segments: Vec<SegmentDescription>,
 }
 
-/// The record of one segment in the catalog.
+/// The description of one segment in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SegmentRecord {
+pub(crate) struct SegmentDescription {
     pub(crate) id: SegmentId,
     pub(crate) kind: SegmentKind,
     /// The random value that salts the checksums of the segment's frames.
@@ -96,14 +96,14 @@ pub(crate) struct Sealed {
 
 impl Catalog {
     /// How many bytes [`Catalog::claimed_length`] needs.
-    pub(crate) const HEAD_BYTES: u64 = HEAD as u64;
+    pub(crate) const HEADER_BYTES: u64 = HEADER as u64;
 
     /// The file length that a catalog with this beginning claims; `None` if it is not a catalog.
-    pub(crate) fn claimed_length(head: &[u8]) -> Option<u64> {
-        if head.len() < HEAD || head[..16] != MAGIC {
+    pub(crate) fn claimed_length(header: &[u8]) -> Option<u64> {
+        if header.len() < HEADER || header[..16] != MAGIC {
             return None;
         }
-        Some(u64_at(head, 32))
+        Some(u64_at(header, 32))
     }
 
     /// Length of the encoded catalog in bytes.
@@ -113,11 +113,11 @@ impl Catalog {
 
     /// The length of a catalog that lists this many segments.
     pub(crate) fn length_with(segments: usize) -> u64 {
-        length_u64(HEAD + RECORD * segments + FOOTER)
+        length_u64(HEADER + DESCRIPTION * segments + FOOTER)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let length = HEAD + RECORD * self.segments.len() + FOOTER;
+        let length = HEADER + DESCRIPTION * self.segments.len() + FOOTER;
         let mut bytes = vec![0; length];
         let count = u32::try_from(self.segments.len()).expect("fewer than 2^32 segments");
         let flags = if self.closed { CLOSED } else { 0 };
@@ -137,8 +137,8 @@ impl Catalog {
         put_at(&mut bytes, 216, &self.retention_watermark.0.to_le_bytes());
         put_at(&mut bytes, 224, &self.next_segment.0.to_le_bytes());
         put_at(&mut bytes, 232, &self.history.0.to_le_bytes());
-        for (record, segment) in bytes[HEAD..].chunks_exact_mut(RECORD).zip(&self.segments) {
-            segment.encode(record);
+        for (description, segment) in bytes[HEADER..].chunks_exact_mut(DESCRIPTION).zip(&self.segments) {
+            segment.encode(description);
         }
         let sum_at = length - CHECKSUM_BYTES;
         let sum = checksum::plain(&bytes[..sum_at]);
@@ -148,13 +148,16 @@ impl Catalog {
 
     /// Decodes a catalog file; `None` if it is incomplete or damaged.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let records = Self::verified_records(bytes)?;
+        let descriptions = Self::verified_descriptions(bytes)?;
         let flags = u32_at(bytes, 172);
         let has_unknown_flags = flags & !CLOSED != 0;
         if has_unknown_flags {
             return None;
         }
-        let segments = records.chunks_exact(RECORD).map(SegmentRecord::decode).collect::<Option<Vec<_>>>()?;
+        let segments = descriptions
+            .chunks_exact(DESCRIPTION)
+            .map(SegmentDescription::decode)
+            .collect::<Option<Vec<_>>>()?;
         let catalog = Self {
             generation: u64_at(bytes, 24),
             identity: array_at(bytes, 40),
@@ -174,9 +177,9 @@ impl Catalog {
     }
 
     /// Checks the magic, the version, the length, the checksum and the reserved zeros of a catalog file.
-    /// Returns the bytes of its segment records.
-    fn verified_records(bytes: &[u8]) -> Option<&[u8]> {
-        if bytes.len() < HEAD + FOOTER {
+    /// Returns the bytes of its segment descriptions.
+    fn verified_descriptions(bytes: &[u8]) -> Option<&[u8]> {
+        if bytes.len() < HEADER + FOOTER {
             return None;
         }
         let has_known_format = bytes[..16] == MAGIC && u32_at(bytes, 16) == VERSION;
@@ -186,9 +189,11 @@ impl Catalog {
         }
 
         let footer_at = bytes.len() - FOOTER;
-        let records = &bytes[HEAD..footer_at];
+        let descriptions = &bytes[HEADER..footer_at];
         let claimed_count = usize::try_from(u32_at(bytes, 20)).ok()?;
-        if !records.len().is_multiple_of(RECORD) || records.len() / RECORD != claimed_count {
+        if !descriptions.len().is_multiple_of(DESCRIPTION)
+            || descriptions.len() / DESCRIPTION != claimed_count
+        {
             return None;
         }
 
@@ -196,8 +201,8 @@ impl Catalog {
         if checksum::plain(&bytes[..sum_at]) != u32_at(bytes, sum_at) {
             return None;
         }
-        let reserved_bytes_are_zero = is_zero(&bytes[240..HEAD]) && is_zero(&bytes[footer_at..sum_at]);
-        reserved_bytes_are_zero.then_some(records)
+        let reserved_bytes_are_zero = is_zero(&bytes[240..HEADER]) && is_zero(&bytes[footer_at..sum_at]);
+        reserved_bytes_are_zero.then_some(descriptions)
     }
 
     /// Whether the decoded fields agree with each other, and are small enough to calculate with.
@@ -218,53 +223,53 @@ impl Catalog {
             && ids_are_below_next
             && only_active_is_unsealed
             && numbers_are_small
-            && self.segments.iter().all(SegmentRecord::is_valid)
+            && self.segments.iter().all(SegmentDescription::is_valid)
     }
 
     /// The segments of one kind, ascending by id.
-    pub(crate) fn of_kind(&self, kind: SegmentKind) -> impl DoubleEndedIterator<Item = &SegmentRecord> {
+    pub(crate) fn of_kind(&self, kind: SegmentKind) -> impl DoubleEndedIterator<Item = &SegmentDescription> {
         self.segments.iter().filter(move |s| s.kind == kind)
     }
 
     /// The active segment: the last log segment, unless it is sealed.
-    pub(crate) fn active(&self) -> Option<&SegmentRecord> {
+    pub(crate) fn active(&self) -> Option<&SegmentDescription> {
         self.of_kind(SegmentKind::Log).next_back().filter(|last| last.sealed.is_none())
     }
 
     /// Seals the active segment, and makes `successor` the active one.
-    pub(crate) fn seal_log(&mut self, sealed: Sealed, successor: SegmentRecord) {
-        if let Some(active) = self.segments.iter_mut().rfind(|record| record.sealed.is_none()) {
+    pub(crate) fn seal_log(&mut self, sealed: Sealed, successor: SegmentDescription) {
+        if let Some(active) = self.segments.iter_mut().rfind(|description| description.sealed.is_none()) {
             active.sealed = Some(sealed);
         }
         self.add(successor);
     }
 
-    /// The record of a segment.
-    pub(crate) fn record(&self, id: SegmentId) -> Option<&SegmentRecord> {
+    /// The description of a segment.
+    pub(crate) fn segment(&self, id: SegmentId) -> Option<&SegmentDescription> {
         self.segments.binary_search_by_key(&id, |s| s.id).ok().map(|at| &self.segments[at])
     }
 
-    /// The record of a segment, for a change.
-    pub(crate) fn record_mut(&mut self, id: SegmentId) -> Option<&mut SegmentRecord> {
+    /// The description of a segment, for a change.
+    pub(crate) fn segment_mut(&mut self, id: SegmentId) -> Option<&mut SegmentDescription> {
         self.segments.binary_search_by_key(&id, |s| s.id).ok().map(|at| &mut self.segments[at])
     }
 
     /// Adds a segment, keeping the order by id. Raises `next_segment` above its id.
-    pub(crate) fn add(&mut self, record: SegmentRecord) {
-        self.next_segment = self.next_segment.max(record.id.next());
-        let at = self.segments.partition_point(|s| s.id < record.id);
-        self.segments.insert(at, record);
+    pub(crate) fn add(&mut self, description: SegmentDescription) {
+        self.next_segment = self.next_segment.max(description.id.next());
+        let at = self.segments.partition_point(|s| s.id < description.id);
+        self.segments.insert(at, description);
     }
 }
 
-impl SegmentRecord {
-    /// The record of the segment with this header, before it is sealed.
+impl SegmentDescription {
+    /// The description of the segment with this header, before it is sealed.
     pub(crate) fn active(header: &SegmentHeader) -> Self {
         let SegmentHeader { id, kind, nonce, base, first_frame, .. } = *header;
         Self { id, kind, nonce, base, first_frame, sealed: None, payload_checksum: 0, payload_length: 0 }
     }
 
-    /// The record of a linked segment to which no entry refers yet.
+    /// The description of a linked segment to which no entry refers yet.
     pub(crate) fn linked(id: SegmentId, nonce: Nonce) -> Self {
         Self {
             id,
@@ -308,7 +313,7 @@ impl SegmentRecord {
         }
     }
 
-    /// Writes the record into `bytes`, which must be [`RECORD`] zeros.
+    /// Writes the description into `bytes`, which must be [`DESCRIPTION`] zeros.
     fn encode(&self, bytes: &mut [u8]) {
         let sealed = self.sealed.unwrap_or_default();
         put_at(bytes, 0, &self.id.0.to_le_bytes());
@@ -361,13 +366,13 @@ fn are_below_limit(numbers: &[u64]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Catalog, Sealed, SegmentRecord};
+    use super::{Catalog, Sealed, SegmentDescription};
     use crate::format::segment_header::SegmentKind;
     use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 
     /// A catalog with a sealed log segment and an active one.
     fn sample() -> Catalog {
-        let log = |id: u64, sealed| SegmentRecord {
+        let log = |id: u64, sealed| SegmentDescription {
             id: SegmentId(id),
             kind: SegmentKind::Log,
             nonce: [3; 16],
@@ -398,7 +403,7 @@ mod tests {
     #[test]
     fn f04_every_flipped_bit_is_noticed() {
         let good = sample().encode();
-        // Head and footer, and two records.
+        // Header and footer, and two descriptions.
         assert_eq!(good.len(), 264 + 2 * 96);
         assert_eq!(Catalog::decode(&good), Some(sample()));
         for bit in 0..good.len() * 8 {
@@ -416,9 +421,9 @@ mod tests {
     #[test]
     fn a_length_or_an_end_of_an_active_segment_is_refused() {
         let good = sample().encode();
-        // The active segment has the last record, which the footer follows.
+        // The active segment has the last description, which the footer follows.
         let active_at = good.len() - 8 - 96;
-        // The offsets of the length, the last frame and the last sequence in a record.
+        // The offsets of the length, the last frame and the last sequence in a description.
         for field in [16, 56, 64] {
             let mut bad = good.clone();
             bad[active_at + field] = 1;

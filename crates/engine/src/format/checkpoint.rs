@@ -1,23 +1,23 @@
-//! Encodes and decodes the head and the table of a checkpoint (`docs/format.md` §13). A checkpoint saves the
-//! indexes as they were after one frame, so that an open replays only the later frames.
+//! Encodes and decodes the header and the table of a checkpoint (`docs/format.md` §13). A checkpoint saves
+//! the indexes as they were after one frame, so that an open replays only the later frames.
 //!
 //! ```text
-//! head | section | section | ... | table
-//! table = segment records | section records | chunk records | stream ids
+//! header | section | section | ... | table
+//! table = segment rows | section rows | chunk rows | stream ids
 //! ```
 //!
 //! A *section* holds one part of the indexes; this file does not interpret its contents. It is cut into
 //! *chunks*, which have a checksum each. The *table* locates the sections, and lists the *covered* segments,
-//! whose entries the saved indexes include. The *head* locates the table and has its checksum.
+//! whose entries the saved indexes include. The *header* locates the table and has its checksum.
 //!
-//! The word *slot* has two meanings here. `Head::slots` and `SectionKind::Slots` are about the hash index,
-//! whose cells are slots. `Head::next_slot` and `CoveredSegment::slot` are about *segment slots*: the small
+//! The word *slot* has two meanings here. `Header::slots` and `SectionKind::Slots` are about the hash index,
+//! whose cells are slots. `Header::next_slot` and `CoveredSegment::slot` are about *segment slots*: the small
 //! numbers that stand for segments in the address of an entry.
 //!
-//! A writer writes the sections, and then gets the table and the final head from [`Head::seal`]. A reader
-//! calls [`Head::decode`], and then [`Head::table`].
+//! A writer writes the sections, and then gets the table and the final header from [`Header::seal`]. A reader
+//! calls [`Header::decode`], and then [`Header::table`].
 //!
-//! Invariant: unless it was forged, a head or table that decodes was written by the encoder. Every section
+//! Invariant: unless it was forged, a header or table that decodes was written by the encoder. Every section
 //! lies inside the file, and every chunk inside its section.
 
 use bytes::{Bytes, BytesMut};
@@ -28,26 +28,26 @@ use super::{CHUNK_BYTES, NUMBERS_END, magic};
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 
 const MAGIC: [u8; 16] = magic(b"CKPT");
-/// The version of new checkpoints. All versions have the same head and table. Versions 1 and 2 lack the
+/// The version of new checkpoints. All versions have the same header and table. Versions 1 and 2 lack the
 /// section [`SectionKind::Sizes`], and the runs of version 1 hold no keys.
 pub(crate) const VERSION: u32 = 3;
-/// Length of the head; the sections follow it.
-pub(crate) const HEAD_BYTES: usize = 256;
+/// Length of the header; the sections follow it.
+pub(crate) const HEADER_BYTES: usize = 256;
 /// The alignment of sections.
 pub(crate) const ALIGN: u64 = 64;
-/// The offset of the head's checksum, which covers all bytes before it.
-const HEAD_SUM_AT: usize = 252;
-// The lengths of the four kinds of records in the table.
-const SEGMENT_RECORD_BYTES: usize = 72;
-const SECTION_RECORD_BYTES: usize = 64;
-const CHUNK_RECORD_BYTES: usize = 8;
+/// The offset of the header's checksum, which covers all bytes before it.
+const HEADER_SUM_AT: usize = 252;
+// The lengths of the four kinds of rows in the table.
+const SEGMENT_ROW_BYTES: usize = 72;
+const SECTION_ROW_BYTES: usize = 64;
+const CHUNK_ROW_BYTES: usize = 8;
 const STREAM_ID_BYTES: usize = 8;
 /// The greatest length of a chunk.
 const CHUNK_MAX: u64 = 2 * CHUNK_BYTES;
 
 /// The beginning of a checkpoint file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct Header {
     pub(crate) version: u32,
     /// Length of the file.
     pub(crate) length: u64,
@@ -164,7 +164,7 @@ pub(crate) struct Section {
     pub(crate) chunks: Chunks,
 }
 
-/// The record of a chunk, exactly as it is stored in the table: two little-endian numbers.
+/// The row of a chunk, exactly as it is stored in the table: two little-endian numbers.
 #[derive(Clone, Copy, Debug, bytemuck::Pod, bytemuck::Zeroable)]
 #[repr(C)]
 pub(crate) struct Chunk {
@@ -182,18 +182,18 @@ impl Chunk {
     }
 }
 
-/// The chunk records of a section. They stay in the bytes of the table, because their number grows with the
+/// The chunk rows of a section. They stay in the bytes of the table, because their number grows with the
 /// keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Chunks(Bytes);
 
 impl Chunks {
-    /// Appends the record of a chunk with this length and checksum.
+    /// Appends the row of a chunk with this length and checksum.
     pub(crate) fn push(&mut self, length: u32, sum: u32) {
-        let mut records = BytesMut::from(std::mem::take(&mut self.0));
-        let record = Chunk { length: length.to_le_bytes(), sum: sum.to_le_bytes() };
-        records.extend_from_slice(bytemuck::bytes_of(&record));
-        self.0 = records.freeze();
+        let mut rows = BytesMut::from(std::mem::take(&mut self.0));
+        let row = Chunk { length: length.to_le_bytes(), sum: sum.to_le_bytes() };
+        rows.extend_from_slice(bytemuck::bytes_of(&row));
+        self.0 = rows.freeze();
     }
 }
 
@@ -233,22 +233,22 @@ impl SectionKind {
     }
 }
 
-impl Head {
-    /// Encodes `table`, and fills in the fields of the head that depend on it. The caller must have set
-    /// `table_at`. Returns the final head and the bytes of the table.
+impl Header {
+    /// Encodes `table`, and fills in the fields of the header that depend on it. The caller must have set
+    /// `table_at`. Returns the final header and the bytes of the table.
     pub(crate) fn seal(self, table: &Table) -> (Self, Bytes) {
         let bytes = table.encode();
-        let head = Self {
+        let header = Self {
             length: self.table_at + length_u64(bytes.len()),
             table_sum: checksum::plain(&bytes),
             segments: count_u32(table.segments.len()),
             sections: count_u32(table.sections.len()),
             ..self
         };
-        (head, bytes.into())
+        (header, bytes.into())
     }
 
-    /// A head that covers nothing yet.
+    /// A header that covers nothing yet.
     pub(crate) fn new(store_id: [u8; 16], id: SegmentId) -> Self {
         Self {
             version: VERSION,
@@ -273,10 +273,10 @@ impl Head {
         }
     }
 
-    pub(crate) fn encode(&self) -> [u8; HEAD_BYTES] {
+    pub(crate) fn encode(&self) -> [u8; HEADER_BYTES] {
         let (end_segment, end_offset) = self.end;
         let (index_state, index_entries) = self.slots;
-        let mut bytes = [0; HEAD_BYTES];
+        let mut bytes = [0; HEADER_BYTES];
         put_at(&mut bytes, 0, &MAGIC);
         put_at(&mut bytes, 16, &self.version.to_le_bytes());
         put_at(&mut bytes, 20, &self.epoch.to_le_bytes());
@@ -299,29 +299,29 @@ impl Head {
         put_at(&mut bytes, 156, &self.segments.to_le_bytes());
         put_at(&mut bytes, 160, &self.sections.to_le_bytes());
         put_at(&mut bytes, 164, &self.table_sum.to_le_bytes());
-        let sum = checksum::plain(&bytes[..HEAD_SUM_AT]);
-        put_at(&mut bytes, HEAD_SUM_AT, &sum.to_le_bytes());
+        let sum = checksum::plain(&bytes[..HEADER_SUM_AT]);
+        put_at(&mut bytes, HEADER_SUM_AT, &sum.to_le_bytes());
         bytes
     }
 
-    /// Decodes a head; `None` if the bytes are not a valid one.
+    /// Decodes a header; `None` if the bytes are not a valid one.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        if bytes.len() < HEAD_BYTES || bytes[..16] != MAGIC {
+        if bytes.len() < HEADER_BYTES || bytes[..16] != MAGIC {
             return None;
         }
         let version = u32_at(bytes, 16);
         if !(1..=VERSION).contains(&version) {
             return None;
         }
-        let has_valid_checksum = checksum::plain(&bytes[..HEAD_SUM_AT]) == u32_at(bytes, HEAD_SUM_AT);
-        let reserved_bytes = &bytes[168..HEAD_SUM_AT];
+        let has_valid_checksum = checksum::plain(&bytes[..HEADER_SUM_AT]) == u32_at(bytes, HEADER_SUM_AT);
+        let reserved_bytes = &bytes[168..HEADER_SUM_AT];
         if !has_valid_checksum || !is_zero(reserved_bytes) {
             return None;
         }
 
         // Reads a number that must be within the limit of the format. Only the time may exceed that limit.
         let bounded_at = |at: usize| Some(u64_at(bytes, at)).filter(|&number| number < NUMBERS_END);
-        let head = Self {
+        let header = Self {
             version,
             epoch: u32_at(bytes, 20),
             length: bounded_at(24)?,
@@ -342,12 +342,12 @@ impl Head {
             sections: u32_at(bytes, 160),
             table_sum: u32_at(bytes, 164),
         };
-        let covers_only_durable_frames = head.frame <= head.durable_watermark;
-        let table_is_inside_file = (length_u64(HEAD_BYTES)..=head.length).contains(&head.table_at);
-        (covers_only_durable_frames && table_is_inside_file).then_some(head)
+        let covers_only_durable_frames = header.frame <= header.durable_watermark;
+        let table_is_inside_file = (length_u64(HEADER_BYTES)..=header.length).contains(&header.table_at);
+        (covers_only_durable_frames && table_is_inside_file).then_some(header)
     }
 
-    /// Decodes the table of this head; `None` if the bytes do not match.
+    /// Decodes the table of this header; `None` if the bytes do not match.
     pub(crate) fn table(&self, bytes: &Bytes) -> Option<Table> {
         if checksum::plain(bytes) != self.table_sum {
             return None;
@@ -359,21 +359,21 @@ impl Head {
     }
 }
 
-/// A number of records, in the type that the file uses.
+/// A number of rows, in the type that the file uses.
 fn count_u32(count: usize) -> u32 {
     u32::try_from(count).expect("fewer than 2^32")
 }
 
-/// Takes `count` records of `record_bytes` each from the beginning of `unread`; `None` if it is too short.
-fn take_records<'a>(unread: &mut &'a [u8], count: usize, record_bytes: usize) -> Option<&'a [u8]> {
-    let (records, after) = unread.split_at_checked(count.checked_mul(record_bytes)?)?;
+/// Takes `count` rows of `row_bytes` each from the beginning of `unread`; `None` if it is too short.
+fn take_rows<'a>(unread: &mut &'a [u8], count: usize, row_bytes: usize) -> Option<&'a [u8]> {
+    let (rows, after) = unread.split_at_checked(count.checked_mul(row_bytes)?)?;
     *unread = after;
-    Some(records)
+    Some(rows)
 }
 
 impl CoveredSegment {
-    /// Appends the record of this segment. It has the number of the stream ids, but not the ids.
-    fn encode_record(&self, bytes: &mut Vec<u8>) {
+    /// Appends the row of this segment. It has the number of the stream ids, but not the ids.
+    fn encode_row(&self, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&self.id.0.to_le_bytes());
         bytes.extend_from_slice(&self.nonce);
         for number in [self.end, self.live_bytes, self.hiding_bytes, self.last_sequence] {
@@ -384,28 +384,28 @@ impl CoveredSegment {
         }
     }
 
-    /// Decodes a segment record, and takes its stream ids from `unread`.
-    fn decode(record: &[u8], unread: &mut &[u8]) -> Option<Self> {
-        let stream_count = usize::try_from(u32_at(record, 64)).ok()?;
-        let stream_ids = take_records(unread, stream_count, STREAM_ID_BYTES)?;
+    /// Decodes a segment row, and takes its stream ids from `unread`.
+    fn decode(row: &[u8], unread: &mut &[u8]) -> Option<Self> {
+        let stream_count = usize::try_from(u32_at(row, 64)).ok()?;
+        let stream_ids = take_rows(unread, stream_count, STREAM_ID_BYTES)?;
         Some(Self {
-            id: SegmentId(u64_at(record, 0)),
-            nonce: array_at(record, 8),
-            end: u64_at(record, 24),
-            live_bytes: u64_at(record, 32),
-            hiding_bytes: u64_at(record, 40),
-            last_sequence: u64_at(record, 48),
-            slot: u32_at(record, 56),
-            starts: u32_at(record, 60),
+            id: SegmentId(u64_at(row, 0)),
+            nonce: array_at(row, 8),
+            end: u64_at(row, 24),
+            live_bytes: u64_at(row, 32),
+            hiding_bytes: u64_at(row, 40),
+            last_sequence: u64_at(row, 48),
+            slot: u32_at(row, 56),
+            starts: u32_at(row, 60),
             streams: stream_ids.chunks_exact(STREAM_ID_BYTES).map(|id| SegmentId(u64_at(id, 0))).collect(),
-            linked_end: u32_at(record, 68),
+            linked_end: u32_at(row, 68),
         })
     }
 }
 
 impl Section {
-    /// Appends the record of this section. It has the number of the chunks, but not their records.
-    fn encode_record(&self, bytes: &mut Vec<u8>) {
+    /// Appends the row of this section. It has the number of the chunks, but not their rows.
+    fn encode_row(&self, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&self.kind.code().to_le_bytes());
         bytes.extend_from_slice(&count_u32(self.chunks.len()).to_le_bytes());
         for number in [self.offset, self.length].iter().chain(&self.shape) {
@@ -415,21 +415,21 @@ impl Section {
         bytes.extend_from_slice(&reserved_bytes);
     }
 
-    /// Decodes a section record, and takes its chunk records from `unread`, which is a part of `table_bytes`.
-    /// The section shares these records with `table_bytes` instead of copying them.
-    fn decode(record: &[u8], unread: &mut &[u8], table_bytes: &Bytes) -> Option<Self> {
-        let reserved_bytes = &record[48..];
+    /// Decodes a section row, and takes its chunk rows from `unread`, which is a part of `table_bytes`.
+    /// The section shares these rows with `table_bytes` instead of copying them.
+    fn decode(row: &[u8], unread: &mut &[u8], table_bytes: &Bytes) -> Option<Self> {
+        let reserved_bytes = &row[48..];
         if !is_zero(reserved_bytes) {
             return None;
         }
-        let chunk_count = usize::try_from(u32_at(record, 4)).ok()?;
-        let chunk_records = take_records(unread, chunk_count, CHUNK_RECORD_BYTES)?;
+        let chunk_count = usize::try_from(u32_at(row, 4)).ok()?;
+        let chunk_rows = take_rows(unread, chunk_count, CHUNK_ROW_BYTES)?;
         Some(Self {
-            kind: SectionKind::from_code(u32_at(record, 0))?,
-            offset: u64_at(record, 8),
-            length: u64_at(record, 16),
-            shape: [u64_at(record, 24), u64_at(record, 32), u64_at(record, 40)],
-            chunks: Chunks(table_bytes.slice_ref(chunk_records)),
+            kind: SectionKind::from_code(u32_at(row, 0))?,
+            offset: u64_at(row, 8),
+            length: u64_at(row, 16),
+            shape: [u64_at(row, 24), u64_at(row, 32), u64_at(row, 40)],
+            chunks: Chunks(table_bytes.slice_ref(chunk_rows)),
         })
     }
 }
@@ -438,10 +438,10 @@ impl Table {
     fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         for segment in &self.segments {
-            segment.encode_record(&mut bytes);
+            segment.encode_row(&mut bytes);
         }
         for section in &self.sections {
-            section.encode_record(&mut bytes);
+            section.encode_row(&mut bytes);
         }
         for section in &self.sections {
             bytes.extend_from_slice(&section.chunks.0);
@@ -454,31 +454,32 @@ impl Table {
 
     fn decode(bytes: &Bytes, segment_count: usize, section_count: usize) -> Option<Self> {
         let mut unread: &[u8] = bytes;
-        let segment_records = take_records(&mut unread, segment_count, SEGMENT_RECORD_BYTES)?;
-        let section_records = take_records(&mut unread, section_count, SECTION_RECORD_BYTES)?;
-        // The sections are decoded first, because their chunk records come before the stream ids of the
+        let segment_rows = take_rows(&mut unread, segment_count, SEGMENT_ROW_BYTES)?;
+        let section_rows = take_rows(&mut unread, section_count, SECTION_ROW_BYTES)?;
+        // The sections are decoded first, because their chunk rows come before the stream ids of the
         // segments.
         let mut table = Self::default();
-        for record in section_records.chunks_exact(SECTION_RECORD_BYTES) {
-            table.sections.push(Section::decode(record, &mut unread, bytes)?);
+        for row in section_rows.chunks_exact(SECTION_ROW_BYTES) {
+            table.sections.push(Section::decode(row, &mut unread, bytes)?);
         }
-        for record in segment_records.chunks_exact(SEGMENT_RECORD_BYTES) {
-            table.segments.push(CoveredSegment::decode(record, &mut unread)?);
+        for row in segment_rows.chunks_exact(SEGMENT_ROW_BYTES) {
+            table.segments.push(CoveredSegment::decode(row, &mut unread)?);
         }
         unread.is_empty().then_some(table)
     }
 
     /// Whether all parts lie where the format permits them.
-    fn fits(&self, head: &Head) -> bool {
-        self.sections_fit(head) && self.segments_are_valid()
+    fn fits(&self, header: &Header) -> bool {
+        self.sections_fit(header) && self.segments_are_valid()
     }
 
-    /// Whether the sections lie in order between the head and the table, and their chunks fill them exactly.
-    fn sections_fit(&self, head: &Head) -> bool {
-        let mut previous_end = length_u64(HEAD_BYTES);
+    /// Whether the sections lie in order between the header and the table, and their chunks fill them
+    /// exactly.
+    fn sections_fit(&self, header: &Header) -> bool {
+        let mut previous_end = length_u64(HEADER_BYTES);
         for section in &self.sections {
             let end = section.offset.saturating_add(section.length);
-            let is_in_order = section.offset >= previous_end && end <= head.table_at;
+            let is_in_order = section.offset >= previous_end && end <= header.table_at;
             if !is_in_order || !section.offset.is_multiple_of(ALIGN) {
                 return false;
             }

@@ -12,7 +12,7 @@
 //! Invariant: with `AtBothEnds`, which new segments use, all entries lie between the copies. So one stretch
 //! of damage costs only the entries that it touches.
 
-use super::catalog::SegmentRecord;
+use super::catalog::SegmentDescription;
 use super::checksum::{Nonce, finish_salted};
 use super::frame::{self, FrameHeader, FrameKind};
 use super::segment_header::{self, SegmentKind};
@@ -27,7 +27,7 @@ pub(crate) const COPY_LENGTH: u64 = COPY_BYTES as u64;
 pub(crate) const LENGTH: u64 = 2 * COPY_LENGTH;
 /// The offset of the first copy.
 pub(crate) const START: u64 = segment_header::LENGTH;
-/// The catalog records the placement in [`SegmentRecord::payload_length`]. This value means
+/// The catalog records the placement in [`SegmentDescription::payload_length`]. This value means
 /// [`Placement::AtBothEnds`], 0 means no dictionary, and any other value means [`Placement::Adjacent`].
 pub(crate) const RECORDED_LENGTH: u64 = 2 * BYTES as u64;
 
@@ -57,7 +57,7 @@ pub(crate) struct Position {
 impl Placement {
     pub(crate) const ALL: [Self; 2] = [Self::AtBothEnds, Self::Adjacent];
 
-    /// The placement that these fields of a [`SegmentRecord`] describe; `None` without a dictionary.
+    /// The placement that these fields of a [`SegmentDescription`] describe; `None` without a dictionary.
     pub(crate) fn recorded(kind: SegmentKind, payload_length: u64) -> Option<Self> {
         match (kind, payload_length) {
             (SegmentKind::Compacted, RECORDED_LENGTH) => Some(Self::AtBothEnds),
@@ -66,8 +66,8 @@ impl Placement {
         }
     }
 
-    pub(crate) fn of_record(record: &SegmentRecord) -> Option<Self> {
-        Self::recorded(record.kind, record.payload_length)
+    pub(crate) fn of_segment(description: &SegmentDescription) -> Option<Self> {
+        Self::recorded(description.kind, description.payload_length)
     }
 
     /// The placement that the length of a dictionary frame implies; `None` if `header` is not a valid header

@@ -1,5 +1,5 @@
-//! Encodes and decodes the *head* of an entry, which is everything before its value (`docs/format.md` §6). An
-//! entry is one put or delete in a segment. The *payload* is its value as it is stored after the head.
+//! Encodes and decodes the *header* of an entry, which is everything before its value (`docs/format.md` §6).
+//! An entry is one put or delete in a segment. The *payload* is its value as it is stored after the header.
 //!
 //! The *fixed part* has the flags (2 bytes), the key length (2), the payload length (4) and the checksum of
 //! the value (4). The flags select the optional fields, which are in brackets here:
@@ -19,16 +19,16 @@
 //! | moved and [`packed`] | in the first 8 bytes, or else in `rank` | only if it is not the implied one |
 //! | moved, not packed | in `original commit`, with the time | always, as a part of `MOVED` |
 //!
-//! Most moved entries are packed. `EntryHead` handles all forms, and [`plain`] is a faster path for the
+//! Most moved entries are packed. `EntryHeader` handles all forms, and [`plain`] is a faster path for the
 //! common entries.
 //!
-//! Invariant: a head whose fields contradict each other does not decode.
+//! Invariant: a header whose fields contradict each other does not decode.
 
 mod packed;
 mod plain;
 
 use self::packed::{Packed, Packing};
-pub(crate) use self::plain::{Plain, PlainHead, PlainName};
+pub(crate) use self::plain::{Plain, PlainHeader, PlainName};
 use super::bytes::{array_at, put_at, u16_at, u32_at, u64_at};
 use super::keyspace::Keyspace;
 use super::{CHUNK_BYTES, NUMBERS_END, UNIT, align_up};
@@ -67,8 +67,8 @@ const LZ4: u16 = 1;
 /// The length of the original commit (20 bytes) and the key revision, which [`MOVED`] adds together.
 const MOVED_BYTES: u64 = 32;
 
-/// The most bytes of a head: fixed part, deadline, moved fields, hash, external value, namespace and key.
-pub(crate) const HEAD_BYTES_MAX: u64 = 12 + 8 + 32 + 8 + 16 + 4 + 65_535;
+/// The most bytes of a header: fixed part, deadline, moved fields, hash, external value, namespace and key.
+pub(crate) const HEADER_BYTES_MAX: u64 = 12 + 8 + 32 + 8 + 16 + 4 + 65_535;
 
 /// Length of a namespace id in bytes.
 const NAMESPACE_BYTES: u64 = Keyspace::BYTES as u64;
@@ -199,7 +199,7 @@ impl KeyRevision {
 
 /// An entry without the bytes of its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct EntryHead<'a> {
+pub(crate) struct EntryHeader<'a> {
     pub(crate) subject: Subject<'a>,
     pub(crate) place: Place,
     pub(crate) deadline: Option<Timestamp>,
@@ -221,9 +221,16 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// The layout of an entry whose head ends at `head_end`. A payload begins on a multiple of `alignment`.
-    pub(crate) fn new(start: u64, head_end: u64, payload_length: u64, chunked: bool, alignment: u64) -> Self {
-        let payload = align_up(head_end, if payload_length == 0 { UNIT } else { alignment });
+    /// The layout of an entry whose header ends at `header_end`. A payload begins on a multiple of
+    /// `alignment`.
+    pub(crate) fn new(
+        start: u64,
+        header_end: u64,
+        payload_length: u64,
+        chunked: bool,
+        alignment: u64,
+    ) -> Self {
+        let payload = align_up(header_end, if payload_length == 0 { UNIT } else { alignment });
         let payload_end = align_up(payload + payload_length, UNIT);
         let (table, end) = if chunked {
             let checksums_length = 4 * payload_length.div_ceil(CHUNK_BYTES);
@@ -238,7 +245,7 @@ impl Layout {
 /// Why bytes are not a valid entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EntryFault {
-    /// The head is incomplete.
+    /// The header is incomplete.
     Short,
     /// The fields contradict each other.
     Malformed,
@@ -281,7 +288,7 @@ impl Fixed {
     }
 
     #[inline]
-    fn head_length(&self) -> u64 {
+    fn header_length(&self) -> u64 {
         let field = |flags: u16, length: u64| if self.has(flags) { length } else { 0 };
         FIXED as u64
             + self.packed.map_or(0, Packed::rank_bytes)
@@ -335,7 +342,7 @@ impl Fixed {
     }
 }
 
-impl<'a> EntryHead<'a> {
+impl<'a> EntryHeader<'a> {
     /// The key without its namespace.
     fn bare_key(&self) -> &'a [u8] {
         match self.subject {
@@ -372,9 +379,9 @@ impl<'a> EntryHead<'a> {
         flags
     }
 
-    /// The length of the head in bytes: fixed part, optional fields and key.
+    /// The length of the header in bytes: fixed part, optional fields and key.
     #[cfg(any(test, feature = "fuzz"))]
-    pub(crate) fn head_length(&self) -> u64 {
+    pub(crate) fn header_length(&self) -> u64 {
         let key = match self.subject {
             Subject::Key(key) => key.len() as u64,
             Subject::Hash(_) => 8,
@@ -405,10 +412,10 @@ impl<'a> EntryHead<'a> {
             Place::Inline { length, .. } | Place::Compressed { length, .. } => length,
             Place::None | Place::External { .. } | Place::Linked(_) => 0,
         };
-        Layout::new(start, start + self.head_length(), length, length > super::CHUNKED_ABOVE, alignment)
+        Layout::new(start, start + self.header_length(), length, length > super::CHUNKED_ABOVE, alignment)
     }
 
-    /// Appends the head to `buffer`.
+    /// Appends the header to `buffer`.
     pub(crate) fn encode(&self, buffer: &mut Vec<u8>) {
         let key = self.bare_key();
         let mut fixed = self.encode_fixed(key.len());
@@ -481,19 +488,19 @@ impl<'a> EntryHead<'a> {
         fixed
     }
 
-    /// The length of the head, from its first [`FIXED`] bytes.
-    pub(crate) fn head_length_of(fixed: &[u8]) -> Result<u64, EntryFault> {
-        Ok(Fixed::decode(fixed)?.head_length())
+    /// The length of the header, from its first [`FIXED`] bytes.
+    pub(crate) fn header_length_of(fixed: &[u8]) -> Result<u64, EntryFault> {
+        Ok(Fixed::decode(fixed)?.header_length())
     }
 
-    /// Decodes the entry at `start` of its segment. `bytes` begin there and contain at least the head.
+    /// Decodes the entry at `start` of its segment. `bytes` begin there and contain at least the header.
     pub(crate) fn decode(bytes: &'a [u8], start: u64, alignment: u64) -> Result<(Self, Layout), EntryFault> {
         let fixed = Fixed::decode(bytes)?;
-        let head_length = fixed.head_length();
-        if (bytes.len() as u64) < head_length {
+        let header_length = fixed.header_length();
+        if (bytes.len() as u64) < header_length {
             return Err(EntryFault::Short);
         }
-        let head_end = usize::try_from(head_length).map_err(|_| EntryFault::Malformed)?;
+        let header_end = usize::try_from(header_length).map_err(|_| EntryFault::Malformed)?;
         let checksum = u32_at(bytes, 8);
 
         // Read the optional fields in their order. `take` returns the offset of the next field, and moves
@@ -523,9 +530,9 @@ impl<'a> EntryHead<'a> {
         if codec.is_some_and(|id| id != LZ4) {
             return Err(EntryFault::Unknown);
         }
-        let full_key = &bytes[at..head_end];
+        let full_key = &bytes[at..header_end];
         let namespace = fixed.has(NAMESPACE).then(|| Keyspace::of_full(full_key));
-        let key = &bytes[head_end - usize::from(fixed.key_length)..head_end];
+        let key = &bytes[header_end - usize::from(fixed.key_length)..header_end];
 
         // Refuse what the encoder never writes. The store's own keyspace is stored without a namespace id.
         let has_bad_namespace = match namespace {
@@ -547,17 +554,17 @@ impl<'a> EntryHead<'a> {
             (Some(_), None) => Subject::Named(full_key),
             (Some(namespace), Some(hash)) => Subject::NamedHash(namespace, hash),
         };
-        let mut head = Self { subject, place, deadline, moved, revision };
+        let mut header = Self { subject, place, deadline, moved, revision };
         if let Some((sequence, _)) = rank {
-            head.revision = Some(revision.unwrap_or(head.implied_revision(sequence)));
+            header.revision = Some(revision.unwrap_or(header.implied_revision(sequence)));
             // Only the shortest packed form is valid, which is the form that the encoder chooses.
-            if head.packing().map(|packing| packing.word) != fixed.packed {
+            if header.packing().map(|packing| packing.word) != fixed.packed {
                 return Err(EntryFault::Malformed);
             }
         }
         let layout =
-            Layout::new(start, start + head_length, fixed.payload_length, fixed.has(CHUNKED), alignment);
-        Ok((head, layout))
+            Layout::new(start, start + header_length, fixed.payload_length, fixed.has(CHUNKED), alignment);
+        Ok((header, layout))
     }
 
     /// The bytes that the entry occupies on disk, including its value if that is in a linked segment.

@@ -128,7 +128,7 @@ impl Features {
     pub(crate) const NAMED_ENTRIES: u64 = 1;
     /// Incompatible: the directory is a record log and must not be opened as a store.
     const RECORD_LOG: u64 = 1 << 1;
-    /// Incompatible: the entries that compaction has moved may have a shorter, *packed* head.
+    /// Incompatible: the entries that compaction has moved may have a shorter, *packed* header.
     pub(crate) const PACKED_ENTRIES: u64 = 1 << 2;
     /// Incompatible: values may be compressed.
     pub(crate) const COMPRESSED_VALUES: u64 = 1 << 3;

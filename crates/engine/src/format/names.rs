@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | a segment of a store | `ID.KIND`, such as `000000000000002a.log` |
 //! | a checkpoint | `ID.checkpoint` |
-//! | the record of a backup | its decimal number, such as `00000007.backup` |
+//! | the manifest of a backup | its decimal number, such as `00000007.backup` |
 //! | a backed-up segment | `ID-NONCE-LENGTH.KIND`, in the directory `segments` |
 //!
 //! Ids, nonces and lengths are lower-case hexadecimal numbers of fixed width. The *nonce* is the random value
@@ -17,7 +17,7 @@
 use std::collections::BTreeSet;
 
 use super::backup::length_of;
-use super::catalog::SegmentRecord;
+use super::catalog::SegmentDescription;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
 
@@ -113,12 +113,12 @@ fn parse_id(id: &str) -> Option<SegmentId> {
     Some(SegmentId(u64::from_str_radix(id, 16).ok()?))
 }
 
-/// The file name of a backup's record.
+/// The file name of a backup's manifest.
 pub(crate) fn backup(number: u64) -> String {
     format!("{number:08}.backup")
 }
 
-/// The backup number in a file name; `None` if the file is not the record of a backup.
+/// The backup number in a file name; `None` if the file is not the manifest of a backup.
 pub(crate) fn parse_backup(name: &str) -> Option<u64> {
     let number = name.strip_suffix(".backup")?.parse().ok()?;
     // The comparison rejects other spellings of the number, such as `1.backup`.
@@ -127,28 +127,28 @@ pub(crate) fn parse_backup(name: &str) -> Option<u64> {
 
 /// The file name of a backed-up segment. An id alone is not unique there: a restored store continues with the
 /// same ids, and every backup has its own part of the active segment.
-pub(crate) fn backed_up(record: &SegmentRecord) -> String {
-    let nonce = u128::from_be_bytes(record.nonce);
-    format!("{:016x}-{nonce:032x}-{:016x}.{}", record.id.0, length_of(record), record.kind.extension())
+pub(crate) fn backed_up(segment: &SegmentDescription) -> String {
+    let nonce = u128::from_be_bytes(segment.nonce);
+    format!("{:016x}-{nonce:032x}-{:016x}.{}", segment.id.0, length_of(segment), segment.kind.extension())
 }
 
 /// The name of a segment while a backup copies it. The length in the name is 0, so that a later backup finds
 /// the file even if the segment has grown.
-pub(crate) fn partial(record: &SegmentRecord) -> String {
-    backed_up(&SegmentRecord { sealed: None, ..record.clone() }) + UNFINISHED
+pub(crate) fn partial(segment: &SegmentDescription) -> String {
+    backed_up(&SegmentDescription { sealed: None, ..segment.clone() }) + UNFINISHED
 }
 
 /// The name and the length of the longest finished copy of a segment. `names` are the files in the directory
 /// of backed-up segments.
 pub(crate) fn longest_copy<'a>(
     names: &'a BTreeSet<String>,
-    record: &SegmentRecord,
+    segment: &SegmentDescription,
 ) -> Option<(&'a str, u64)> {
-    let this_id = format!("{:016x}", record.id.0);
-    let next_id = format!("{:016x}", record.id.next().0);
+    let this_id = format!("{:016x}", segment.id.0);
+    let next_id = format!("{:016x}", segment.id.next().0);
     // The copies of one segment sort by their lengths, so the last copy is the longest.
     for name in names.range(this_id..next_id).rev() {
-        if let Some(length) = backed_up_length(name, record) {
+        if let Some(length) = backed_up_length(name, segment) {
             return Some((name.as_str(), length));
         }
     }
@@ -163,13 +163,13 @@ pub(crate) fn parse_marker(name: &str) -> Option<&str> {
 
 /// How many bytes of this segment the backed-up file `name` has; `None` if it belongs to another segment or
 /// is unfinished.
-fn backed_up_length(name: &str, record: &SegmentRecord) -> Option<u64> {
+fn backed_up_length(name: &str, segment: &SegmentDescription) -> Option<u64> {
     /// The id and the nonce, each with a hyphen after it.
     const PREFIX_BYTES: usize = ID_DIGITS + 1 + NONCE_DIGITS + 1;
-    let name_of_record = backed_up(record);
-    let id_and_nonce = name_of_record.get(..PREFIX_BYTES)?;
+    let own_name = backed_up(segment);
+    let id_and_nonce = own_name.get(..PREFIX_BYTES)?;
     let (length, extension) = name.strip_prefix(id_and_nonce)?.split_once('.')?;
-    if extension != record.kind.extension() || length.len() != LENGTH_DIGITS {
+    if extension != segment.kind.extension() || length.len() != LENGTH_DIGITS {
         return None;
     }
     u64::from_str_radix(length, 16).ok()
@@ -200,13 +200,13 @@ pub(crate) fn is_known(name: &str) -> bool {
 mod tests {
     use super::{backed_up, backed_up_length, backup, checkpoint, is_backed_up, is_known, length_of};
     use super::{parse_backup, parse_checkpoint, parse_segment, segment};
-    use crate::format::catalog::{Sealed, SegmentRecord};
+    use crate::format::catalog::{Sealed, SegmentDescription};
     use crate::format::segment_header::SegmentKind;
     use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence};
 
     #[test]
     fn the_names_of_backups_round_trip_and_nothing_else_parses() {
-        // The records of backups. A number may outgrow its eight digits.
+        // The manifests of backups. A number may outgrow its eight digits.
         for number in [1, 99_999_999, 100_000_000] {
             assert_eq!(parse_backup(&backup(number)), Some(number));
         }
@@ -215,7 +215,7 @@ mod tests {
         }
 
         // Backed-up segments.
-        let record = SegmentRecord {
+        let segment = SegmentDescription {
             id: SegmentId(0xdead_beef),
             kind: SegmentKind::Log,
             nonce: [0xab; 16],
@@ -225,11 +225,11 @@ mod tests {
             payload_checksum: 0,
             payload_length: 0,
         };
-        let name = backed_up(&record);
+        let name = backed_up(&segment);
         assert!(is_backed_up(&name) && is_backed_up(&format!("{name}.new")), "{name}");
-        assert_eq!(backed_up_length(&name, &record), Some(length_of(&record)));
-        assert_eq!(backed_up_length(&format!("{name}.new"), &record), None, "not finished");
-        assert_eq!(backed_up_length(&name.replacen('0', "1", 1), &record), None, "another segment");
+        assert_eq!(backed_up_length(&name, &segment), Some(length_of(&segment)));
+        assert_eq!(backed_up_length(&format!("{name}.new"), &segment), None, "not finished");
+        assert_eq!(backed_up_length(&name.replacen('0', "1", 1), &segment), None, "another segment");
         for other in ["../x", "identity", "1-2-3.log", "0000000000000001.log", &name.to_uppercase()] {
             assert!(!is_backed_up(other), "{other}");
         }

@@ -151,7 +151,7 @@ const POSITION_AT: usize = 0;
 const NAMESPACE_AT: usize = 4;
 const COUNT_AT: usize = 8;
 /// The number of bytes before the first key in a list.
-const LIST_HEAD_BYTES: usize = 16;
+const LIST_HEADER_BYTES: usize = 16;
 
 /// Builds the list of the keys that a commit deletes with a range, in order.
 ///
@@ -159,7 +159,7 @@ const LIST_HEAD_BYTES: usize = 16;
 /// length of the rest, and the rest. After `apple`, the key `apply` becomes `4, 1, y`.
 #[derive(Debug)]
 pub(crate) struct KeyList {
-    /// The list so far. Its head stays zero until [`Self::finish`].
+    /// The list so far. Its header stays zero until [`Self::finish`].
     bytes: Vec<u8>,
     /// The key that was pushed last.
     last: Vec<u8>,
@@ -168,7 +168,7 @@ pub(crate) struct KeyList {
 
 impl Default for KeyList {
     fn default() -> Self {
-        Self { bytes: vec![0; LIST_HEAD_BYTES], last: Vec::new(), count: 0 }
+        Self { bytes: vec![0; LIST_HEADER_BYTES], last: Vec::new(), count: 0 }
     }
 }
 
@@ -217,9 +217,9 @@ pub(crate) struct DeletedKeys<'a> {
 }
 
 impl<'a> DeletedKeys<'a> {
-    /// Decodes the head of a list; `None` if `bytes` are too short.
+    /// Decodes the header of a list; `None` if `bytes` are too short.
     pub(crate) fn new(bytes: &'a [u8]) -> Option<Self> {
-        let keys = bytes.get(LIST_HEAD_BYTES..)?;
+        let keys = bytes.get(LIST_HEADER_BYTES..)?;
         Some(Self {
             position: u32_at(bytes, POSITION_AT),
             namespace: u32_at(bytes, NAMESPACE_AT),
@@ -288,8 +288,8 @@ mod tests {
             list.push(key);
         }
         let bytes = list.finish(Keyspace::numbered(3).unwrap(), 17);
-        let head = DeletedKeys::new(&bytes).unwrap();
-        assert_eq!((head.position, head.namespace), (17, 3));
+        let header = DeletedKeys::new(&bytes).unwrap();
+        assert_eq!((header.position, header.namespace), (17, 3));
         assert_eq!(read(&bytes).unwrap(), keys);
 
         // A list that is too short or too long is invalid.

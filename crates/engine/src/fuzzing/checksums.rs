@@ -16,7 +16,7 @@ use super::seeds::{Image, STORE};
 use super::source::Source;
 use crate::format::bytes::{put_at, u32_at, u64_at};
 use crate::format::checksum::{Nonce, Salt, finish_salted, plain};
-use crate::format::entry::{EntryHead, Place};
+use crate::format::entry::{EntryHeader, Place};
 use crate::format::{identity, names, segment_header};
 use crate::numbers::FrameNumber;
 
@@ -134,9 +134,9 @@ impl Sums {
         let within_frame = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(end);
         let mut entry_start = body_start;
         while entry_start < end {
-            let decoded = EntryHead::decode(&segment[entry_start..end], entry_start as u64, self.alignment);
-            let Ok((head, layout)) = decoded else { break };
-            let is_inline = matches!(head.place, Place::Inline { .. } | Place::Compressed { .. });
+            let decoded = EntryHeader::decode(&segment[entry_start..end], entry_start as u64, self.alignment);
+            let Ok((entry_header, layout)) = decoded else { break };
+            let is_inline = matches!(entry_header.place, Place::Inline { .. } | Place::Compressed { .. });
             let payload_start = within_frame(layout.payload);
             let payload_end = within_frame(layout.payload + layout.payload_length);
             let entry_end = within_frame(layout.end);

@@ -8,7 +8,7 @@ use super::checksums::{fix_catalog, fix_frame_header, fix_identity, fix_segment_
 use super::source::Source;
 use crate::compression::{expand, expanded_length, uses_dictionary};
 use crate::format::catalog::Catalog;
-use crate::format::entry::{EntryHead, Layout, Place};
+use crate::format::entry::{EntryHeader, Layout, Place};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::identity::Identity;
 use crate::format::limits::Alignment;
@@ -90,7 +90,7 @@ fn check_frame_header(source: &mut Source<'_>, corrects_checksum: bool) {
     }
 }
 
-/// Decodes the head of an entry. The head has no checksum of its own, because the frame covers it.
+/// Decodes the header of an entry. The header has no checksum of its own, because the frame covers it.
 fn check_entry(source: &mut Source<'_>) {
     let is_compact = source.byte().is_multiple_of(2);
     let alignment = if is_compact { Alignment::Compact.bytes() } else { Alignment::CacheLine.bytes() };
@@ -99,33 +99,33 @@ fn check_entry(source: &mut Source<'_>) {
     // The same bytes also serve as input for the decompressor.
     check_compressed_value(bytes, alignment);
 
-    let claimed_length = EntryHead::head_length_of(bytes);
-    let Ok((head, layout)) = EntryHead::decode(bytes, start, alignment) else { return };
-    let length = head.head_length();
-    assert_eq!(claimed_length, Ok(length), "{head:?}");
+    let claimed_length = EntryHeader::header_length_of(bytes);
+    let Ok((entry_header, layout)) = EntryHeader::decode(bytes, start, alignment) else { return };
+    let length = entry_header.header_length();
+    assert_eq!(claimed_length, Ok(length), "{entry_header:?}");
     let mut encoded_again = Vec::new();
-    head.encode(&mut encoded_again);
-    assert_eq!(encoded_again, bytes[..encoded_again.len()], "{head:?}");
+    entry_header.encode(&mut encoded_again);
+    assert_eq!(encoded_again, bytes[..encoded_again.len()], "{entry_header:?}");
 
-    // The head, the value and the end of the entry come in this order, and are aligned.
-    assert_eq!(layout, head.layout(start, alignment), "{head:?}");
+    // The header, the value and the end of the entry come in this order, and are aligned.
+    assert_eq!(layout, entry_header.layout(start, alignment), "{entry_header:?}");
     assert!(start + length <= layout.payload && layout.payload + layout.payload_length <= layout.end);
     assert!(layout.end % UNIT == 0 && (layout.payload_length == 0 || layout.payload % alignment == 0));
-    check_chunk_table(&head, &layout);
+    check_chunk_table(&entry_header, &layout);
 }
 
 /// Checks that exactly the long values in a frame have a table, with a checksum of 4 bytes for each chunk.
-fn check_chunk_table(head: &EntryHead<'_>, layout: &Layout) {
-    let (Place::Inline { length, .. } | Place::Compressed { length, .. }) = head.place else {
+fn check_chunk_table(entry_header: &EntryHeader<'_>, layout: &Layout) {
+    let (Place::Inline { length, .. } | Place::Compressed { length, .. }) = entry_header.place else {
         // The entry is a tombstone, or its value is in another file.
         assert_eq!((layout.table, layout.payload_length), (None, 0));
         return;
     };
     if let Some(table_start) = layout.table {
         let table_end = table_start + 4 * length.div_ceil(CHUNK_BYTES);
-        assert!(length > CHUNKED_ABOVE && table_end <= layout.end, "{head:?}");
+        assert!(length > CHUNKED_ABOVE && table_end <= layout.end, "{entry_header:?}");
     } else {
-        assert!(length <= CHUNKED_ABOVE, "{head:?}");
+        assert!(length <= CHUNKED_ABOVE, "{entry_header:?}");
     }
 }
 

@@ -98,8 +98,8 @@ impl<E: Entries> Index<E> {
     /// Assigns the current counts to the commit `sequence`, before it is published. `is_pinned` says whether
     /// a view in use reads at any commit in the given range.
     ///
-    /// This also discards older data that no such view needs: saved counts, and *gaps*, the cached ranges of
-    /// dead keys that scans jump over.
+    /// This also discards older data that no such view needs: saved counts, and *empty spans*, the cached
+    /// ranges of dead keys that scans jump over.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn publish_counts(
         &self,
@@ -107,7 +107,7 @@ impl<E: Entries> Index<E> {
         is_pinned: impl Fn(&RangeInclusive<Sequence>) -> bool,
     ) {
         for ordered in [&self.keys, &self.named] {
-            ordered.sweep_gaps(|commit| is_pinned(&(commit..=commit)));
+            ordered.sweep_empty_spans(|commit| is_pinned(&(commit..=commit)));
         }
         self.live_keys().counts.publish(sequence, is_pinned);
     }

@@ -54,12 +54,13 @@
 //!
 //! # Seeks and scans
 //!
-//! A *seek* finds the position of a key in one run. The *fences*, a small tree in memory, lead to its block.
+//! A *seek* finds the position of a key in one run. The *separators*, a small tree in memory, lead to its
+//! block.
 //!
 //! A *scan* takes a snapshot of the buffer and the list, and seeks both bounds in each. A [`cursor`]
 //! merges the records between them and yields addresses. The [`walk`] prefetches the entries, and passes them
 //! to a visitor that picks the newest version that its view includes. A scan remembers long ranges of deleted
-//! or expired keys as [`gaps`], so that the next scan jumps over them.
+//! or expired keys as [`empty_spans`], so that the next scan jumps over them.
 //!
 //! # Where things are
 //!
@@ -67,8 +68,8 @@
 //! a single run, and [`merge`] merges runs.
 
 mod cursor;
+mod empty_spans;
 mod estimate;
-mod gaps;
 mod list;
 mod merge;
 mod ordered_index;
@@ -80,7 +81,7 @@ mod visibility_filter;
 mod walk;
 
 pub(crate) use cursor::{Cursor, Filled, Row};
-pub(crate) use gaps::Sought;
+pub(crate) use empty_spans::Sought;
 pub(crate) use list::Runs;
 pub(crate) use merge::Direction;
 pub(crate) use ordered_index::{DeadShare, OrderedIndex};

@@ -187,7 +187,7 @@ impl<E: Entries> Index<E> {
             let outcome = self.ordered(space).maintain(&self.keys_of(space), &merge_filter, idle, dead_share);
             // `removed` is set if the purpose of the merge was to remove dead records.
             if outcome.removed.is_some() {
-                self.forget_gaps_after_merge(space, &merge_filter.oldest_snapshot);
+                self.forget_empty_spans_after_merge(space, &merge_filter.oldest_snapshot);
             }
             outcome
         };
@@ -214,13 +214,14 @@ impl<E: Entries> Index<E> {
         is_more
     }
 
-    /// Forgets the *gaps* of a space, the cached ranges of dead keys that scans jump over. A merge has just
-    /// removed those keys from the current runs. The gaps stay while the space has a range tombstone, because
-    /// the keys under it remain in the runs until its *sweep* removes them (`sweep_deleted.rs`).
-    fn forget_gaps_after_merge(&self, space: Space, oldest_snapshot: &View) {
+    /// Forgets the *empty spans* of a space, the cached ranges of dead keys that scans jump over. A merge has
+    /// just removed those keys from the current runs. The empty spans stay while the space has a range
+    /// tombstone, because the keys under it remain in the runs until its *sweep* removes them
+    /// (`sweep_deleted.rs`).
+    fn forget_empty_spans_after_merge(&self, space: Space, oldest_snapshot: &View) {
         let range_deletes = self.range_tombstones();
         if range_deletes.iter().all(|tombstone| tombstone.span.space != space) {
-            self.ordered(space).forget_gaps(oldest_snapshot);
+            self.ordered(space).forget_empty_spans(oldest_snapshot);
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::entries::Entry;
 use crate::format::address::Address;
-use crate::format::entry::EntryHead;
+use crate::format::entry::EntryHeader;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 
 /// The position of an entry in the order of commits.
@@ -73,9 +73,9 @@ pub(crate) enum VersionKind {
 }
 
 impl VersionKind {
-    /// The effect of the entry with this head.
-    pub(crate) fn of(head: &EntryHead<'_>) -> Self {
-        if head.is_tombstone() { Self::Tombstone } else { Self::Value { deadline: head.deadline } }
+    /// The effect of the entry with this header.
+    pub(crate) fn of(header: &EntryHeader<'_>) -> Self {
+        if header.is_tombstone() { Self::Tombstone } else { Self::Value { deadline: header.deadline } }
     }
 
     #[inline]

@@ -32,7 +32,7 @@ use super::writer::WriteFailure;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, Result};
-use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::format::names;
 use crate::numbers::{SegmentId, Sequence};
 use crate::planted::{Bug, planted};
@@ -74,7 +74,7 @@ impl Summary {
 #[derive(Debug, Default)]
 struct Pending {
     /// The inputs of pending compactions: listed on disk, and no longer in use.
-    obsolete: Vec<SegmentRecord>,
+    obsolete: Vec<SegmentDescription>,
     /// The outputs of pending compactions: in use, and not listed on disk yet.
     unlisted: BTreeSet<SegmentId>,
 }
@@ -82,9 +82,9 @@ struct Pending {
 impl Pending {
     /// The catalog without the pending compactions.
     fn undo(&self, mut catalog: Catalog) -> Catalog {
-        catalog.segments.retain(|record| !self.unlisted.contains(&record.id));
-        for record in &self.obsolete {
-            catalog.add(record.clone());
+        catalog.segments.retain(|description| !self.unlisted.contains(&description.id));
+        for description in &self.obsolete {
+            catalog.add(description.clone());
         }
         catalog
     }
@@ -121,15 +121,15 @@ pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Result<Loaded> {
     let mut loaded = Loaded { catalog: None, damaged: Vec::new(), missing: Vec::new() };
     for name in names::CATALOGS {
         let path = dir.join(name);
-        // The head says how long the catalog is. That limits the second read, whatever the length of the
+        // The header says how long the catalog is. That limits the second read, whatever the length of the
         // file.
-        let Some(head) = read_file(disk, &path, Catalog::HEAD_BYTES)? else {
+        let Some(header) = read_file(disk, &path, Catalog::HEADER_BYTES)? else {
             loaded.missing.push(path);
             continue;
         };
-        let bytes = match Catalog::claimed_length(&head) {
+        let bytes = match Catalog::claimed_length(&header) {
             Some(claimed) => read_file(disk, &path, claimed)?.unwrap_or_default(),
-            None => head,
+            None => header,
         };
         let Some(copy) = Catalog::decode(&bytes) else {
             loaded.damaged.push(path);
@@ -249,7 +249,7 @@ impl CatalogFile {
 
     /// The segments that pending compactions have replaced. The disk still lists them, so their files must
     /// stay. Empty if no compaction is pending.
-    pub(crate) fn obsolete(&self) -> Vec<SegmentRecord> {
+    pub(crate) fn obsolete(&self) -> Vec<SegmentDescription> {
         self.pending().obsolete.clone()
     }
 
@@ -262,10 +262,13 @@ impl CatalogFile {
         self.update_summary(&current);
 
         // Compare the segments in use with those on disk. The difference covers all pending compactions.
-        let ids = |records: &[SegmentRecord]| records.iter().map(|record| record.id).collect::<BTreeSet<_>>();
+        let ids = |descriptions: &[SegmentDescription]| {
+            descriptions.iter().map(|description| description.id).collect::<BTreeSet<_>>()
+        };
         let in_use = ids(&current.segments);
         pending.unlisted = &in_use - &ids(&on_disk);
-        pending.obsolete = on_disk.into_iter().filter(|record| !in_use.contains(&record.id)).collect();
+        pending.obsolete =
+            on_disk.into_iter().filter(|description| !in_use.contains(&description.id)).collect();
     }
 
     /// Writes the next generation, with `change` and the pending compactions, to both copies. Returns the
@@ -273,7 +276,7 @@ impl CatalogFile {
     pub(crate) fn commit(
         &self,
         change: impl FnOnce(&mut Catalog),
-    ) -> std::result::Result<Vec<SegmentRecord>, WriteFailure> {
+    ) -> std::result::Result<Vec<SegmentDescription>, WriteFailure> {
         let mut current = self.current();
         self.write_next(&mut current, change, |next| next)?;
         let committed = std::mem::take(&mut *self.pending());

@@ -16,9 +16,9 @@ use super::create::{Plan, find_or_create, make_lock};
 use super::directory::{hold, ownership, take_lock};
 use super::head::Flag;
 use super::publisher::WriterLock;
-use crate::env::{Access, Disk, Environment, Fence, LockMode, uninterrupted};
+use crate::env::{Access, Disk, Environment, LockMode, TakeoverGuard, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::format::identity::LogKind;
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
@@ -70,7 +70,7 @@ impl ClosedStore {
         }
         // Locks do not pass through a shared folder, so a writer on its other side must be stopped
         // separately.
-        ownership::take(&environment, &dir, &Fence::new(&dir))?;
+        ownership::take(&environment, &dir, &TakeoverGuard::new(&dir))?;
         // The last holder of the lock may have moved the store.
         check_is_store(&environment, &dir)?;
         Ok(Self { dir, environment, _lock: lock })
@@ -139,14 +139,14 @@ pub(crate) fn trim_after_close(disk: &dyn Disk, dir: &Path) -> Result<()> {
 /// Truncates each log segment whose end the catalog records: the sealed ones, and after a clean close also
 /// the active one.
 fn trim_log_segments(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> Result<()> {
-    for record in catalog.of_kind(SegmentKind::Log) {
-        let end = match record.sealed {
+    for description in catalog.of_kind(SegmentKind::Log) {
+        let end = match description.sealed {
             Some(sealed) => sealed.length,
             None if catalog.closed => catalog.active_end,
             None => continue,
         };
-        let path = dir.join(names::segment(record.id, record.kind));
-        match uninterrupted(|| trim_segment(disk, &path, record, end)) {
+        let path = dir.join(names::segment(description.id, description.kind));
+        match uninterrupted(|| trim_segment(disk, &path, description, end)) {
             // The open reports a missing file.
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
             trimmed => trimmed.map_err(|e| Error::io("truncate the unwritten end of", &path, &e))?,
@@ -155,8 +155,13 @@ fn trim_log_segments(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> Result<(
     Ok(())
 }
 
-/// Truncates the file at `path` to `end`, if it is longer and is the segment that `record` describes.
-fn trim_segment(disk: &dyn Disk, path: &Path, record: &SegmentRecord, end: u64) -> std::io::Result<()> {
+/// Truncates the file at `path` to `end`, if it is longer and is the segment that `description` describes.
+fn trim_segment(
+    disk: &dyn Disk,
+    path: &Path,
+    description: &SegmentDescription,
+    end: u64,
+) -> std::io::Result<()> {
     let file = disk.open(path, Access::Read)?;
     if file.length()? <= end {
         return Ok(());
@@ -166,7 +171,7 @@ fn trim_segment(disk: &dyn Disk, path: &Path, record: &SegmentRecord, end: u64) 
         return Ok(());
     }
     // The open reports a file that was exchanged, and must leave it as it is.
-    if SegmentHeader::decode(&header_bytes).is_none_or(|header| header.nonce != record.nonce) {
+    if SegmentHeader::decode(&header_bytes).is_none_or(|header| header.nonce != description.nonce) {
         return Ok(());
     }
     // A program that reads the file may forbid writes. The next close then frees the space.

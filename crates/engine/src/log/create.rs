@@ -20,7 +20,7 @@ use super::reserve::half;
 use super::writer::{PAGE_BYTES, WriteFailure};
 use crate::env::{Access, Disk, Environment, File, LockMode, StoreMap, uninterrupted};
 use crate::error::{Error, ErrorKind, Result, is_full};
-use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::format::checksum::Nonce;
 use crate::format::identity::{Features, FormatVersion, Identity, LogKind, MAGIC};
 use crate::format::limits::Alignment;
@@ -284,7 +284,7 @@ fn sync_dir(disk: &dyn Disk, dir: &Path) -> Result<()> {
 /// A new segment file with a header and reserved blocks. The catalog does not list it yet.
 #[derive(Debug)]
 pub(crate) struct NewSegment {
-    pub(crate) record: SegmentRecord,
+    pub(crate) description: SegmentDescription,
     pub(crate) file: Box<dyn File>,
     /// The map covers the greatest possible length of the file.
     pub(crate) map: StoreMap,
@@ -438,9 +438,12 @@ pub(super) fn create_whole_segment(
         Ok((file, map))
     };
     match create_and_map() {
-        Ok((file, map)) => {
-            Ok(NewSegment { record: SegmentRecord::active(&header), file, map, capacity: plan.lengths.first })
-        }
+        Ok((file, map)) => Ok(NewSegment {
+            description: SegmentDescription::active(&header),
+            file,
+            map,
+            capacity: plan.lengths.first,
+        }),
         Err(e) => {
             discard(disk, &path);
             Err(Error::io("create", &path, &e))

@@ -31,7 +31,7 @@ pub(crate) enum Feature {
     KeyRevisions,
     /// Range tombstones can delete whole ranges.
     RangeTombstones,
-    /// The entries that compaction moves can have a shorter, packed head.
+    /// The entries that compaction moves can have a shorter, packed header.
     PackedEntries,
     /// Values can be compressed.
     CompressedValues,

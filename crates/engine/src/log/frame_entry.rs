@@ -4,14 +4,14 @@
 //! such as compaction and recovery, holds each as an [`OwnedEntry`] and borrows it with
 //! [`OwnedEntry::entry`].
 //!
-//! The *subject* of an entry is its key or key hash. Its *head* is everything before the value: flags,
+//! The *subject* of an entry is its key or key hash. Its *header* is everything before the value: flags,
 //! lengths, optional fields and the key.
 
 use std::ops::Deref;
 
 use bytes::Bytes;
 
-use crate::format::entry::{EntryHead, KeyRevision, LinkedPlace, Moved, Place, Subject};
+use crate::format::entry::{EntryHeader, KeyRevision, LinkedPlace, Moved, Place, Subject};
 use crate::format::keyspace::Keyspace;
 use crate::format::{CHUNK_BYTES, CHUNKED_ABOVE, UNIT, checksum};
 use crate::numbers::{SegmentId, Timestamp};
@@ -173,13 +173,13 @@ impl<'a> FrameEntry<'a> {
         Self { subject, value, deadline: None, moved: None, revision: None }
     }
 
-    /// The head, with the checksum of the value.
-    pub(crate) fn head(&self) -> EntryHead<'a> {
-        self.head_with(checksum::plain(self.inline_value()))
+    /// The header, with the checksum of the value.
+    pub(crate) fn header(&self) -> EntryHeader<'a> {
+        self.header_with(checksum::plain(self.inline_value()))
     }
 
-    /// The head, for a caller that has already computed the `checksum` of the value in the frame.
-    pub(super) fn head_with(&self, checksum: u32) -> EntryHead<'a> {
+    /// The header, for a caller that has already computed the `checksum` of the value in the frame.
+    pub(super) fn header_with(&self, checksum: u32) -> EntryHeader<'a> {
         let place = match self.value {
             FrameValue::Tombstone => Place::None,
             FrameValue::Compressed(bytes) => Place::Compressed { length: bytes.len() as u64, checksum },
@@ -190,7 +190,7 @@ impl<'a> FrameEntry<'a> {
             FrameValue::Linked(place) => Place::Linked(place),
         };
         let Self { subject, deadline, moved, revision, .. } = *self;
-        EntryHead { subject, place, deadline, moved, revision }
+        EntryHeader { subject, place, deadline, moved, revision }
     }
 
     /// Bytes of the key, and of the value if it is in the frame.

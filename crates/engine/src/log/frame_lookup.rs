@@ -15,8 +15,8 @@
 //! | `sequence_around` | the commit of the frame; none for moved entries | the header of the frame |
 //! | `implied_revision` | the key revision that an entry omits | the headers that it passes |
 //!
-//! Invariant: every result comes from a header that passed its checksum, or from the verified head of a moved
-//! entry.
+//! Invariant: every result comes from a header that passed its checksum, or from the verified header of a
+//! moved entry.
 
 use std::io;
 
@@ -170,13 +170,13 @@ pub(crate) fn sequence_at(segment: &Segment, alignment: u64, offset: u64) -> Opt
     if !segment.verify_key(offset, alignment) {
         return None;
     }
-    let (head, _) = segment.head_at(map, offset, alignment)?;
-    if let Some(moved) = head.moved {
+    let (entry_header, _) = segment.header_at(map, offset, alignment)?;
+    if let Some(moved) = entry_header.moved {
         return Some(moved.sequence);
     }
     // `frame_of` would also walk over all entries of the frame.
     let header = header_around(segment, map, alignment, offset)?;
-    Some(header.rank_of(head.subject))
+    Some(header.rank_of(entry_header.subject))
 }
 
 #[cfg(test)]

@@ -2,14 +2,14 @@
 //! [`Source`]: a memory map, or a file with a buffer and an optional rate limit.
 //!
 //! A frame is a header of 64 bytes and a body. Usually the body is a series of entries. Each entry has a
-//! *head* (flags, lengths and key) and a *payload* (the stored value). Three kinds of checksums protect a
+//! *header* (flags, lengths and key) and a *payload* (the stored value). Three kinds of checksums protect a
 //! frame:
 //!
 //! | checksum | covers | status after a mismatch |
 //! | --- | --- | --- |
 //! | of the header | the header | [`FrameStatus::NoFrame`] |
 //! | of the body, stored in the header | the body without the payloads | [`FrameStatus::BadBody`] |
-//! | of a payload, stored in its head | one payload | [`FrameStatus::BadPayloads`] |
+//! | of a payload, stored in its header | one payload | [`FrameStatus::BadPayloads`] |
 //!
 //! The first two are *salted* with the segment's nonce and the frame's epoch, number and offset. So stale
 //! bytes cannot pass for a frame.
@@ -35,7 +35,7 @@ use crate::env::{File, StoreMap};
 use crate::format::bytes::{leading_zeros, length_u64};
 use crate::format::checksum::{BufferedHasher, Nonce, finish_salted};
 use crate::format::dictionary::Placement;
-use crate::format::entry::{EntryFault, EntryHead, Layout, Place, Plain, Subject};
+use crate::format::entry::{EntryFault, EntryHeader, Layout, Place, Plain, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{CHUNK_BYTES, UNIT, frame};
@@ -43,7 +43,7 @@ use crate::numbers::{FrameNumber, Sequence};
 
 /// The length of a body that is one number, such as a retention watermark.
 pub(crate) const NUMBER_BODY: u64 = 8;
-/// The length of the part with which every entry begins. It determines the length of the head.
+/// The length of the part with which every entry begins. It determines the length of the header.
 const ENTRY_FIXED_BYTES: u64 = 12;
 /// The position of the body's checksum in a frame header.
 const BODY_CHECKSUM_OFFSET: u64 = 4;
@@ -142,7 +142,7 @@ impl Source for FileSource<'_> {
 pub(crate) enum FrameStatus {
     /// There is no frame: the header fails its checksum.
     NoFrame,
-    /// The header is valid, but the body (entry heads, keys, padding) is not.
+    /// The header is valid, but the body (entry headers, keys, padding) is not.
     BadBody(FrameHeader),
     /// Header and body are valid, but the values of the entries at these offsets are not.
     BadPayloads(FrameHeader, Vec<u64>),
@@ -153,7 +153,7 @@ pub(crate) enum FrameStatus {
 /// How much of a frame to verify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum VerifyDepth {
-    /// Header, entry heads, keys and padding.
+    /// Header, entry headers, keys and padding.
     Keys,
     /// Also the values.
     Payloads,
@@ -286,9 +286,10 @@ impl<S: Source> FrameReader<S> {
         let mut at = start;
         while at < end {
             let Some((layout, _)) = self.entry(at, end, None)? else { return Ok(None) };
-            let head_bytes = self.source.slice(at, layout.payload - at)?;
-            let (head, _) = EntryHead::decode(head_bytes, at, self.alignment).map_err(|_| bytes_changed())?;
-            count.are_all_system &= matches!(head.subject, Subject::System(_));
+            let header_bytes = self.source.slice(at, layout.payload - at)?;
+            let (entry_header, _) =
+                EntryHeader::decode(header_bytes, at, self.alignment).map_err(|_| bytes_changed())?;
+            count.are_all_system &= matches!(entry_header.subject, Subject::System(_));
             count.entries += 1;
             at = layout.end;
         }
@@ -372,19 +373,19 @@ impl<S: Source> FrameReader<S> {
         let alignment = self.alignment;
         let fixed = self.source.slice(at, Plain::BYTES.min(limit - at))?;
         // Many entries have no flag at all, such as the first version of a key. `Plain` decodes such an entry
-        // from its fixed part alone, faster than `EntryHead` does.
+        // from its fixed part alone, faster than `EntryHeader` does.
         let (layout, checksum) = if let Some(plain) = Plain::decode_first(fixed, at, alignment) {
             (plain.layout(at), plain.checksum)
         } else {
-            let Ok(head_length) = EntryHead::head_length_of(fixed) else { return Ok(None) };
-            if head_length > limit - at {
+            let Ok(header_length) = EntryHeader::header_length_of(fixed) else { return Ok(None) };
+            if header_length > limit - at {
                 return Ok(None);
             }
-            let head_bytes = self.source.slice(at, head_length)?;
-            let Ok((head, layout)) = EntryHead::decode(head_bytes, at, alignment) else {
+            let header_bytes = self.source.slice(at, header_length)?;
+            let Ok((entry_header, layout)) = EntryHeader::decode(header_bytes, at, alignment) else {
                 return Ok(None);
             };
-            let checksum = match head.place {
+            let checksum = match entry_header.place {
                 Place::Inline { checksum, .. } | Place::Compressed { checksum, .. } => checksum,
                 Place::None | Place::External { .. } | Place::Linked(_) => 0,
             };
@@ -412,7 +413,7 @@ impl<S: Source> FrameReader<S> {
         let end = at.saturating_add(header.body_length).min(self.end);
         while at < end && header.kind.has_entries() {
             let fixed = self.source.slice(at, ENTRY_FIXED_BYTES.min(end - at))?;
-            if EntryHead::head_length_of(fixed) == Err(EntryFault::Unknown) {
+            if EntryHeader::header_length_of(fixed) == Err(EntryFault::Unknown) {
                 return Ok(UNKNOWN);
             }
             let Some((layout, _)) = self.entry(at, end, None)? else { break };
@@ -438,16 +439,17 @@ impl<S: Source> FrameReader<S> {
         &mut self,
         offset: u64,
         header: &FrameHeader,
-        visit: &mut dyn FnMut(&EntryHead<'_>, &Layout),
+        visit: &mut dyn FnMut(&EntryHeader<'_>, &Layout),
     ) -> io::Result<()> {
         let alignment = self.alignment;
         let mut at = offset + frame::LENGTH;
         for _ in 0..header.entries {
-            let head_length = EntryHead::head_length_of(self.source.slice(at, ENTRY_FIXED_BYTES)?)
+            let header_length = EntryHeader::header_length_of(self.source.slice(at, ENTRY_FIXED_BYTES)?)
                 .map_err(|_| bytes_changed())?;
-            let bytes = self.source.slice(at, head_length)?;
-            let (head, layout) = EntryHead::decode(bytes, at, alignment).map_err(|_| bytes_changed())?;
-            visit(&head, &layout);
+            let bytes = self.source.slice(at, header_length)?;
+            let (entry_header, layout) =
+                EntryHeader::decode(bytes, at, alignment).map_err(|_| bytes_changed())?;
+            visit(&entry_header, &layout);
             at = layout.end;
         }
         Ok(())

@@ -1,8 +1,8 @@
 //! Encodes a series of frames into a buffer, so that a few large writes suffice. The log writer uses it for
 //! each group of commits; compaction, recovery and backups use it too.
 //!
-//! A frame is a header and a body of entries. An entry is a *head* (flags, lengths and key) and a value. One
-//! frame takes three steps, which [`FrameWriter::frame`] combines:
+//! A frame is a header and a body of entries. An entry is a *header* (flags, lengths and key) and a value.
+//! One frame takes three steps, which [`FrameWriter::frame`] combines:
 //!
 //! 1. [`FrameWriter::open`] leaves space for the header.
 //! 2. [`FrameWriter::append`] adds an entry. A short value is copied into the buffer. A long value stays in
@@ -12,14 +12,14 @@
 //! [`FrameWriter::write_to`] then writes the buffer, with the long values in their places.
 //!
 //! The body checksum covers a *salt*, which ties the frame to its segment and offset, and then the body
-//! without the values. Each value has its own checksum in its head. So the checksummed bytes are many short
+//! without the values. Each value has its own checksum in its header. So the checksummed bytes are many short
 //! parts of the buffer. The writer queues these parts, and hashes many of them in one call.
 //!
 //! This frame has an entry with a short value, and an entry with a long one. Dots stand for padding:
 //!
 //! ```text
-//! in the segment   | header | head . | short | . head . | long value | . |
-//! in the buffer    | header | head . | short | . head . |            | . |
+//! in the segment   | header | header . | short | . header . | long value | . |
+//! in the buffer    | header | header . | short | . header . |            | . |
 //! queued parts              |--------|       |----------|            |---|
 //! ```
 //!
@@ -36,7 +36,7 @@ use super::checkpoint::page_sums::PageSums;
 use super::frame_entry::{FrameEntry, FrameValue};
 use crate::env::{File, reserve_large};
 use crate::format::checksum::{self, Nonce, finish_salted};
-use crate::format::entry::{Layout, PlainHead, PlainName, Subject};
+use crate::format::entry::{Layout, PlainHeader, PlainName, Subject};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::{CHUNK_SIZE, CHUNKED_ABOVE, UNIT, align_up};
 
@@ -210,8 +210,8 @@ impl<'a> FrameWriter<'a> {
         self.close(&mut frame);
     }
 
-    /// Appends a frame whose `entries` consist of an encoded head and a stored value. Calls `placed` with the
-    /// position of each entry, in order.
+    /// Appends a frame whose `entries` consist of an encoded header and a stored value. Calls `placed` with
+    /// the position of each entry, in order.
     pub(crate) fn frame_of_encoded(
         &mut self,
         header: FrameHeader,
@@ -219,10 +219,10 @@ impl<'a> FrameWriter<'a> {
         mut placed: impl FnMut(EntryPosition),
     ) {
         let mut frame = self.open(header);
-        for (head, value) in entries {
+        for (entry_header, value) in entries {
             let start = self.position();
-            self.buffer.extend_from_slice(head);
-            let position = self.value_after_head(start, value, &chunk_sums(value), &mut frame.hasher);
+            self.buffer.extend_from_slice(entry_header);
+            let position = self.value_after_header(start, value, &chunk_sums(value), &mut frame.hasher);
             placed(position);
             frame.header.entries += 1;
         }
@@ -321,16 +321,16 @@ impl<'a> FrameWriter<'a> {
             let lengths = value.chunks(CHUNK_SIZE).map(|chunk| chunk.len() as u64);
             checksum::combine(chunk_sums.iter().copied().zip(lengths))
         };
-        entry.head_with(checksum).encode(&mut self.buffer);
+        entry.header_with(checksum).encode(&mut self.buffer);
         let linked_bytes = if let FrameValue::Linked(place) = entry.value { place.length } else { 0 };
-        let position = self.value_after_head(start, value, &chunk_sums, hasher);
+        let position = self.value_after_header(start, value, &chunk_sums, hasher);
         EntryPosition { linked_bytes, ..position }
     }
 
-    /// Ends the entry whose head was just appended at `start`: appends the padded value, and then its
+    /// Ends the entry whose header was just appended at `start`: appends the padded value, and then its
     /// `chunk_sums`.
     #[inline]
-    fn value_after_head(
+    fn value_after_header(
         &mut self,
         start: u64,
         bytes: &'a [u8],
@@ -363,19 +363,19 @@ impl<'a> FrameWriter<'a> {
         hasher: &mut crc32fast::Hasher,
     ) -> EntryPosition {
         let start = self.position();
-        let head = PlainHead {
+        let entry_header = PlainHeader {
             name,
             deadline: entry.deadline,
             revision: entry.revision,
             payload_length: u32::try_from(bytes.len()).expect("the value is short"),
             checksum: checksum::plain(bytes),
         };
-        head.encode(&mut self.buffer);
+        entry_header.encode(&mut self.buffer);
         let alignment = if bytes.is_empty() { UNIT } else { self.alignment };
         let value_start = align_up(self.position(), alignment);
         let end = align_up(value_start + bytes.len() as u64, UNIT);
         self.pad_to(value_start);
-        // The body checksum takes the head and its padding, and skips the value.
+        // The body checksum takes the header and its padding, and skips the value.
         self.queue_for_checksum(hasher);
         self.buffer.extend_from_slice(bytes);
         self.hash_from = self.buffer.len();

@@ -41,8 +41,8 @@ use super::segment::Segment;
 use crate::env::{Access, Disk, StoreMap};
 use crate::error::{Error, Result};
 use crate::format::UNIT;
-use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
-use crate::format::entry::{EntryHead, Layout};
+use crate::format::catalog::{Catalog, Sealed, SegmentDescription};
+use crate::format::entry::{EntryHeader, Layout};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::names;
@@ -67,7 +67,7 @@ pub(crate) trait Replay {
     /// A valid frame. Its entries follow.
     fn frame(&mut self, segment: &Arc<Segment>, offset: u64, header: &FrameHeader);
     /// An entry of the frame that was passed last.
-    fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout);
+    fn entry(&mut self, segment: &Arc<Segment>, entry_header: &EntryHeader<'_>, layout: &Layout);
     /// The body of the frame that was passed last, if that body is a number: a retention watermark, or the
     /// truncation of a record log. Recovery tracks retention watermarks itself, in [`LogState`].
     fn number(&mut self, _segment: &Arc<Segment>, _kind: FrameKind, _number: u64) {}
@@ -218,8 +218,8 @@ fn check_epoch(dir: &Path, recovered: &Recovered, policy: &mut RecoveryPolicy) -
 }
 
 /// The state of the log before the first frame of a segment. Only the frame number is known.
-fn state_before(record: &SegmentRecord) -> LogState {
-    LogState { last_frame: FrameNumber(record.first_frame.0.saturating_sub(1)), ..LogState::default() }
+fn state_before(description: &SegmentDescription) -> LogState {
+    LogState { last_frame: FrameNumber(description.first_frame.0.saturating_sub(1)), ..LogState::default() }
 }
 
 /// Reports that the frames between the log so far and `segment`, which begins with frame `first`, are
@@ -243,11 +243,11 @@ fn report_hole_before(
 fn report_if_stream_is_missing(
     disk: &Arc<dyn Disk>,
     dir: &Path,
-    record: &SegmentRecord,
+    description: &SegmentDescription,
     policy: &mut RecoveryPolicy,
 ) -> Result<bool> {
-    let path = dir.join(names::segment(record.id, record.kind));
-    let needed = record.sealed.map_or(0, |sealed| sealed.length);
+    let path = dir.join(names::segment(description.id, description.kind));
+    let needed = description.sealed.map_or(0, |sealed| sealed.length);
     let (offset, what) = match disk.open(&path, Access::Read) {
         Ok(file) => match file.length().map_err(|e| Error::io("read the length of", &path, &e))? {
             length if length >= needed => return Ok(false),
@@ -315,16 +315,16 @@ fn frames_of<'a>(
 /// checkpoint.
 fn open_segment(
     files: &Files<'_>,
-    record: &SegmentRecord,
+    description: &SegmentDescription,
     coverage: Option<&Coverage>,
     policy: &mut RecoveryPolicy,
 ) -> Result<Option<(Arc<Segment>, u64)>> {
     let Files { disk, dir, identity, map_bytes } = *files;
-    let path = dir.join(names::segment(record.id, record.kind));
+    let path = dir.join(names::segment(description.id, description.kind));
     let whole_segment_lost = |what: &str| {
         let skipped = Skipped::at(&path, 0, what);
-        match (record.kind, record.sealed) {
-            (SegmentKind::Log, Some(sealed)) => skipped.frames(record.first_frame, sealed.last_frame),
+        match (description.kind, description.sealed) {
+            (SegmentKind::Log, Some(sealed)) => skipped.frames(description.first_frame, sealed.last_frame),
             _ => skipped,
         }
     };
@@ -340,8 +340,8 @@ fn open_segment(
     // A sealed segment must have its recorded length. An active one must have the part that the checkpoint
     // covers, and at least its header, which was durable before the catalog listed the segment.
     let length = file.length().map_err(|e| Error::io("read the length of", &path, &e))?;
-    let covered = coverage.and_then(|coverage| coverage.segments.get(&record.id));
-    let needed = match (record.sealed, covered) {
+    let covered = coverage.and_then(|coverage| coverage.segments.get(&description.id));
+    let needed = match (description.sealed, covered) {
         (Some(sealed), _) => sealed.length,
         (None, Some((covered, _))) => covered.end,
         (None, None) => segment_header::LENGTH,
@@ -359,7 +359,7 @@ fn open_segment(
     // The catalog replaces a damaged header. A valid header of another segment means that the files were
     // exchanged.
     if let Some(header) = SegmentHeader::decode(&header[..read])
-        && !record.has_header(&header, identity.store_id)
+        && !description.has_header(&header, identity.store_id)
     {
         policy.report(whole_segment_lost("the file belongs to another store or another segment"))?;
         return Ok(None);
@@ -367,7 +367,7 @@ fn open_segment(
 
     // An active segment may be longer than the catalog knows. So may a linked one, which belongs to a record
     // log.
-    let may_grow = record.sealed.is_none() || record.kind == SegmentKind::Linked;
+    let may_grow = description.sealed.is_none() || description.kind == SegmentKind::Linked;
     let readable_length = if may_grow { length } else { needed.min(length) };
     let map = if may_grow && map_bytes > readable_length {
         file.map_ahead_for_store(map_bytes)
@@ -376,12 +376,12 @@ fn open_segment(
     };
     let map = map.map_err(|e| Error::io("map", &path, &e))?;
 
-    // The segment takes its end from this record, and that end must agree with the file.
-    let mut record = record.clone();
-    if let Some(sealed) = &mut record.sealed {
+    // The segment takes its end from this description, and that end must agree with the file.
+    let mut description = description.clone();
+    if let Some(sealed) = &mut description.sealed {
         sealed.length = readable_length;
     }
-    let segment = Segment::mapped(dir, &record, map);
+    let segment = Segment::mapped(dir, &description, map);
     let segment = match covered {
         Some((covered, parts)) => segment.with_checkpoint(covered, parts.clone()),
         None => segment,
@@ -391,10 +391,10 @@ fn open_segment(
 
 /// Replays a sealed segment from the frame at `offset` on, which must follow `state`. All frames of a sealed
 /// segment were durable, so any damage is corruption. The replay ends at `segment.end()`, which is less than
-/// the length in `record` if the file was cut short.
+/// the length in `description` if the file was cut short.
 fn replay_sealed(
     segment: &Arc<Segment>,
-    record: &SegmentRecord,
+    description: &SegmentDescription,
     mut offset: u64,
     identity: &Identity,
     state: &mut LogState,
@@ -402,7 +402,7 @@ fn replay_sealed(
     replay: &mut dyn Replay,
 ) -> Result<()> {
     let io = |e| Error::io("read", &segment.path, &e);
-    let sealed: Sealed = record.sealed.unwrap_or_default();
+    let sealed: Sealed = description.sealed.unwrap_or_default();
     let map = segment.map()?;
     let length = segment.end();
     let mut frames = frames_of(segment, &map, length, identity);
@@ -531,7 +531,9 @@ fn replay_frame(
         }
         replay.number(segment, header.kind, number);
     }
-    frames.entries(offset, header, &mut |head, layout| replay.entry(segment, head, layout)).map_err(io)?;
+    frames
+        .entries(offset, header, &mut |entry_header, layout| replay.entry(segment, entry_header, layout))
+        .map_err(io)?;
     segment.set_end(segment.end().max(offset + header.frame_length()));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A segment in memory: the map of its file, its counters, and the record of its verified parts.
+//! A segment in memory: the map of its file, its counters, and which of its parts are verified.
 //!
 //! A *segment* is one file of a store. The segment table holds a `Segment` for each file in use. Readers,
 //! the log writer and compaction share it. There are four kinds:
@@ -10,8 +10,8 @@
 //! | stream | one value, to which entries in other segments refer |
 //! | linked | a hard link to a file of a record log, with values to which entries in log segments refer |
 //!
-//! The *published end* is the offset up to which readers may use the file. The *head* of an entry is the part
-//! before its value, including the key. A segment is *covered* if the open took its description from a
+//! The *published end* is the offset up to which readers may use the file. The *header* of an entry is the
+//! part before its value, including the key. A segment is *covered* if the open took its description from a
 //! checkpoint instead of reading its frames.
 //!
 //! A segment has several sizes:
@@ -52,17 +52,17 @@ use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Access, Disk, EXTENT_BYTES, StoreMap, WeakStoreMap};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
-use crate::format::catalog::SegmentRecord;
+use crate::format::catalog::SegmentDescription;
 use crate::format::checkpoint::CoveredSegment;
 use crate::format::checksum::Nonce;
-use crate::format::entry::{EntryHead, HEAD_BYTES_MAX, Layout};
+use crate::format::entry::{EntryHeader, HEADER_BYTES_MAX, Layout};
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{CHUNK_BYTES, UNIT, align_up};
 use crate::numbers::{LogOffset, SegmentId};
 
-/// `Segment::head_at` first tries to decode a head from this many bytes.
-const SHORT_HEAD_BYTES: u64 = 128;
+/// `Segment::header_at` first tries to decode a header from this many bytes.
+const SHORT_HEADER_BYTES: u64 = 128;
 
 /// A segment of an open store.
 #[derive(Debug)]
@@ -139,23 +139,28 @@ enum Mapping {
 
 impl Segment {
     /// A log, compacted or linked segment with its map.
-    pub(crate) fn mapped(dir: &Path, record: &SegmentRecord, map: StoreMap) -> Self {
-        let end = record.sealed.map_or(segment_header::LENGTH, |sealed| sealed.length);
+    pub(crate) fn mapped(dir: &Path, description: &SegmentDescription, map: StoreMap) -> Self {
+        let end = description.sealed.map_or(segment_header::LENGTH, |sealed| sealed.length);
         let verified_values = VerifiedValues::new(map.length(), SHORT_BYTES);
-        Self::new(dir, record, end, verified_values, Mapping::Kept(map))
+        Self::new(dir, description, end, verified_values, Mapping::Kept(map))
     }
 
     /// A stream segment, which must not be removed while `lease` is held.
-    pub(crate) fn stream(dir: &Path, record: &SegmentRecord, disk: Arc<dyn Disk>, lease: Weak<()>) -> Self {
-        let length = record.sealed.map_or(0, |sealed| sealed.length);
+    pub(crate) fn stream(
+        dir: &Path,
+        description: &SegmentDescription,
+        disk: Arc<dyn Disk>,
+        lease: Weak<()>,
+    ) -> Self {
+        let length = description.sealed.map_or(0, |sealed| sealed.length);
         let verified_values = VerifiedValues::new(length, CHUNK_BYTES);
         let mapping = Mapping::OnDemand { disk, length, map: Mutex::new(WeakStoreMap::default()) };
-        Self { lease, ..Self::new(dir, record, length, verified_values, mapping) }
+        Self { lease, ..Self::new(dir, description, length, verified_values, mapping) }
     }
 
     fn new(
         dir: &Path,
-        record: &SegmentRecord,
+        description: &SegmentDescription,
         end: u64,
         verified_values: VerifiedValues,
         map: Mapping,
@@ -165,22 +170,22 @@ impl Segment {
             Mapping::OnDemand { .. } | Mapping::Released => 0,
         };
         Self {
-            id: record.id,
-            kind: record.kind,
-            path: dir.join(names::segment(record.id, record.kind)),
-            nonce: record.nonce,
-            base: record.base,
+            id: description.id,
+            kind: description.kind,
+            path: dir.join(names::segment(description.id, description.kind)),
+            nonce: description.nonce,
+            base: description.base,
             end: AtomicU64::new(end),
             live_bytes: AtomicI64::new(0),
             hiding_bytes: AtomicU64::new(0),
             dead_stream_bytes: AtomicU64::new(0),
             packing_has_failed: AtomicBool::new(false),
-            last_sequence: AtomicU64::new(record.sealed.map_or(0, |sealed| sealed.last_sequence.0)),
+            last_sequence: AtomicU64::new(description.sealed.map_or(0, |sealed| sealed.last_sequence.0)),
             streams: Mutex::default(),
             linked_end: AtomicU64::new(0),
             linked: OnceLock::new(),
-            payload_length: record.payload_length,
-            payload_checksum: record.payload_checksum,
+            payload_length: description.payload_length,
+            payload_checksum: description.payload_checksum,
             lease: Weak::new(),
             slot: OnceLock::new(),
             sections: None,
@@ -318,7 +323,7 @@ impl Segment {
         self.verified_keys.is_some()
     }
 
-    /// The record of the verified keys; `None` if the segment is not covered, so that all keys are verified.
+    /// Which keys are verified; `None` if the segment is not covered, so that all keys are verified.
     pub(super) fn verified_keys(&self) -> Option<&VerifiedKeys> {
         self.verified_keys.as_ref()
     }
@@ -365,7 +370,7 @@ impl Segment {
         starts
     }
 
-    /// The heap bytes of the frame starts, the page checksums, the dictionary, and the record of the verified
+    /// The heap bytes of the frame starts, the page checksums, the dictionary, and the sets of the verified
     /// values. A part that is not loaded counts as 0, and this call does not load it.
     pub(crate) fn memory_bytes(&self) -> u64 {
         let value_bitmaps = self.verified_values.memory_bytes();
@@ -499,20 +504,20 @@ impl Segment {
         align_up(segment_header::LENGTH + self.payload_length, UNIT)
     }
 
-    /// The head of the entry at `offset` in the map of this segment; `None` if it is malformed.
-    pub(crate) fn head_at<'m>(
+    /// The header of the entry at `offset` in the map of this segment; `None` if it is malformed.
+    pub(crate) fn header_at<'m>(
         &self,
         map: &'m StoreMap,
         offset: u64,
         alignment: u64,
-    ) -> Option<(EntryHead<'m>, Layout)> {
+    ) -> Option<(EntryHeader<'m>, Layout)> {
         // The slice stops at the published end, because the writer may be changing the bytes after it.
         let published_bytes = self.end().checked_sub(offset)?;
         let decode_within = |bytes_max: u64| {
             let bytes = map.slice(offset, bytes_max.min(published_bytes))?;
-            EntryHead::decode(bytes, offset, alignment).ok()
+            EntryHeader::decode(bytes, offset, alignment).ok()
         };
-        // A short slice is tried first, because most heads are short, and some maps copy every slice.
-        decode_within(SHORT_HEAD_BYTES).or_else(|| decode_within(HEAD_BYTES_MAX))
+        // A short slice is tried first, because most headers are short, and some maps copy every slice.
+        decode_within(SHORT_HEADER_BYTES).or_else(|| decode_within(HEADER_BYTES_MAX))
     }
 }

@@ -414,7 +414,7 @@ impl LogWriter {
         // half a segment before the next file is ready, so it requests that file right after this roll.
         let is_ahead_of_disk = context.has_full_segments();
         let sealed = self.sealed();
-        let successor = new.record.clone();
+        let successor = new.description.clone();
         self.active.segment.set_end(self.active.tail);
         let full = std::mem::replace(&mut self.active, activate(context, new, budget));
         context.sealer.push(FullSegment {
@@ -455,7 +455,7 @@ impl LogWriter {
         let sealed = self.sealed();
         let listed = self.context.catalog.update(|catalog| {
             self.record_state(catalog);
-            catalog.seal_log(sealed, new.record.clone());
+            catalog.seal_log(sealed, new.description.clone());
         });
         if let Err(failure) = listed {
             // After a fatal failure, a copy of the catalog may list the new file, so the file must stay.
@@ -478,7 +478,7 @@ impl LogWriter {
         self.sync_file()
     }
 
-    /// The record that seals the active segment in its current state.
+    /// The description that seals the active segment in its current state.
     pub(crate) fn sealed(&self) -> Sealed {
         Sealed {
             length: self.active.tail,
@@ -528,7 +528,7 @@ impl LogWriter {
 }
 
 fn segment_name(new: &NewSegment) -> String {
-    names::segment(new.record.id, new.record.kind)
+    names::segment(new.description.id, new.description.kind)
 }
 
 /// Creates the segment of `plan` without a sync. Uses the file that a task has allocated in advance, if that
@@ -560,7 +560,7 @@ pub(crate) fn new_log_segment(
 pub(crate) fn activate(context: &LogContext, new: NewSegment, budget: SpaceBudget) -> ActiveSegment {
     let capacity = new.capacity;
     let longest = new.map.length();
-    let segment = Arc::new(Segment::mapped(&context.dir, &new.record, new.map));
+    let segment = Arc::new(Segment::mapped(&context.dir, &new.description, new.map));
     segment.advise_random();
     context.segments.change([Arc::clone(&segment)], &[]);
     let mut active = ActiveSegment::new(segment, new.file, capacity, longest, segment_header::LENGTH);

@@ -35,7 +35,7 @@ use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::checkpoint::{CoveredSegment, Head, SectionKind, Table};
+use crate::format::checkpoint::{CoveredSegment, Header, SectionKind, Table};
 use crate::index::{FrozenIndex, TableHeader};
 use crate::log::checkpoint;
 use crate::log::checkpoint::reader::CheckpointFile;
@@ -99,7 +99,7 @@ struct Summary {
 /// The frozen state that a checkpoint records.
 struct Frozen {
     /// The header of the file.
-    head: Head,
+    header: Header,
     image: FrozenIndex,
     /// The segments with frames, each with its entry for the table of the checkpoint.
     segments: Vec<(CoveredSegment, Arc<Segment>)>,
@@ -124,7 +124,7 @@ impl Checkpoints {
         segments: &SegmentTable,
     ) -> Self {
         let current = found.and_then(|file| {
-            let (segment, offset) = file.head.end;
+            let (segment, offset) = file.header.end;
             // The shape of a run begins with the number of its records.
             let records = file.table.sections.iter().map(|section| section.shape[0]).sum();
             let tail = segments.get(segment)?.log_offset(offset);
@@ -337,7 +337,7 @@ impl Maintenance {
         let mut segments = self.state.log.segments.all();
         segments.retain(|segment| segment.kind.has_frames());
         let log_state = writer.state;
-        let head = Head {
+        let header = Header {
             generation: self.state.log.catalog.written_generation(),
             frame: log_state.last_frame,
             sequence: log_state.last_sequence,
@@ -352,11 +352,11 @@ impl Maintenance {
             slots: image.slots(),
             live: image.live_keys.live,
             next_slot: self.state.log.segments.next_slot(),
-            ..Head::new(self.state.log.identity.store_id, writer.context.take_segment_id())
+            ..Header::new(self.state.log.identity.store_id, writer.context.take_segment_id())
         };
         let described = |segment: Arc<Segment>| (describe_segment(&segment, writer, &image), segment);
         let segments = segments.into_iter().map(described).collect();
-        Frozen { head, image, segments, tail: writer.tail() }
+        Frozen { header, image, segments, tail: writer.tail() }
     }
 
     /// Writes a frozen state and records the result. `sync_log` must make the frames that the state covers
@@ -410,7 +410,7 @@ impl Maintenance {
                 return Err(error);
             }
         };
-        let path = writer.name(&frozen.head)?;
+        let path = writer.name(&frozen.header)?;
         if self.has_pending()
             && let Err(failure) = self.commit_catalog(|_| {})
         {
@@ -435,7 +435,7 @@ impl Maintenance {
         self.write_sections(frozen, on_close, writer)?;
         self.verify_sources(&frozen.image)?;
         sync_log()?;
-        let length = writer.finish(with_written_slots(&frozen.head, &writer.table))?;
+        let length = writer.finish(with_written_slots(&frozen.header, &writer.table))?;
         self.check_space_for_puts()?;
         Ok(length)
     }
@@ -581,11 +581,11 @@ fn write_segment_sections(
     writer.end_chunk()
 }
 
-/// A copy of `head` that counts the hash index entries that were really written, because an open checks this
-/// number. The index's own count can be too high: a part that was rebuilt from the log omits dead keys.
-fn with_written_slots(head: &Head, table: &Table) -> Head {
-    let (state, len) = head.slots;
+/// A copy of `header` that counts the hash index entries that were really written, because an open checks
+/// this number. The index's own count can be too high: a part that was rebuilt from the log omits dead keys.
+fn with_written_slots(header: &Header, table: &Table) -> Header {
+    let (state, len) = header.slots;
     let section = table.sections.iter().find(|section| section.kind == SectionKind::Slots);
     let written_len = section.and_then(|section| TableHeader { state, len }.entries_in(section.length));
-    Head { slots: (state, written_len.unwrap_or(len)), ..head.clone() }
+    Header { slots: (state, written_len.unwrap_or(len)), ..header.clone() }
 }

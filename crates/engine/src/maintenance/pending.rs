@@ -68,8 +68,11 @@ impl Maintenance {
     pub(super) fn commit_catalog(&self, change: impl Fn(&mut Catalog)) -> Result<(), WriteFailure> {
         let state = &self.state;
         let obsolete = state.log.reserve.run_with_reserve(|_| state.log.catalog.commit(&change))?;
-        for record in obsolete {
-            state.log.catalog.discard(record.id, &state.dir.join(names::segment(record.id, record.kind)));
+        for description in obsolete {
+            state
+                .log
+                .catalog
+                .discard(description.id, &state.dir.join(names::segment(description.id, description.kind)));
         }
         self.obsolete_bytes.store(0, Ordering::Relaxed);
         Ok(())

@@ -79,9 +79,11 @@ impl Maintenance {
         // Finds the oldest segment with entries that exists now, or would exist again after a crash.
         let framed = table.all().filter(|segment| segment.kind.has_frames());
         let mut pending_inputs = self.state.log.catalog.obsolete();
-        pending_inputs
-            .retain(|record| record.kind.has_frames() && !planted(NewerBug::RangeRetiredWhilePending));
-        let ids = framed.map(|segment| segment.id).chain(pending_inputs.iter().map(|record| record.id));
+        pending_inputs.retain(|description| {
+            description.kind.has_frames() && !planted(NewerBug::RangeRetiredWhilePending)
+        });
+        let ids =
+            framed.map(|segment| segment.id).chain(pending_inputs.iter().map(|description| description.id));
         let Some(oldest_segment) = ids.min() else { return Ok(()) };
 
         let is_obsolete = |tombstone: &LiveRangeTombstone| {

@@ -112,7 +112,7 @@ pub(super) fn find(
         };
         // Every readable checkpoint proves how far the log was synced, even one that is not used.
         found.checkpointed.durable_watermark =
-            found.checkpointed.durable_watermark.max(file.head.durable_watermark);
+            found.checkpointed.durable_watermark.max(file.header.durable_watermark);
         if found.file.is_some() {
             continue;
         }
@@ -174,7 +174,7 @@ pub(super) fn recover_from(
         };
         // An address names its segment by a *slot* in the segment table. The addresses in the checkpoint must
         // stay valid, so the covered segments get their old slots before the others get new ones.
-        segments.set_next_slot(file.head.next_slot);
+        segments.set_next_slot(file.header.next_slot);
         recovered.segments.sort_by_key(|segment| segment.known_slot().is_none());
         segments.change(recovered.segments.iter().cloned(), &[]);
         let entries = LogEntries::new(Arc::clone(&segments), identity.alignment.bytes(), scratch.clone());
@@ -200,7 +200,7 @@ pub(super) fn recover_from(
 
 /// The covered part of the log, if the checkpoint has the current version and matches the catalog.
 fn coverage_of(file: &Arc<CheckpointFile>, catalog: &Catalog) -> Option<Coverage> {
-    let head = &file.head;
+    let header = &file.header;
     // Two sections hold the frame starts and the page checksums of all segments, segment by segment. So the
     // part of each segment begins where that of the previous segment ends.
     let mut parts = SegmentSections { file: Arc::downgrade(file), end: 0, starts: 0..0, page_sums: 0..0 };
@@ -213,15 +213,15 @@ fn coverage_of(file: &Arc<CheckpointFile>, catalog: &Catalog) -> Option<Coverage
         segments.insert(covered.id, (covered.clone(), parts.clone()));
     }
     let coverage = Coverage {
-        frame: head.frame,
-        sequence: head.sequence,
-        time: head.time,
-        retention_watermark: head.retention_watermark,
-        epoch: head.epoch,
-        end: head.end,
+        frame: header.frame,
+        sequence: header.sequence,
+        time: header.time,
+        retention_watermark: header.retention_watermark,
+        epoch: header.epoch,
+        end: header.end,
         segments,
     };
-    (head.version == VERSION && coverage.fits(catalog)).then_some(coverage)
+    (header.version == VERSION && coverage.fits(catalog)).then_some(coverage)
 }
 
 /// The range tombstones that hide entries in the index of a checkpoint; `None` if they are unreadable.
@@ -251,9 +251,9 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
         None => Slab::default(),
     };
     // Each keyspace has its number, its live keys, and its keys with a deadline. The live keys of all
-    // keyspaces must add up to the number in the head.
+    // keyspaces must add up to the number in the header.
     let counts: Vec<[u64; 3]> = file.tuples(SectionKind::KeyCounts)?;
-    let mut uncounted = file.head.live;
+    let mut uncounted = file.header.live;
     for [_, live, _] in &counts {
         uncounted = uncounted.checked_sub(*live)?;
     }

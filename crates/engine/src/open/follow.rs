@@ -167,7 +167,7 @@ impl OpenStore {
             recovered,
             &mut Ignore,
             lock.publisher.clone(),
-            &state.lifecycle.fence,
+            &state.lifecycle.takeover_guard,
             &state.options,
             &state.background_errors,
         )?;

@@ -27,7 +27,7 @@ use super::open_store::OpenStore;
 use super::ranges::RangeLoader;
 use crate::check::locked_store::LockedStore;
 use crate::env::lock::{Mutex, OnceLock};
-use crate::env::{Environment, Fence, Lock, LockMode, PoisoningDisk, Process, Scratch};
+use crate::env::{Environment, Lock, LockMode, PoisoningDisk, Process, Scratch, TakeoverGuard};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::{align_up, names};
@@ -178,12 +178,12 @@ pub(super) fn load(
     let background_errors = BackgroundErrors::default();
     let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
     let mut environment = options.environment.clone();
-    // The fence stops this writer if a writer on another mount takes the store, where locks do not work.
-    let fence = Fence::new(&dir);
+    // The guard stops this writer if a writer on another mount takes the store, where locks do not work.
+    let guard = TakeoverGuard::new(&dir);
     if !read_only {
-        take_ownership(&environment, &dir, &fence, options)?;
+        take_ownership(&environment, &dir, &guard, options)?;
     }
-    environment.disk = Arc::new(PoisoningDisk::new(environment.disk, Arc::clone(&fence)));
+    environment.disk = Arc::new(PoisoningDisk::new(environment.disk, Arc::clone(&guard)));
 
     // 1. Find the checkpoint, and replay the log after it. The hash index mixes its hashes with `secret`.
     let secret = u64::from_le_bytes(identity.secret[..8].try_into().expect("eight of sixteen bytes"));
@@ -245,14 +245,14 @@ pub(super) fn load(
             recovered,
             &mut builder,
             publisher,
-            &fence,
+            &guard,
             options,
             &background_errors,
         )?;
         log_state = writer.state;
         let tail = writer.tail();
         // The open may have survived a failed sync. It is better to report that now than at the first commit.
-        if let Some(error) = fence.poisoned.get() {
+        if let Some(error) = guard.poisoned.get() {
             return Err(error.clone());
         }
         (Some(context), Some(writer), tail)
@@ -313,7 +313,7 @@ pub(super) fn load(
     let checkpoints = Checkpoints::new(checkpoint_file, read_error, &segments);
     let feature_flags = FeatureFlags::load(&identity, &catalog);
     let mut state = StoreState {
-        lifecycle: Lifecycle::new(dir.clone(), read_only, fence, lock, process),
+        lifecycle: Lifecycle::new(dir.clone(), read_only, guard, lock, process),
         log: LogFiles { identity, feature_flags, catalog, segments, reserve, skipped: policy.into_skipped() },
         environment,
         dir,
@@ -387,11 +387,11 @@ pub(super) fn load(
 fn take_ownership(
     environment: &Environment,
     dir: &Path,
-    fence: &Arc<Fence>,
+    guard: &Arc<TakeoverGuard>,
     options: &Options,
 ) -> Result<()> {
-    ownership::take(environment, dir, fence)?;
-    if fence.is_armed() {
+    ownership::take(environment, dir, guard)?;
+    if guard.is_armed() {
         options.warn(Warning::SharedFolder, &ownership::warning(dir));
     }
     // This replaces the segments that the catalog does not list yet by copies. It must follow the takeover,
@@ -421,13 +421,13 @@ pub(super) fn resume_and_publish(
     recovered: Recovered,
     replay: &mut dyn Replay,
     publisher: Option<Arc<Publisher>>,
-    fence: &Fence,
+    guard: &TakeoverGuard,
     options: &Options,
     errors: &BackgroundErrors,
 ) -> Result<LogWriter> {
     let publisher = publisher.map(|publisher| context.catalog.publisher.get_or_init(|| publisher));
     let disk = &*context.environment.disk;
-    ownership::confirm(disk, &context.dir, fence, None)?;
+    ownership::confirm(disk, &context.dir, guard, None)?;
     let mut writer = resume(context.clone(), recovered, replay)?;
     if let Some(publisher) = publisher {
         match publisher.start(&mut writer, align_up(options.segment_bytes, PAGE_BYTES), options) {
@@ -436,7 +436,7 @@ pub(super) fn resume_and_publish(
             started => errors.record("admitting readers", started),
         }
     }
-    ownership::confirm(disk, &context.dir, fence, writer.head.as_ref())?;
+    ownership::confirm(disk, &context.dir, guard, writer.head.as_ref())?;
     Ok(writer)
 }
 

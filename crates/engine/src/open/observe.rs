@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use crate::env::{Clock, Disk, Lock, LockMode, SystemClock};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::log::directory::take_lock;
 use crate::log::head::{Flag, Flags, Head, Word};
 use crate::log::recovery::followed::Observed;
@@ -161,7 +161,7 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
 fn pin_unlisted_segments(disk: &dyn Disk, flags: &Flags, catalog: &Catalog) -> Result<()> {
     for segment in unlisted::find(disk, &flags.path, catalog)? {
         if segment.first_frame.is_some() {
-            flags.raise(Flag::Pin(segment.record.id))?;
+            flags.raise(Flag::Pin(segment.description.id))?;
         }
     }
     Ok(())
@@ -199,14 +199,16 @@ pub(super) fn pinned_catalog(
     disk: &dyn Disk,
     flags: &Flags,
     newest: impl Fn() -> SegmentId,
-    is_wanted: impl Fn(&SegmentRecord) -> bool,
+    is_wanted: impl Fn(&SegmentDescription) -> bool,
 ) -> Result<Option<Catalog>> {
     let mut pinned = BTreeSet::new();
     loop {
         let catalog = unlisted::load_catalog(disk, &flags.path, newest())?;
-        let records = catalog.iter().flat_map(|catalog| &catalog.segments);
-        let listed: BTreeSet<_> =
-            records.filter(|record| is_wanted(record)).map(|record| record.id).collect();
+        let descriptions = catalog.iter().flat_map(|catalog| &catalog.segments);
+        let listed: BTreeSet<_> = descriptions
+            .filter(|description| is_wanted(description))
+            .map(|description| description.id)
+            .collect();
         for id in pinned.difference(&listed) {
             flags.lower(Flag::Pin(*id))?;
         }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use super::tail::Tail;
 use crate::env::Scratch;
 use crate::format::address::Address;
-use crate::format::entry::{EntryHead, Layout, Place};
+use crate::format::entry::{EntryHeader, Layout, Place};
 use crate::format::frame::{FrameHeader, rank_in};
 use crate::index::{Index, IndexKey, KeyBuffer, ScannedEntries, ScannedEntry, VersionKind, View};
 use crate::log::checkpoint::page_sums::PAGE;
@@ -142,11 +142,11 @@ impl Replay for IndexBuilder {
         }
     }
 
-    fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
+    fn entry(&mut self, segment: &Arc<Segment>, entry_header: &EntryHeader<'_>, layout: &Layout) {
         let mut key_buffer = KeyBuffer::default();
-        let (space, key) = IndexKey::encode(head.subject, &mut key_buffer);
+        let (space, key) = IndexKey::encode(entry_header.subject, &mut key_buffer);
         // The value may lie in another file: in a stream, or in a linked segment of a record log.
-        match head.place {
+        match entry_header.place {
             Place::External { segment: stream, .. } => segment.refer(stream),
             Place::Linked(place) => {
                 segment.refer(place.segment);
@@ -157,15 +157,15 @@ impl Replay for IndexBuilder {
 
         // The versions of a key are ordered by a sequence, and then by their position in the commit. An entry
         // that compaction has moved carries both from its original frame.
-        let sequence_of_frame = rank_in(self.frame_number, self.frame_sequence, head.subject);
+        let sequence_of_frame = rank_in(self.frame_number, self.frame_sequence, entry_header.subject);
         let position = self.entries_in_frame;
         self.entries_in_frame += 1;
-        let (sequence, ordinal) = match head.moved {
+        let (sequence, ordinal) = match entry_header.moved {
             Some(moved) => (moved.sequence, moved.ordinal),
             None => (sequence_of_frame, position),
         };
         // Compaction has kept this tombstone because it may hide an entry in another segment.
-        if head.moved.is_some() && head.is_tombstone() {
+        if entry_header.moved.is_some() && entry_header.is_tombstone() {
             segment.count_hiding(layout.end - layout.start);
         }
         if space.is_versioned() {
@@ -176,13 +176,13 @@ impl Replay for IndexBuilder {
             let index_key = IndexKey { space, key, hash: space.hash(key) };
             // A tail has only log segments, and moved entries lie in compacted segments. So `position` equals
             // `ordinal` here.
-            tail.push(segment, head, layout, index_key, (sequence, position));
+            tail.push(segment, entry_header, layout, index_key, (sequence, position));
             return;
         }
         let address = Address::at(self.position_of(segment.id), layout.start);
-        let bytes = head.disk_bytes(layout);
-        let kind = VersionKind::of(head);
-        let size = entry_of(segment, (space, key), head, layout).size();
+        let bytes = entry_header.disk_bytes(layout);
+        let kind = VersionKind::of(entry_header);
+        let size = entry_of(segment, (space, key), entry_header, layout).size();
         self.scanned.push(space, key, ScannedEntry { address, sequence, ordinal, bytes, size, kind });
     }
 }

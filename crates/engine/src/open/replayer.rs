@@ -25,8 +25,8 @@ use super::observe::{map_bytes, pinned_catalog};
 use super::rebuild::IndexBuilder;
 use crate::env::{Access, File, Scratch};
 use crate::error::{Error, Result};
-use crate::format::catalog::{Catalog, SegmentRecord};
-use crate::format::entry::{EntryHead, Layout, Place, Subject};
+use crate::format::catalog::{Catalog, SegmentDescription};
+use crate::format::entry::{EntryHeader, Layout, Place, Subject};
 use crate::format::frame::FrameHeader;
 use crate::format::identity::Identity;
 use crate::format::range::{RANGES, RangeKey};
@@ -124,15 +124,15 @@ impl Replay for Group {
         }
     }
 
-    fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
-        self.builder.entry(segment, head, layout);
-        match head.place {
+    fn entry(&mut self, segment: &Arc<Segment>, entry_header: &EntryHeader<'_>, layout: &Layout) {
+        self.builder.entry(segment, entry_header, layout);
+        match entry_header.place {
             Place::External { segment, .. } => self.references.push((segment, 0)),
             Place::Linked(place) => self.references.push((place.segment, place.end())),
             Place::None | Place::Inline { .. } | Place::Compressed { .. } => {}
         }
-        if let Subject::System(key) = head.subject
-            && !head.is_tombstone()
+        if let Subject::System(key) = entry_header.subject
+            && !entry_header.is_tombstone()
             && [NAMES, DROPPED, RANGES, SETTINGS].iter().any(|prefix| key.starts_with(prefix))
         {
             self.system_keys.push(key.to_vec());
@@ -172,15 +172,17 @@ impl Replayer {
             map_bytes,
             is_outdated: false,
         };
-        for record in catalog.segments.iter().filter(|record| record.kind != SegmentKind::Stream) {
+        for description in
+            catalog.segments.iter().filter(|description| description.kind != SegmentKind::Stream)
+        {
             // The replay continues at the end of the active segment.
-            if record.sealed.is_none()
-                && let Some(segment) = replayer.state.log.segments.get(record.id)
+            if description.sealed.is_none()
+                && let Some(segment) = replayer.state.log.segments.get(description.id)
             {
                 replayer.offset = segment.end();
-                replayer.push_unread(segment, record)?;
+                replayer.push_unread(segment, description)?;
             }
-            replayer.flags.lower(Flag::Pin(record.id))?;
+            replayer.flags.lower(Flag::Pin(description.id))?;
         }
         Ok(replayer)
     }
@@ -219,10 +221,10 @@ impl Replayer {
         // A writer that has lost its role may have pending compactions. Its successor undoes them, so their
         // inputs return to the catalog. They must not be replayed as new segments.
         let obsolete = state.log.catalog.obsolete();
-        let is_new = |record: &SegmentRecord| {
-            record.kind != SegmentKind::Compacted
-                && segments.get(record.id).is_none()
-                && obsolete.iter().all(|old| old.id != record.id)
+        let is_new = |description: &SegmentDescription| {
+            description.kind != SegmentKind::Compacted
+                && segments.get(description.id).is_none()
+                && obsolete.iter().all(|old| old.id != description.id)
         };
         let catalog = pinned_catalog(&**disk, &self.flags, || self.newest_segment, is_new)?;
         // A newer writer may have enabled a feature that this version cannot read.
@@ -231,14 +233,14 @@ impl Replayer {
         self.note_sealed(&catalog)?;
 
         let mut added = Vec::new();
-        for record in catalog.segments.iter().filter(|record| is_new(record)) {
-            added.push(self.open_segment(record)?);
+        for description in catalog.segments.iter().filter(|description| is_new(description)) {
+            added.push(self.open_segment(description)?);
         }
         if !added.is_empty() {
             segments.change(added, &[]);
         }
 
-        let catalog_ids: BTreeSet<_> = catalog.segments.iter().map(|record| record.id).collect();
+        let catalog_ids: BTreeSet<_> = catalog.segments.iter().map(|description| description.id).collect();
         let has_same_segments = segments.now().all().map(|segment| segment.id).eq(catalog_ids);
         self.is_outdated |= !has_same_segments;
         self.catalog_generation = catalog.generation;
@@ -247,32 +249,32 @@ impl Replayer {
     }
 
     /// Opens a segment that is new in the catalog and pinned. A log segment is also queued for the replay.
-    fn open_segment(&mut self, record: &SegmentRecord) -> Result<Arc<Segment>> {
+    fn open_segment(&mut self, description: &SegmentDescription) -> Result<Arc<Segment>> {
         let state = &self.state;
         let disk = &state.environment.disk;
-        if record.kind == SegmentKind::Stream {
+        if description.kind == SegmentKind::Stream {
             // Reads open a stream by its name, so its pin stays.
-            return Ok(Arc::new(Segment::stream(&state.dir, record, Arc::clone(disk), Weak::new())));
+            return Ok(Arc::new(Segment::stream(&state.dir, description, Arc::clone(disk), Weak::new())));
         }
-        let segment = open_new_segment(disk, &state.dir, &state.log.identity, record, self.map_bytes)?;
+        let segment = open_new_segment(disk, &state.dir, &state.log.identity, description, self.map_bytes)?;
         segment.advise_random();
-        if record.kind == SegmentKind::Log {
+        if description.kind == SegmentKind::Log {
             // Searches for commits must not find a frame before it is replayed.
             segment.set_end(segment_header::LENGTH);
-            self.push_unread(Arc::clone(&segment), record)?;
+            self.push_unread(Arc::clone(&segment), description)?;
         }
-        self.flags.lower(Flag::Pin(record.id))?;
+        self.flags.lower(Flag::Pin(description.id))?;
         Ok(segment)
     }
 
     /// Queues a log segment for the replay.
-    fn push_unread(&mut self, segment: Arc<Segment>, record: &SegmentRecord) -> Result<()> {
+    fn push_unread(&mut self, segment: Arc<Segment>, description: &SegmentDescription) -> Result<()> {
         let open = || self.state.environment.disk.open(&segment.path, Access::Read);
-        let end = match record.sealed {
+        let end = match description.sealed {
             Some(sealed) => End::Sealed(sealed.length),
             None => End::Active(open().map_err(|e| Error::io("open", &segment.path, &e))?),
         };
-        self.unread.push_back(UnreadSegment { segment, first_frame: record.first_frame, end });
+        self.unread.push_back(UnreadSegment { segment, first_frame: description.first_frame, end });
         Ok(())
     }
 
@@ -285,11 +287,13 @@ impl Replayer {
         // Recovery drops an empty segment, and begins another one with the same first frame.
         let was_replaced_empty = || {
             replayed_end == segment_header::LENGTH
-                && catalog.of_kind(SegmentKind::Log).any(|record| record.first_frame == last.first_frame)
+                && catalog
+                    .of_kind(SegmentKind::Log)
+                    .any(|description| description.first_frame == last.first_frame)
         };
-        let length = match catalog.segments.iter().find(|record| record.id == id) {
-            Some(SegmentRecord { sealed: None, .. }) => return Ok(()),
-            Some(SegmentRecord { sealed: Some(sealed), .. }) => sealed.length,
+        let length = match catalog.segments.iter().find(|description| description.id == id) {
+            Some(SegmentDescription { sealed: None, .. }) => return Ok(()),
+            Some(SegmentDescription { sealed: Some(sealed), .. }) => sealed.length,
             None if was_replaced_empty() => {
                 self.state.log.segments.change([], &[id]);
                 replayed_end
@@ -453,7 +457,7 @@ impl Replayer {
         let Some(catalog) = catalog_file::load(disk, &self.state.dir)?.catalog else { return Ok(false) };
         let unlisted = unlisted::find(disk, &self.state.dir, &catalog)?;
         Ok(unlisted.iter().any(|segment| {
-            let is_known_here = segment.record.id <= self.newest_segment;
+            let is_known_here = segment.description.id <= self.newest_segment;
             segment.first_frame.is_some() || is_known_here
         }))
     }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use crate::env::{Scratch, SpillVec};
 use crate::format::address::Address;
-use crate::format::entry::{EntryHead, Layout};
+use crate::format::entry::{EntryHeader, Layout};
 use crate::format::space::Space;
 use crate::index::{Change, CommitPosition, Extent, Index, IndexKey, Rank, Version, VersionKind, View};
 use crate::log::segment::Segment;
@@ -80,7 +80,7 @@ impl Tail {
     pub(super) fn push(
         &mut self,
         segment: &Segment,
-        head: &EntryHead<'_>,
+        header: &EntryHeader<'_>,
         layout: &Layout,
         IndexKey { space, key, hash }: IndexKey<'_>,
         (sequence, ordinal): Rank,
@@ -90,16 +90,16 @@ impl Tail {
             segment: segment.id.0,
             offset: layout.start,
             commit_position: segment.log_offset(layout.start).0,
-            bytes: head.disk_bytes(layout),
-            size: entry_of(segment, (space, key), head, layout).size(),
-            deadline: head.deadline.unwrap_or_default().0,
+            bytes: header.disk_bytes(layout),
+            size: entry_of(segment, (space, key), header, layout).size(),
+            deadline: header.deadline.unwrap_or_default().0,
             hash,
             sequence: sequence.0,
             key_length: key.len() as u64,
             ordinal,
             space: space as u16,
-            is_tombstone: head.is_tombstone().into(),
-            has_deadline: head.deadline.is_some().into(),
+            is_tombstone: header.is_tombstone().into(),
+            has_deadline: header.deadline.is_some().into(),
         });
     }
 

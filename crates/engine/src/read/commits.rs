@@ -61,7 +61,7 @@ impl StoreState {
     ) -> Result<Option<CommitRecord>> {
         let filter = ChangeFilter { keyspace, with_range_deletes: false };
         let found = self.commit_record_with_hint(filter, sequence, None)?;
-        Ok(found.map(|(record, _end)| record))
+        Ok(found.map(|(commit, _end)| commit))
     }
 
     /// Reads a retained commit, and returns it with its end. `hint` is the end of the previous commit.
@@ -80,8 +80,8 @@ impl StoreState {
             // The commit was pruned and compacted since it was found.
             return Ok(None);
         };
-        let record = self.read_retained(filter, &segment, &location)?;
-        Ok(record.map(|record| (record, (location.segment, location.end()))))
+        let commit = self.read_retained(filter, &segment, &location)?;
+        Ok(commit.map(|commit| (commit, (location.segment, location.end()))))
     }
 
     /// Reads a commit from its segment; `None` if the commit was pruned and compacted meanwhile.
@@ -132,10 +132,10 @@ impl StoreState {
         let mut entry_numbers = Vec::new();
         let mut lists = DeletedKeyLists::default();
         frames
-            .entries(location.offset, &location.header, &mut |head, layout| {
-                let entry_number = lists.note(head, layout);
-                if let Some(key) = head.subject.key_in(keyspace) {
-                    let entry_offset = (!head.is_tombstone()).then_some(layout.start);
+            .entries(location.offset, &location.header, &mut |entry_header, layout| {
+                let entry_number = lists.note(entry_header, layout);
+                if let Some(key) = entry_header.subject.key_in(keyspace) {
+                    let entry_offset = (!entry_header.is_tombstone()).then_some(layout.start);
                     changed_keys.push((Bytes::copy_from_slice(key), entry_offset));
                     entry_numbers.push(entry_number);
                 }
@@ -211,14 +211,14 @@ impl Commits {
     /// Reads a commit that existed when the iterator was made. If it is missing, it must have been pruned.
     fn read(&mut self, sequence: Sequence) -> Result<CommitRecord> {
         let filter = ChangeFilter { keyspace: self.keyspace, with_range_deletes: true };
-        let Some((record, hint)) = self.state.commit_record_with_hint(filter, sequence, self.hint.take())?
+        let Some((commit, hint)) = self.state.commit_record_with_hint(filter, sequence, self.hint.take())?
         else {
             let oldest = self.state.batches.oldest_or_next();
             let text = format!("commit {sequence} was pruned; the oldest is {oldest}");
             return Err(Error::new(ErrorKind::NotRetained, text));
         };
         self.hint = Some(hint);
-        Ok(record)
+        Ok(commit)
     }
 }
 

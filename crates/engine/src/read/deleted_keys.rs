@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::{Error, Result};
-use crate::format::entry::{EntryHead, Layout, Subject};
+use crate::format::entry::{EntryHeader, Layout, Subject};
 use crate::format::keyspace::Keyspace;
 use crate::format::range::{DELETED_KEYS, DeletedKeys};
 use crate::log::frame_entry::OwnedSubject;
@@ -60,8 +60,8 @@ impl StoreState {
 impl DeletedKeyLists {
     /// Counts the next entry of the frame, and remembers it if it is a list. Returns its number in the frame,
     /// from 0.
-    pub(crate) fn note(&mut self, head: &EntryHead<'_>, layout: &Layout) -> u32 {
-        if head.subject == Subject::System(DELETED_KEYS) && !head.is_tombstone() {
+    pub(crate) fn note(&mut self, header: &EntryHeader<'_>, layout: &Layout) -> u32 {
+        if header.subject == Subject::System(DELETED_KEYS) && !header.is_tombstone() {
             self.offsets.push(layout.start);
         }
         self.entries += 1;

@@ -58,10 +58,11 @@ impl StoreState {
 
     /// Whether `keyspace` was called `name` when `drop_commit` dropped it; `None` if that commit was pruned.
     fn had_name(&self, keyspace: Keyspace, drop_commit: Sequence, name: &str) -> Result<Option<bool>> {
-        // A drop writes two system entries in a row: the tombstone of the name, and the record of the drop.
+        // A drop writes two system entries in a row: the tombstone of the name, and the entry that records
+        // the drop.
         let name_key = name_entry(name);
-        let (record_key, _record_value) = dropped_entry(keyspace, drop_commit);
-        let expected_pair = [name_key, record_key];
+        let (drop_key, _drop_value) = dropped_entry(keyspace, drop_commit);
+        let expected_pair = [name_key, drop_key];
         let Some(keys) = self.system_keys_of(drop_commit)? else { return Ok(None) };
         Ok(Some(keys.windows(2).any(|pair| *pair == expected_pair)))
     }
@@ -84,8 +85,8 @@ impl StoreState {
         location.check(&segment, alignment)?;
         let mut keys = Vec::new();
         FrameReader::up_to(&segment, &map, alignment, segment.end())
-            .entries(location.offset, &location.header, &mut |head, _| {
-                if let Subject::System(key) = head.subject {
+            .entries(location.offset, &location.header, &mut |entry_header, _| {
+                if let Subject::System(key) = entry_header.subject {
                     keys.push(key.to_vec());
                 }
             })

@@ -5,7 +5,7 @@
 //! stored under: a key or a hash, perhaps in a namespace, or a system key. A *payload* (`PayloadRef`) locates
 //! the bytes of a value, and verifies them when they are read.
 //!
-//! A read decodes the head of the entry, compares its subject, and follows the head to the value:
+//! A read decodes the header of the entry, compares its subject, and follows the header to the value:
 //!
 //! | place | where the value is |
 //! | --- | --- |
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use crate::env::StoreMap;
 use crate::env::lock::OnceLock;
 use crate::error::{Error, Result, escape_key};
-use crate::format::entry::{EntryHead, Layout, LinkedPlace, Place, Subject};
+use crate::format::entry::{EntryHeader, Layout, LinkedPlace, Place, Subject};
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{CHUNKED_ABOVE, segment_header};
@@ -134,8 +134,8 @@ impl StoreState {
         subject: &OwnedSubject,
     ) -> Result<PayloadRef> {
         let map = segment.map().map_err(|e| e.reading(&name_of(subject)))?;
-        let (head, layout) = self.head_in(segment, &map, offset, subject)?;
-        let is_compressed = matches!(head.place, Place::Compressed { .. });
+        let (header, layout) = self.header_in(segment, &map, offset, subject)?;
+        let is_compressed = matches!(header.place, Place::Compressed { .. });
         let inline_payload = |map, length, checksum| PayloadRef {
             form: if is_compressed { Encoding::Compressed } else { Encoding::Plain },
             start: layout.payload,
@@ -154,7 +154,7 @@ impl StoreState {
             map,
         };
         let is_gone = |kind, missing| value_segment_is_gone(segment, offset, subject, kind, missing);
-        match head.place {
+        match header.place {
             Place::Inline { length, checksum } | Place::Compressed { length, checksum } => {
                 Ok(inline_payload(map.clone(), length, checksum))
             }
@@ -224,39 +224,39 @@ impl StoreState {
         map: &'a StoreMap,
         offset: u64,
     ) -> Result<Subject<'a>> {
-        let (head, _) = self
-            .verified_head(segment, map, offset)
+        let (header, _) = self
+            .verified_header(segment, map, offset)
             .ok_or_else(|| Error::damaged(&segment.path, offset, "the entry cannot be read any more"))?;
-        Ok(head.subject)
+        Ok(header.subject)
     }
 
-    /// The head of the entry at `offset` of `segment`, if its key passes verification.
+    /// The header of the entry at `offset` of `segment`, if its key passes verification.
     #[inline]
-    fn verified_head<'a>(
+    fn verified_header<'a>(
         &self,
         segment: &Segment,
         map: &'a StoreMap,
         offset: u64,
-    ) -> Option<(EntryHead<'a>, Layout)> {
+    ) -> Option<(EntryHeader<'a>, Layout)> {
         let alignment = self.log.identity.alignment.bytes();
         let is_verified = segment.verify_key(offset, alignment);
-        let decoded = segment.head_at(map, offset, alignment);
+        let decoded = segment.header_at(map, offset, alignment);
         if is_verified { decoded } else { None }
     }
 
-    /// The head of an entry, after checking that it belongs to `subject`.
-    fn head_in<'a>(
+    /// The header of an entry, after checking that it belongs to `subject`.
+    fn header_in<'a>(
         &self,
         segment: &Segment,
         map: &'a StoreMap,
         offset: u64,
         subject: &OwnedSubject,
-    ) -> Result<(EntryHead<'a>, Layout)> {
-        if let Some((head, layout)) = self.verified_head(segment, map, offset)
-            && head.subject == subject.as_subject()
+    ) -> Result<(EntryHeader<'a>, Layout)> {
+        if let Some((header, layout)) = self.verified_header(segment, map, offset)
+            && header.subject == subject.as_subject()
             && layout.end <= segment.end()
         {
-            return Ok((head, layout));
+            return Ok((header, layout));
         }
         let sequence = sequence_around(segment, self.log.identity.alignment.bytes(), offset);
         let sequence = sequence.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());

@@ -68,7 +68,7 @@ enum Need {
     /// Any entry with the key or the hash of the target will do.
     Existence,
     /// The metadata of the right entry, such as its deadline or its length.
-    Head,
+    Header,
     /// The value too, so the fast path prefetches it.
     Value,
 }
@@ -167,7 +167,7 @@ impl<'a> PointReader<'a> {
     /// The length of the value of `key`, or 0 if the key is absent. The value is not read.
     pub(crate) fn length_hint(self, key: &[u8]) -> Result<u64> {
         let target = Target::Key(key);
-        match self.fast_path(target, target.hash(), Need::Head, |entry| entry.value?.length_hint()) {
+        match self.fast_path(target, target.hash(), Need::Header, |entry| entry.value?.length_hint()) {
             Some(length) => Ok(length.unwrap_or(0)),
             None => Ok(self.info(target)?.map_or(0, |info| info.length)),
         }
@@ -221,7 +221,7 @@ impl<'a> PointReader<'a> {
     /// The deadline of a live key. Unlike [`Self::info`], this searches no frame.
     pub(crate) fn deadline(self, key: &[u8]) -> Result<Option<Timestamp>> {
         let target = Target::Key(key);
-        let answer = self.fast_path(target, target.hash(), Need::Head, |entry| Some(entry.kind.deadline()));
+        let answer = self.fast_path(target, target.hash(), Need::Header, |entry| Some(entry.kind.deadline()));
         if let Some(found) = answer {
             // An absent key and a key without a deadline both give `None`.
             return self.state.lifecycle.check_open().map(|()| found.flatten());

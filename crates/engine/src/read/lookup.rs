@@ -204,9 +204,9 @@ impl StoreState {
             return Ok(CommitSearch::NoFrame);
         }
         let mut outcome = CommitSearch::NoLiveEntry;
-        let read = frames.entries(location.offset, &location.header, &mut |head, layout| {
+        let read = frames.entries(location.offset, &location.header, &mut |entry_header, layout| {
             let address = segment.address(layout.start);
-            if let Some(hit) = self.hit_if_live(head.subject, address, keyspace, view) {
+            if let Some(hit) = self.hit_if_live(entry_header.subject, address, keyspace, view) {
                 outcome = CommitSearch::Found(hit);
             }
         });

@@ -19,7 +19,7 @@ use super::lookup::Hit;
 use super::snapshot::{PinnedView, Snapshot};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
-use crate::format::entry::{EntryHead, Layout, Subject};
+use crate::format::entry::{EntryHeader, Layout, Subject};
 use crate::format::keyspace::key_hash;
 use crate::format::segment_header;
 use crate::index::{Direction, IndexKey, KeyBuffer, Rank};
@@ -135,9 +135,9 @@ fn fill_in_ranks(state: &StoreState, segment: &Segment, entries: &mut [(Rank, Ad
             return Err(Error::damaged(&segment.path, entry_offset, "an entry cannot be read any more"));
         }
         let mut ordinal = 0;
-        let rank_entry = &mut |head: &EntryHead<'_>, layout: &Layout| {
+        let rank_entry = &mut |entry_header: &EntryHeader<'_>, layout: &Layout| {
             if let Some((rank, _)) = unranked.next_if(|(_, address)| address.offset() == layout.start) {
-                *rank = match head.moved {
+                *rank = match entry_header.moved {
                     // Compaction has moved the entry here, and has recorded its original rank.
                     Some(moved) => (moved.sequence, moved.ordinal),
                     None => (header.sequence, ordinal),

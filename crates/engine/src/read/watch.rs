@@ -1,6 +1,6 @@
 //! Change streams: all retained and all new commits, in order, each exactly once.
 //!
-//! Begin with [`cursor`], which holds the position of a [`Watch`](crate::Watch). [`record`] reads a commit
+//! Begin with [`cursor`], which holds the position of a [`Watch`](crate::Watch). [`changes`] reads a commit
 //! from the log, a [`WatchFilter`] selects its keys, and [`event`] defines the result. [`into_stream`] adapts a
 //! watch to `futures`. [`dispatcher`] spares a watch the commits of other keys.
 //!
@@ -8,11 +8,11 @@
 //! replay from live changes, and a slow reader fills no queue. The group leader only sends a notification,
 //! after its callers have their results. Expiries are not in the log; the index keeps a bounded list of them.
 
+mod changes;
 mod cursor;
 mod dispatcher;
 mod event;
 mod into_stream;
-mod record;
 
 pub use cursor::Watch;
 pub use event::{WatchEvent, WatchedChange, WatchedCommit};

@@ -28,7 +28,7 @@ use super::share::Sharing;
 use super::state::RecordLogState;
 use super::writer::RecordWriter;
 use crate::env::lock::Mutex;
-use crate::env::{Environment, Fence, LockMode, PoisoningDisk};
+use crate::env::{Environment, LockMode, PoisoningDisk, TakeoverGuard};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::limits::Alignment;
@@ -172,14 +172,14 @@ impl RecordLog {
 
 /// Recovers the log in `dir`, makes it writable, and builds its state. The caller holds the lock.
 fn load(dir: PathBuf, identity: Identity, options: &RecordLogOptions) -> Result<RecordLogState> {
-    // The *fence* checks for each writable file that this process still owns the directory. It stops this
+    // The guard checks for each writable file that this process still owns the directory. It stops this
     // writer if a writer on another mount takes the directory. Its `poisoned` holds the failure that ends all
     // writes.
     let mut environment = options.environment.clone();
-    let fence = Fence::new(&dir);
-    ownership::take(&environment, &dir, &fence)?;
-    let poisoned = Arc::clone(&fence.poisoned);
-    environment.disk = Arc::new(PoisoningDisk::new(environment.disk, fence));
+    let guard = TakeoverGuard::new(&dir);
+    ownership::take(&environment, &dir, &guard)?;
+    let poisoned = Arc::clone(&guard.poisoned);
+    environment.disk = Arc::new(PoisoningDisk::new(environment.disk, guard));
 
     let segments = Arc::new(SegmentTable::default());
     let mut replayed = ReplayState::new(Arc::clone(&segments));

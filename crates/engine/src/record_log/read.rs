@@ -20,7 +20,7 @@ use super::state::RecordLogState;
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::checksum;
-use crate::format::entry::{EntryHead, Place, Subject};
+use crate::format::entry::{EntryHeader, Place, Subject};
 use crate::log::segment_table::Table;
 use crate::value::Value;
 
@@ -29,8 +29,8 @@ const LOOKUPS_PER_LOCK: usize = 64;
 /// Records up to this length are copied. Longer ones keep their segment mapped while they are held.
 const COPIED_BYTES_MAX: u64 = 4096;
 
-/// The length of the head of a record's entry: 12 fixed bytes, and the key, which is the number in 8 bytes.
-pub(super) const HEAD_BYTES: u64 = 20;
+/// The length of the header of a record's entry: 12 fixed bytes, and the key, which is the number in 8 bytes.
+pub(super) const HEADER_BYTES: u64 = 20;
 
 /// The source of a record.
 #[derive(Debug, PartialEq, Eq)]
@@ -100,8 +100,8 @@ impl RecordLogState {
             }
             let count = sources.len();
             // A purge has removed the records after those already read, and the result must have no hole.
-            let has_purged_gap = first > from && !records.is_empty();
-            if count == 0 || has_purged_gap {
+            let was_purged_meanwhile = first > from && !records.is_empty();
+            if count == 0 || was_purged_meanwhile {
                 return Ok(Some(records));
             }
             for (number, source) in (first..).zip(sources.drain(..)) {
@@ -137,10 +137,10 @@ impl RecordLogState {
         })?;
         let damaged = |what: &str| Error::damaged(&segment.path, offset, format!("record {number} {what}"));
         let map = segment.map()?;
-        let head_bytes = map.slice(offset, HEAD_BYTES);
-        let decoded = head_bytes.and_then(|bytes| EntryHead::decode(bytes, offset, self.alignment).ok());
-        let (head, layout) = decoded.ok_or_else(|| damaged("cannot be read any more"))?;
-        let (Subject::Key(key), Place::Inline { length, checksum }) = (head.subject, head.place) else {
+        let header_bytes = map.slice(offset, HEADER_BYTES);
+        let decoded = header_bytes.and_then(|bytes| EntryHeader::decode(bytes, offset, self.alignment).ok());
+        let (header, layout) = decoded.ok_or_else(|| damaged("cannot be read any more"))?;
+        let (Subject::Key(key), Place::Inline { length, checksum }) = (header.subject, header.place) else {
             return Err(damaged("is not a record any more"));
         };
         if key != &number.to_le_bytes()[..] {

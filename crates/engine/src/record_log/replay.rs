@@ -35,7 +35,7 @@ use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::bytes::u64_at;
 use crate::format::checksum;
-use crate::format::entry::{EntryHead, Layout, Place, Subject};
+use crate::format::entry::{EntryHeader, Layout, Place, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::log::recovery::Replay;
 use crate::log::recovery::counter_limits::START_NUMBER_MAX;
@@ -204,11 +204,15 @@ impl Replay for ReplayState {
         self.kind = header.kind;
     }
 
-    fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
+    fn entry(&mut self, segment: &Arc<Segment>, entry_header: &EntryHeader<'_>, layout: &Layout) {
         // A record has a key and an inline value, and none of the extras of a store's entries.
-        let (Subject::Key(key), Place::Inline { length, checksum }, None, None, None) =
-            (head.subject, head.place, head.deadline, head.moved, head.revision)
-        else {
+        let (Subject::Key(key), Place::Inline { length, checksum }, None, None, None) = (
+            entry_header.subject,
+            entry_header.place,
+            entry_header.deadline,
+            entry_header.moved,
+            entry_header.revision,
+        ) else {
             return self.note_fault(segment, layout.start, "an entry is not a valid record");
         };
         let map = match segment.map() {

@@ -27,7 +27,7 @@ use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 
-use super::read::HEAD_BYTES;
+use super::read::HEADER_BYTES;
 use super::state::RecordLogState;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::Result;
@@ -160,8 +160,8 @@ impl RecordLogState {
             Some(recent) => Some(recent),
             None => self.record_at(&table, address, number, u64::MAX)?,
         };
-        // The bytes of the record follow the head of its entry.
-        let start = align_up(address.offset() + HEAD_BYTES, self.alignment);
+        // The bytes of the record follow the header of its entry.
+        let start = align_up(address.offset() + HEADER_BYTES, self.alignment);
         Ok(bytes.map(|bytes| SharedRecord { segment: segment.clone(), start, bytes }))
     }
 }

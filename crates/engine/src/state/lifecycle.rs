@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 
 use crate::env::lock::{Mutex, OnceLock};
-use crate::env::{Fence, Lock, Process};
+use crate::env::{Lock, Process, TakeoverGuard};
 use crate::error::{Error, ErrorKind, Result};
 
 /// Whether a store accepts reads and writes.
@@ -48,7 +48,7 @@ pub(crate) struct Lifecycle {
     /// fails.
     pub(crate) poisoned: Arc<OnceLock<Error>>,
     /// Stops the writes of this process once another process has taken the store over.
-    pub(crate) fence: Arc<Fence>,
+    pub(crate) takeover_guard: Arc<TakeoverGuard>,
     /// Set when a close begins or the store fails, to stop long work. `suspend` has no effect afterwards.
     pub(crate) closing: AtomicBool,
     /// Whether reads fail: after a close, after a failure, or during a suspension.
@@ -68,7 +68,7 @@ impl Lifecycle {
     pub(crate) fn new(
         dir: PathBuf,
         read_only: bool,
-        fence: Arc<Fence>,
+        takeover_guard: Arc<TakeoverGuard>,
         lock: Box<dyn Lock>,
         process: Process,
     ) -> Self {
@@ -78,8 +78,8 @@ impl Lifecycle {
             is_replaced: AtomicBool::new(false),
             is_served: Arc::default(),
             suspension: Mutex::new(None),
-            poisoned: Arc::clone(&fence.poisoned),
-            fence,
+            poisoned: Arc::clone(&takeover_guard.poisoned),
+            takeover_guard,
             closing: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             release_is_due: AtomicBool::new(false),
@@ -129,7 +129,7 @@ impl Lifecycle {
 
     /// Releases the lock on the directory.
     pub(crate) fn unlock(&self) {
-        self.fence.release();
+        self.takeover_guard.release();
         drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 

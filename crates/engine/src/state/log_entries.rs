@@ -1,12 +1,12 @@
 //! Lets the index read entries from the segments, by implementing its trait [`Entries`].
 //!
 //! The index stores an *address* for each entry: the slot of a segment in the *segment table*, and an offset
-//! in that segment. A read looks up the segment, decodes the *head* of the entry (the part before its value)
-//! in the memory map, and verifies its key. There are two decoders:
+//! in that segment. A read looks up the segment, decodes the *header* of the entry (the part before its
+//! value) in the memory map, and verifies its key. There are two decoders:
 //!
 //! - Nearly every entry is *plain*: a tombstone or a value in one piece, under a user's key. The `plain_*`
 //!   functions decode those on an inlined fast path, and return `None` for all others.
-//! - `any_head` and `entry_of` decode an entry of any kind.
+//! - `any_header` and `entry_of` decode an entry of any kind.
 //!
 //! A *prefetch* asks for the bytes of an entry before they are read, and changes no result. The prefetches
 //! differ in when the caller reads, and how much:
@@ -30,7 +30,7 @@ use arc_swap::Guard;
 use crate::env::Scratch;
 use crate::error::{Error, Result};
 use crate::format::address::Address;
-use crate::format::entry::{EntryHead, KeyRevision, Layout, Place, Plain};
+use crate::format::entry::{EntryHeader, KeyRevision, Layout, Place, Plain};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::space::Space;
 use crate::index::{
@@ -79,19 +79,19 @@ impl LogEntries {
                 return Err(Error::damaged(&segment.path, offset, damage_text));
             };
             let mut position_in_frame = 0;
-            let visited = frames.entries(offset, &header, &mut |head, layout| {
+            let visited = frames.entries(offset, &header, &mut |entry_header, layout| {
                 let mut key_buffer = KeyBuffer::default();
-                let (space, key) = IndexKey::encode(head.subject, &mut key_buffer);
+                let (space, key) = IndexKey::encode(entry_header.subject, &mut key_buffer);
                 // An entry that compaction has moved records its original commit and position.
-                let (sequence, ordinal) = match head.moved {
+                let (sequence, ordinal) = match entry_header.moved {
                     Some(moved) => (moved.sequence, moved.ordinal),
-                    None => (header.rank_of(head.subject), position_in_frame),
+                    None => (header.rank_of(entry_header.subject), position_in_frame),
                 };
                 position_in_frame += 1;
                 let address = segment.address(layout.start);
-                let bytes = head.disk_bytes(layout);
-                let size = entry_of(segment, (space, key), head, layout).size();
-                let kind = VersionKind::of(head);
+                let bytes = entry_header.disk_bytes(layout);
+                let size = entry_of(segment, (space, key), entry_header, layout).size();
+                let kind = VersionKind::of(entry_header);
                 visit(space, key, ScannedEntry { address, sequence, ordinal, bytes, size, kind });
             });
             visited.map_err(io_error)?;
@@ -110,8 +110,8 @@ impl LogEntries {
         move |address| {
             let segment = Arc::clone(self.segments.now().in_slot(address.segment_slot())?);
             let offset = address.offset();
-            let (head, _) = any_head(&segment, address, self.alignment)?;
-            if let Some(moved) = head.moved {
+            let (entry_header, _) = any_header(&segment, address, self.alignment)?;
+            if let Some(moved) = entry_header.moved {
                 return Some((moved.sequence, moved.ordinal));
             }
             let is_in_last_frame = last_frame.as_ref().is_some_and(|(last_segment, frame)| {
@@ -122,7 +122,7 @@ impl LogEntries {
                 last_frame = Some((Arc::clone(&segment), frame));
             }
             let (_, frame) = last_frame.as_ref()?;
-            Some((frame.header.rank_of(head.subject), frame.ordinal(offset)?))
+            Some((frame.header.rank_of(entry_header.subject), frame.ordinal(offset)?))
         }
     }
 }
@@ -285,8 +285,8 @@ fn revision_in(table: &Table, address: Address) -> Option<KeyRevision> {
     Some(implied_revision(table.in_slot(address.segment_slot())?, address.offset()))
 }
 
-/// The head and the key of a typical entry end within this many bytes, in its first or second cache line.
-const SHORT_HEAD_BYTES: u64 = 48;
+/// The header and the key of a typical entry end within this many bytes, in its first or second cache line.
+const SHORT_HEADER_BYTES: u64 = 48;
 
 /// Cache lines to prefetch per entry: enough for all of a short entry, wherever it begins in its first line.
 const LINES_AHEAD: usize = 3;
@@ -319,7 +319,7 @@ pub(crate) fn reach_entry(segment: &Segment, offset: u64) {
 pub(crate) fn reach_key(segment: &Segment, offset: u64) {
     if let Some(map) = segment.kept_map() {
         segment.before_read(offset);
-        map.prefetch::<1>(offset + SHORT_HEAD_BYTES - 1);
+        map.prefetch::<1>(offset + SHORT_HEADER_BYTES - 1);
     }
 }
 
@@ -353,20 +353,24 @@ fn with_entry_in<R>(
     answer.expect("even a damaged entry is passed to the reader")
 }
 
-/// The head of the entry at `offset`, and the place of its value. Returns `None` unless the entry is
+/// The header of the entry at `offset`, and the place of its value. Returns `None` unless the entry is
 /// [plain](Plain) and its key passes verification.
 ///
 /// `plain_parts` builds an `Entry` from this result, and `plain_entry` adds the key revision. A caller takes
 /// the first of the three that gives it enough.
 #[cfg_attr(optimized, inline(always))]
-pub(crate) fn plain_head(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, MappedValue<'_>)> {
+pub(crate) fn plain_header(
+    segment: &Segment,
+    offset: u64,
+    alignment: u64,
+) -> Option<(Plain, MappedValue<'_>)> {
     let map = likely_some!(segment.kept_map());
-    // This call must come before the head is read, because it reports a first read to the preload, which
+    // This call must come before the header is read, because it reports a first read to the preload, which
     // loads parts of the segment ahead of their use.
     let verified_end = segment.verified_end(offset);
     let plain = likely_some!(Plain::decode(|at, length| map.slice(at, length), offset, alignment));
     let key_end = plain.key + plain.key_length;
-    if !segment.verify_head(offset..key_end, verified_end, alignment) {
+    if !segment.verify_header(offset..key_end, verified_end, alignment) {
         std::hint::cold_path();
 
         return None;
@@ -376,10 +380,10 @@ pub(crate) fn plain_head(segment: &Segment, offset: u64, alignment: u64) -> Opti
     Some((plain, MappedValue { segment, map, start, length, checksum, entry_start: offset, is_compressed }))
 }
 
-/// The head and the entry at `offset`, if the entry is [plain](Plain). The entry lacks its key revision.
+/// The header and the entry at `offset`, if the entry is [plain](Plain). The entry lacks its key revision.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, Entry<'_>)> {
-    let (plain, value) = likely_some!(plain_head(segment, offset, alignment));
+    let (plain, value) = likely_some!(plain_header(segment, offset, alignment));
     let MappedValue { map, length, .. } = value;
     let deadline = plain.deadline;
     let entry = Entry {
@@ -407,26 +411,26 @@ pub(crate) fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Opt
     Some(Entry { revision, ..entry })
 }
 
-/// The head of an entry of any kind, and the offsets of its parts. Returns `None` if the segment is not
+/// The header of an entry of any kind, and the offsets of its parts. Returns `None` if the segment is not
 /// mapped or the entry is damaged.
-pub(crate) fn any_head(
+pub(crate) fn any_header(
     segment: &Segment,
     address: Address,
     alignment: u64,
-) -> Option<(EntryHead<'_>, Layout)> {
+) -> Option<(EntryHeader<'_>, Layout)> {
     let offset = address.offset();
     let map = segment.kept_map()?;
     if !segment.verify_key(offset, alignment) {
         return None;
     }
-    segment.head_at(map, offset, alignment)
+    segment.header_at(map, offset, alignment)
 }
 
 /// The slow path of `with_entry_in`. If the entry is unreadable, `read` gets a placeholder that is marked as
 /// damaged.
 #[cold]
 fn with_any_entry(segment: &Segment, address: Address, alignment: u64, read: &mut dyn FnMut(&Entry<'_>)) {
-    let Some((head, layout)) = any_head(segment, address, alignment) else {
+    let Some((entry_header, layout)) = any_header(segment, address, alignment) else {
         return read(&Entry {
             space: Space::Keys,
             key: b"",
@@ -440,7 +444,7 @@ fn with_any_entry(segment: &Segment, address: Address, alignment: u64, read: &mu
         });
     };
     let mut key_buffer = KeyBuffer::default();
-    read(&entry_of(segment, IndexKey::encode(head.subject, &mut key_buffer), &head, &layout));
+    read(&entry_of(segment, IndexKey::encode(entry_header.subject, &mut key_buffer), &entry_header, &layout));
 }
 
 /// The entry of any kind at an address of this segment. For a damaged entry this returns `None`, where
@@ -456,23 +460,23 @@ pub(crate) fn readable_entry<'a>(
     if let Some(entry) = plain_entry(segment, address.offset(), alignment) {
         return Some(entry);
     }
-    let (head, layout) = any_head(segment, address, alignment)?;
-    Some(entry_of(segment, IndexKey::encode(head.subject, key_buffer), &head, &layout))
+    let (entry_header, layout) = any_header(segment, address, alignment)?;
+    Some(entry_of(segment, IndexKey::encode(entry_header.subject, key_buffer), &entry_header, &layout))
 }
 
-/// Builds the entry for the index from a decoded head. `space` and `key` are its key as the index has it.
+/// Builds the entry for the index from a decoded header. `space` and `key` are its key as the index has it.
 pub(crate) fn entry_of<'a>(
     segment: &'a Segment,
     (space, key): (Space, &'a [u8]),
-    head: &EntryHead<'_>,
+    entry_header: &EntryHeader<'_>,
     layout: &Layout,
 ) -> Entry<'a> {
-    let commit_position = match head.moved {
+    let commit_position = match entry_header.moved {
         Some(moved) => CommitPosition::Sequence(moved.sequence),
         None => CommitPosition::Offset(segment.log_offset(layout.start)),
     };
     // The entry carries its value only if the value lies in one piece in this segment.
-    let value = match (head.place, segment.kept_map()) {
+    let value = match (entry_header.place, segment.kept_map()) {
         (Place::Inline { length, checksum } | Place::Compressed { length, checksum }, Some(map))
             if layout.table.is_none() =>
         {
@@ -483,15 +487,15 @@ pub(crate) fn entry_of<'a>(
                 length,
                 checksum,
                 entry_start: layout.start,
-                is_compressed: matches!(head.place, Place::Compressed { .. }),
+                is_compressed: matches!(entry_header.place, Place::Compressed { .. }),
             })
         }
         _ => None,
     };
-    let kind = VersionKind::of(head);
-    let bytes = head.disk_bytes(layout);
-    let revision = head.revision;
-    let stored_length = match head.place {
+    let kind = VersionKind::of(entry_header);
+    let bytes = entry_header.disk_bytes(layout);
+    let revision = entry_header.revision;
+    let stored_length = match entry_header.place {
         Place::None => 0,
         Place::Linked(place) => place.length.into(),
         Place::Inline { length, .. } | Place::Compressed { length, .. } | Place::External { length, .. } => {

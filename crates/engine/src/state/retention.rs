@@ -237,7 +237,7 @@ impl StoreState {
         let Some(retained_bytes) = self.retained_bytes(tail)? else { return Ok(()) };
         let fits = |window: u64| retained_bytes <= window.saturating_add(window / LAG_DIVISOR);
         let mut window = window_for(retained_bytes);
-        // The record of an undo is looked up only if commits would be dropped without it.
+        // The undo entry is looked up only if commits would be dropped without it.
         if !fits(window) {
             window = window.saturating_add(self.bytes_for_undo());
         }

@@ -15,7 +15,7 @@
 //! Lock order: the log writer, the budget, the other locks of this module, the namespaces, the counts of the
 //! index.
 
-mod heads;
+mod headers;
 pub(crate) mod oldest;
 pub(crate) mod protected;
 pub(crate) mod space_wait;

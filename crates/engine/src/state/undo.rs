@@ -5,9 +5,9 @@
 //! deleted data meanwhile, so that the undo itself pushes no commit out.** The drop of a namespace counts as
 //! a range delete. The *batch log* is the range of retained commits.
 //!
-//! 1. The commit of a range delete also writes a *record*, a system entry that lists the recent range
+//! 1. The commit of a range delete also writes the *undo entry*, a system entry that lists the recent range
 //!    deletes. It groups them into at most two *spans* of commits.
-//! 2. [`StoreState::undo_window`] reads the record, and returns the commits that must stay undoable.
+//! 2. [`StoreState::undo_window`] reads the undo entry, and returns the commits that must stay undoable.
 //! 3. The *history*, the commits whose replaced versions the index keeps, includes that window. So
 //!    compactions copy the deleted entries.
 //! 4. An open from a checkpoint has no history, so compaction then [waits](StoreState::waits_for_undo).
@@ -24,7 +24,7 @@
 //! The exception is a span that began an empty batch log: the state before it, its *base*, is readable
 //! anyway.
 //!
-//! Invariant: the record is part of the commit of the range delete. So it survives kills, and reaches all
+//! Invariant: the undo entry is part of the commit of the range delete. So it survives kills, and reaches all
 //! processes.
 
 use std::time::Duration;
@@ -34,12 +34,12 @@ use crate::log::reserve::SEGMENTS_LEFT;
 use crate::numbers::Sequence;
 use crate::options::Retention;
 
-/// The key of the record. Listings, repairs and the comparison of replicas leave out all keys with this
+/// The key of the undo entry. Listings, repairs and the comparison of replicas leave out all keys with this
 /// prefix.
 pub(crate) const KEY: &[u8] = b"pentad/settings/undo";
 const DAY_NS: u64 = 24 * 3600 * 1_000_000_000;
-/// Once the record has this many spans, new deletes extend the last one. The first span then stops growing,
-/// so it can end after its day.
+/// Once the undo entry has this many spans, new deletes extend the last one. The first span then stops
+/// growing, so it can end after its day.
 ///
 /// For example, deletes in the commits 3, 5 and 9 give the spans 3..=3 and 5..=9. Once the first span has
 /// ended, a delete in commit 12 gives 5..=9 and 12..=12.
@@ -85,7 +85,7 @@ pub(crate) fn log_bytes(entries: u64, size: u64) -> u64 {
     size + OVERHEAD_BYTES * entries
 }
 
-/// The value of the record at [`KEY`]: six little-endian words for each span, in the order of its fields.
+/// The value of the undo entry at [`KEY`]: six little-endian words for each span, in the order of its fields.
 pub(crate) fn encode(spans: &[Span]) -> Vec<u8> {
     let words = spans.iter().flat_map(|span| {
         [span.first.0, span.last.0, span.wall_ns, span.peak_bytes, span.deleted_bytes, span.begins_log.into()]
@@ -93,7 +93,7 @@ pub(crate) fn encode(spans: &[Span]) -> Vec<u8> {
     words.flat_map(u64::to_le_bytes).collect()
 }
 
-/// The spans of a record that `encode` has written.
+/// The spans of an undo entry that `encode` has written.
 fn decode(bytes: &[u8]) -> Vec<Span> {
     let to_span = |words: &[[u8; 8]; 6]| {
         let [first, last, wall_ns, peak_bytes, deleted_bytes, begins_log] = words.map(u64::from_le_bytes);
@@ -158,7 +158,7 @@ impl StoreState {
     pub(crate) fn undo_spans(&self) -> Vec<Span> {
         let mut spans = match self.verified_system_value(KEY) {
             Ok(Some(value)) => decode(&value),
-            // `verify` reports a damaged record, and the next range delete replaces it.
+            // `verify` reports a damaged undo entry, and the next range delete replaces it.
             Ok(None) | Err(_) => Vec::new(),
         };
         spans.retain(|span| span.last >= self.oldest_undoable() && self.age_ns(span) < DAY_NS);

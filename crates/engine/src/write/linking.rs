@@ -29,7 +29,7 @@ use super::item::{Item, ItemValue};
 use crate::compression::Compression;
 use crate::env::{Access, uninterrupted};
 use crate::error::Error;
-use crate::format::catalog::SegmentRecord;
+use crate::format::catalog::SegmentDescription;
 use crate::format::checksum::Nonce;
 use crate::format::entry::{KeyRevision, LinkedPlace};
 use crate::format::limits::Alignment;
@@ -169,20 +169,25 @@ impl Committer {
         let state = &*self.state;
         let disk = &state.environment.disk;
         let map = source.map().map_err(WriteFailure::Refused)?;
-        let record = SegmentRecord::linked(writer.context.take_segment_id(), source.nonce);
-        let path = state.dir.join(names::segment(record.id, SegmentKind::Linked));
+        let description = SegmentDescription::linked(writer.context.take_segment_id(), source.nonce);
+        let path = state.dir.join(names::segment(description.id, SegmentKind::Linked));
         disk.link(&source.path, &path).map_err(|e| WriteFailure::Refused(Error::io("link", &path, &e)))?;
-        let listing = self.list_link(&path, &record, source.nonce);
+        let listing = self.list_link(&path, &description, source.nonce);
         // Only a refusal leaves the catalog unchanged. After a fatal failure, one copy of the catalog may
         // list the file, so the file must stay.
         if matches!(listing, Err(WriteFailure::Refused(_))) {
             discard(disk, &path);
         }
-        listing.map(|()| Arc::new(Segment::mapped(&state.dir, &record, map)))
+        listing.map(|()| Arc::new(Segment::mapped(&state.dir, &description, map)))
     }
 
     /// Makes a new link durable, and adds it to the catalog.
-    fn list_link(&self, path: &Path, record: &SegmentRecord, nonce: Nonce) -> Result<(), WriteFailure> {
+    fn list_link(
+        &self,
+        path: &Path,
+        description: &SegmentDescription,
+        nonce: Nonce,
+    ) -> Result<(), WriteFailure> {
         let state = &*self.state;
         let disk = &*state.environment.disk;
         self.check_nonce(path, nonce)?;
@@ -191,7 +196,7 @@ impl Committer {
                 .map_err(|e| WriteFailure::Fatal(Error::io("sync the directory", &state.dir, &e)))?;
         }
         state.log.feature_flags.enable(Feature::LinkedSegments, disk, &state.dir, &state.log.catalog)?;
-        state.log.catalog.update(|catalog| catalog.add(record.clone()))
+        state.log.catalog.update(|catalog| catalog.add(description.clone()))
     }
 
     /// Refuses the link at `path` unless it leads to the segment with this nonce. Another file may have taken

@@ -64,7 +64,7 @@ const MET_LATER: &[(&str, &str, u64)] = &[
     ("CutBeforeSmall", "record_log_on_a_failing_disk", 6),
     ("DeleteMissed", "transactions", 9),
     ("ExpiredUncoversOlder", "without_checkpoints", 6),
-    ("GapOutlivesPut", "ranges", 1),
+    ("SpanOutlivesPut", "ranges", 1),
     ("IndexBeforeLog", "failing_disk", 1),
     ("LinkedSegmentCut", "linked", 1),
     ("NamespaceNumberReused", "namespaces", 1),

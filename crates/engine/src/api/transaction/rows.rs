@@ -156,7 +156,7 @@ impl Range {
     #[doc(hidden)]
     pub fn seek_past(&mut self, gap: &Span, end: End) {
         let gap = KeySpan::new(Space::Keys, bounds_of_span(gap));
-        self.skip_gap((&gap.lower, gap.upper.as_deref()), direction_of(end));
+        self.skip_span((&gap.lower, gap.upper.as_deref()), direction_of(end));
     }
 }
 

@@ -6,7 +6,7 @@
 use crate::backup::repository::Backups;
 use crate::env::Access;
 use crate::error::{Error, Result};
-use crate::format::backup::{BackupRecord, Start, length_of};
+use crate::format::backup::{Manifest, Start, length_of};
 use crate::format::catalog::Catalog;
 use crate::format::identity::Identity;
 use crate::format::segment_header::{self, SegmentKind};
@@ -22,11 +22,7 @@ pub(in crate::backup) fn reaches_back_to(catalog: &Catalog, sequence: Sequence) 
 
 /// Finds the state `end` of another replica in the log of `base`, which the repository must have. Returns `None` if
 /// that commit is newer in this log: the cluster has then lost it, and has used its sequence again.
-pub(in crate::backup) fn start_at(
-    backups: &Backups,
-    base: &BackupRecord,
-    end: Start,
-) -> Result<Option<Start>> {
+pub(in crate::backup) fn start_at(backups: &Backups, base: &Manifest, end: Start) -> Result<Option<Start>> {
     let catalog = &base.catalog;
     let start = Start { sequence: end.sequence, time: end.time.min(catalog.time), ..Start::of(catalog) };
     let identity = Identity::decode(&catalog.identity)

@@ -12,7 +12,7 @@
 //! Version 0.1.1 ignores these files.
 //!
 //! Invariant: within a timeline, a sequence names one commit. The file of a timeline is durable before its
-//! first record.
+//! first manifest.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use crate::backup::repository::Backups;
 use crate::backup::transfer::remove_if_present;
 use crate::error::{ErrorKind, Result};
-use crate::format::backup::{BackupRecord, Owner};
+use crate::format::backup::{Manifest, Owner};
 use crate::log::catalog_file::write_file;
 
 const SUFFIX: &str = ".timeline";
@@ -80,10 +80,10 @@ impl Backups {
         Ok(Timelines::among(&self.names_in(&self.dir)?))
     }
 
-    /// Makes sure that the backup `next` of this cluster lies in the right timeline, before its record is
+    /// Makes sure that the backup `next` of this cluster lies in the right timeline, before its manifest is
     /// written. It begins a new timeline unless `next` continues the last one. The caller must hold the lock
     /// of the repository.
-    pub(in crate::backup) fn record_timeline(&self, cluster_id: [u8; 16], next: &BackupRecord) -> Result<()> {
+    pub(in crate::backup) fn record_timeline(&self, cluster_id: [u8; 16], next: &Manifest) -> Result<()> {
         let Timelines(mut by_first_backup) = self.timelines()?;
         // The timelines from this number on are unused: their backups have failed or were removed. They still
         // show that commits may have been lost, so `next` begins a timeline in their place.
@@ -129,8 +129,8 @@ impl Backups {
 
     /// Whether `next` has a later state than the previous backup, and yet fewer commits. That shows a
     /// rollback.
-    fn is_behind(&self, next: &BackupRecord) -> Result<bool> {
-        match self.record(next.number - 1) {
+    fn is_behind(&self, next: &Manifest) -> Result<bool> {
+        match self.manifest(next.number - 1) {
             Ok(previous) => {
                 let has_later_store_time = previous.catalog.time < next.catalog.time;
                 let is_taken_much_later = previous.taken_ns.saturating_add(LAG_NS_MAX) < next.taken_ns;

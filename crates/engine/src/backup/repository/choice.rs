@@ -9,7 +9,7 @@ use super::{Backups, info};
 use crate::backup::fork::reused_sequences;
 use crate::backup::report::RestorePoint;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::backup::BackupRecord;
+use crate::format::backup::Manifest;
 use crate::numbers::Sequence;
 
 impl Backups {
@@ -21,9 +21,9 @@ impl Backups {
             return Err(Error::new(ErrorKind::StoreNotFound, text));
         };
         let mut newest_by_history: BTreeMap<[u8; 16], u64> = BTreeMap::new();
-        // An unreadable record is reported when its backup is restored.
-        for record in numbers.into_iter().filter_map(|number| self.record(number).ok()) {
-            newest_by_history.insert(self.history_id(&record), record.number);
+        // An unreadable manifest is reported when its backup is restored.
+        for manifest in numbers.into_iter().filter_map(|number| self.manifest(number).ok()) {
+            newest_by_history.insert(self.history_id(&manifest), manifest.number);
         }
         if newest_by_history.len() < 2 {
             return Ok(last);
@@ -43,26 +43,26 @@ impl Backups {
     /// state, or if the store may have used the sequence of `point` twice.
     pub(in crate::backup) fn covering(&self, point: RestorePoint) -> Result<u64> {
         let mut choice_by_history: BTreeMap<[u8; 16], u64> = BTreeMap::new();
-        // A damaged record matters only if no other backup has the point.
+        // A damaged manifest matters only if no other backup has the point.
         let mut unreadable = None;
         for number in self.numbers()? {
-            let record = match self.record(number) {
-                Ok(record) => record,
+            let manifest = match self.manifest(number) {
+                Ok(manifest) => manifest,
                 Err(error) if error.kind() == ErrorKind::Damaged => {
                     unreadable = Some(error);
                     continue;
                 }
                 Err(error) => return Err(error),
             };
-            if !info(&record).covers(point) {
+            if !info(&manifest).covers(point) {
                 continue;
             }
-            let history = self.history_id(&record);
+            let history = self.history_id(&manifest);
             // If the store has lost commits, the later backup shows no writes during their time. The earlier
             // backup has the state that the store really had then, so it stays the choice.
             if let RestorePoint::Time(_) = point
                 && let Some(&earlier) = choice_by_history.get(&history)
-                && self.may_have_lost_commits(earlier, &record)?
+                && self.may_have_lost_commits(earlier, &manifest)?
             {
                 continue;
             }
@@ -95,8 +95,8 @@ impl Backups {
 
     /// Whether the store may have lost commits between the backup with the number `earlier` and the `later`
     /// one, as in a power cut. `fork.rs` has the rules.
-    fn may_have_lost_commits(&self, earlier: u64, later: &BackupRecord) -> Result<bool> {
-        let earlier = self.record(earlier)?;
+    fn may_have_lost_commits(&self, earlier: u64, later: &Manifest) -> Result<bool> {
+        let earlier = self.manifest(earlier)?;
         let markers = self.markers()?;
         let timelines = self.timelines()?;
         Ok(reused_sequences(&earlier, later, &markers, &timelines).is_some())
@@ -105,21 +105,21 @@ impl Backups {
     /// Fails if the store may have lost the commit `sequence`, and given its sequence to another commit. The
     /// check compares consecutive backups in the history of the backup `covering`, which has such a commit.
     fn check_used_once(&self, sequence: Sequence, covering: u64) -> Result<()> {
-        let history = self.history_id(&self.record(covering)?);
+        let history = self.history_id(&self.manifest(covering)?);
         let markers = self.markers()?;
         let timelines = self.timelines()?;
         // Of the backups so far, the one that was taken last. It need not have the highest number, because a
         // continuous backup can go on after a single backup.
-        let mut latest: Option<BackupRecord> = None;
+        let mut latest: Option<Manifest> = None;
         for number in self.numbers()? {
-            let record = match self.record(number) {
-                Ok(record) if self.history_id(&record) == history => record,
+            let manifest = match self.manifest(number) {
+                Ok(manifest) if self.history_id(&manifest) == history => manifest,
                 Ok(_) => continue,
                 Err(error) if error.kind() == ErrorKind::Damaged => continue,
                 Err(error) => return Err(error),
             };
             if let Some(earlier) = &latest
-                && reused_sequences(earlier, &record, &markers, &timelines)
+                && reused_sequences(earlier, &manifest, &markers, &timelines)
                     .is_some_and(|reused| reused.contains(&sequence))
             {
                 let text = format!(
@@ -130,8 +130,8 @@ impl Backups {
                 );
                 return Err(Error::new(ErrorKind::InvalidInput, text));
             }
-            if latest.as_ref().is_none_or(|latest| latest.taken_ns <= record.taken_ns) {
-                latest = Some(record);
+            if latest.as_ref().is_none_or(|latest| latest.taken_ns <= manifest.taken_ns) {
+                latest = Some(manifest);
             }
         }
         Ok(())

@@ -10,13 +10,13 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 
-use super::{SYNCED, newer, read_record};
+use super::{SYNCED, newer, read_manifest};
 use crate::backup::fork::timelines::Timelines;
 use crate::backup::segment_check::CheckError;
 use crate::env::{Access, Disk, PathKind, is_incidental, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{
-    BackupFault, BackupRecord, Owner, REPOSITORY_LENGTH, decode_repository, encode_repository,
+    BackupFault, Manifest, Owner, REPOSITORY_LENGTH, decode_repository, encode_repository,
 };
 use crate::format::identity::Identity;
 use crate::format::names;
@@ -48,7 +48,7 @@ pub(super) fn identify(disk: &dyn Disk, dir: &Path) -> Result<Contents> {
     };
     // The directory has no valid header. It may be a repository that has lost it, a store, or something else.
     if is_loss(&error)
-        && let Some(owner) = owner_by_records(disk, dir)
+        && let Some(owner) = owner_by_manifests(disk, dir)
     {
         return Ok(Contents::Repository(owner));
     }
@@ -99,8 +99,8 @@ pub(super) fn read_header(disk: &dyn Disk, dir: &Path) -> Result<Owner> {
         file.read_full_at(&mut bytes, 0).map_err(|e| CheckError::of_read(&path, 0, &e).into_error())?;
     decode_repository(&bytes[..length]).map_err(|fault| match fault {
         BackupFault::Version(version) => newer(&path, version),
-        // Beside our own records, a header without our magic is damaged, and not foreign.
-        BackupFault::Foreign if owner_by_records(disk, dir).is_none() => {
+        // Beside our own manifests, a header without our magic is damaged, and not foreign.
+        BackupFault::Foreign if owner_by_manifests(disk, dir).is_none() => {
             not_backups(dir, "its `repository` file was written by another program")
         }
         BackupFault::Foreign | BackupFault::Damaged => {
@@ -116,9 +116,9 @@ pub(super) fn is_loss(error: &Error) -> bool {
 
 /// The owner according to the files other than the header; `None` if none of them can be read.
 ///
-/// A cluster leaves *timeline* files, whose names have its id. Without them, the newest readable record names
-/// a store. Version 0.1.1 wrote no timelines, so its backups of a cluster count as those of a replica.
-pub(super) fn owner_by_records(disk: &dyn Disk, dir: &Path) -> Option<Owner> {
+/// A cluster leaves *timeline* files, whose names have its id. Without them, the newest readable manifest
+/// names a store. Version 0.1.1 wrote no timelines, so its backups of a cluster count as those of a replica.
+pub(super) fn owner_by_manifests(disk: &dyn Disk, dir: &Path) -> Option<Owner> {
     let file_names =
         BTreeSet::from_iter(disk.list(dir).ok()?.into_iter().filter_map(|name| name.into_string().ok()));
     if let Some(id) = Timelines::among(&file_names).first_cluster() {
@@ -126,9 +126,9 @@ pub(super) fn owner_by_records(disk: &dyn Disk, dir: &Path) -> Option<Owner> {
     }
     file_names.iter().rev().filter(|name| names::parse_backup(name).is_some()).find_map(|name| {
         let file = disk.open(&dir.join(name), Access::Read).ok()?;
-        let bytes = read_record(&*file).ok()?;
-        let record = BackupRecord::decode(&bytes).ok()?;
-        let identity = Identity::decode(&record.catalog.identity).ok()?;
+        let bytes = read_manifest(&*file).ok()?;
+        let manifest = Manifest::decode(&bytes).ok()?;
+        let identity = Identity::decode(&manifest.catalog.identity).ok()?;
         Some(Owner::Store(identity.store_id))
     })
 }

@@ -19,7 +19,7 @@ use super::{Verifier, frame_before};
 use crate::env::File;
 use crate::error::{Error, Result};
 use crate::format::bytes::length_u64;
-use crate::format::catalog::SegmentRecord;
+use crate::format::catalog::SegmentDescription;
 use crate::format::frame::FrameKind;
 use crate::format::{CHUNK_BYTES, UNIT, segment_header};
 use crate::log::frame_reader::{FileSource, FrameReader, FrameStatus, Source as _, VerifyDepth};
@@ -87,27 +87,28 @@ impl Verifier<'_> {
     /// Verifies the active segment, whose file has `length` bytes.
     pub(super) fn verify_active(
         &mut self,
-        record: &SegmentRecord,
+        description: &SegmentDescription,
         file: &dyn File,
         path: &Path,
         length: u64,
     ) -> Result<()> {
         if let Some(published) = &self.input.published {
             // The store is open, so every frame before its published end is complete.
-            let end = published.get(&record.id).copied().unwrap_or(segment_header::LENGTH);
-            return self.verify_sealed(record, file, path, end);
+            let end = published.get(&description.id).copied().unwrap_or(segment_header::LENGTH);
+            return self.verify_sealed(description, file, path, end);
         }
 
         let read_error = |e| Error::io("read", path, &e);
-        let mut frames = self.frames(record, file, length);
+        let mut frames = self.frames(description, file, length);
         let catalog_watermark = self.input.catalog.durable_watermark;
-        let survey = Survey::of(&mut frames, frame_before(record), catalog_watermark).map_err(read_error)?;
-        let last = self.verify_consecutive(record, &mut frames, path, &survey).map_err(read_error)?;
+        let survey =
+            Survey::of(&mut frames, frame_before(description), catalog_watermark).map_err(read_error)?;
+        let last = self.verify_consecutive(description, &mut frames, path, &survey).map_err(read_error)?;
         if self.stopped {
             return Ok(());
         }
         if last.number < survey.durable_watermark {
-            return self.verify_up_to_watermark(record, &mut frames, path, &survey, last);
+            return self.verify_up_to_watermark(description, &mut frames, path, &survey, last);
         }
 
         // All durable frames are there. Any further bytes belong to an unfinished write.
@@ -123,12 +124,12 @@ impl Verifier<'_> {
     /// it has verified, or else the position before the first frame.
     fn verify_consecutive(
         &mut self,
-        record: &SegmentRecord,
+        description: &SegmentDescription,
         frames: &mut FrameReader<FileSource<'_>>,
         path: &Path,
         survey: &Survey,
     ) -> io::Result<FrameEnd> {
-        let mut last = FrameEnd { number: frame_before(record), end: segment_header::LENGTH };
+        let mut last = FrameEnd { number: frame_before(description), end: segment_header::LENGTH };
         for (offset, status) in &survey.consecutive {
             let offset = *offset;
             let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) = status else {
@@ -155,7 +156,7 @@ impl Verifier<'_> {
     /// frames up to the watermark, and reports the frames that are missing.
     fn verify_up_to_watermark(
         &mut self,
-        record: &SegmentRecord,
+        description: &SegmentDescription,
         frames: &mut FrameReader<FileSource<'_>>,
         path: &Path,
         survey: &Survey,
@@ -165,7 +166,7 @@ impl Verifier<'_> {
         let acknowledged = survey.later.iter().filter(|frame| frame.number <= durable_watermark);
         let acknowledged_end = acknowledged.map(|frame| frame.end).fold(last.end, u64::max);
         let offsets = last.end..acknowledged_end;
-        let last_readable = self.verify_acknowledged(record, frames, path, offsets, last.number)?;
+        let last_readable = self.verify_acknowledged(description, frames, path, offsets, last.number)?;
         if last_readable < durable_watermark && !self.stopped {
             let what = format!(
                 "frame {} was acknowledged and cannot be read, nor any of the {} after it",

@@ -63,9 +63,11 @@ impl Verifier<'_> {
 
     /// Opens a linked segment; `None` if the catalog does not list it.
     fn open_linked(&self, id: SegmentId) -> io::Result<Option<OpenSegment>> {
-        let mut records = self.input.catalog.of_kind(SegmentKind::Linked);
-        let Some(record) = records.find(|record| record.id == id) else { return Ok(None) };
-        let path = self.path(record);
+        let mut descriptions = self.input.catalog.of_kind(SegmentKind::Linked);
+        let Some(description) = descriptions.find(|description| description.id == id) else {
+            return Ok(None);
+        };
+        let path = self.path(description);
         let file = match self.input.disk.open(&path, Access::Read) {
             Ok(file) => Some(file),
             Err(e) if e.kind() == io::ErrorKind::NotFound => None,

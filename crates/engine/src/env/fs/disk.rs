@@ -248,9 +248,9 @@ pub trait File: Debug + Send + Sync {
     /// writes. The default does nothing.
     fn begin_sync(&self) {}
     /// Fails if another process has taken the store over, which can happen where locks do not work. Only the
-    /// wrapper in `fence.rs` makes such a check, so the default succeeds.
+    /// wrapper in `takeover_guard.rs` makes such a check, so the default succeeds.
     #[doc(hidden)]
-    fn check_fence(&self) -> io::Result<()> {
+    fn check_ownership(&self) -> io::Result<()> {
         Ok(())
     }
     /// Whether the last name of the file was removed. The default says no.

@@ -3,9 +3,9 @@
 //!
 //! - The sync of a directory fails. The operating system may have dropped the names that this sync should
 //!   have made durable. A later sync may then report success, which proves nothing about those names.
-//! - The [`Fence`] finds that another process has taken the store over. This disk checks the fence before it
-//!   opens a file for writing, and before it renames, links or removes a file. Each writable file checks the
-//!   fence too.
+//! - The [`TakeoverGuard`] finds that another process has taken the store over. This disk checks the guard
+//!   before it opens a file for writing, and before it renames, links or removes a file. Each writable file
+//!   checks the guard too.
 //!
 //! The caller gets its error as usual. The wrapper poisons the store itself, so that no caller can forget
 //! that.
@@ -23,7 +23,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
-use super::fence::{Fence, FencedFile};
+use super::takeover_guard::{GuardedFile, TakeoverGuard};
 use crate::env::lock::Mutex;
 use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
 use crate::error::Error;
@@ -35,12 +35,12 @@ pub(crate) struct PoisoningDisk {
     /// For each directory whose sync has failed, the kind and the message of the error.
     failed: Mutex<BTreeMap<PathBuf, (io::ErrorKind, String)>>,
     /// Checks that this process still owns the store. Its field `poisoned` takes the cause of both cases.
-    fence: Arc<Fence>,
+    guard: Arc<TakeoverGuard>,
 }
 
 impl PoisoningDisk {
-    pub(crate) fn new(disk: Arc<dyn Disk>, fence: Arc<Fence>) -> Self {
-        Self { disk, failed: Mutex::default(), fence }
+    pub(crate) fn new(disk: Arc<dyn Disk>, guard: Arc<TakeoverGuard>) -> Self {
+        Self { disk, failed: Mutex::default(), guard }
     }
 }
 
@@ -71,7 +71,7 @@ impl Disk for PoisoningDisk {
             && has_begun(error)
         {
             failed.insert(dir.to_path_buf(), (error.kind(), error.to_string()));
-            self.fence.poisoned.get_or_init(|| Error::io("sync the directory", dir, error));
+            self.guard.poisoned.get_or_init(|| Error::io("sync the directory", dir, error));
         }
         result
     }
@@ -101,23 +101,23 @@ impl Disk for PoisoningDisk {
         if access == Access::Read {
             return self.disk.open(path, access);
         }
-        self.fence.check()?;
+        self.guard.check()?;
         let file = self.disk.open(path, access)?;
-        Ok(Box::new(FencedFile::new(file, Arc::clone(&self.fence))))
+        Ok(Box::new(GuardedFile::new(file, Arc::clone(&self.guard))))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.fence.check()?;
+        self.guard.check()?;
         self.disk.rename(from, to)
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.fence.check()?;
+        self.guard.check()?;
         self.disk.link(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.fence.check()?;
+        self.guard.check()?;
         self.disk.remove_file(path)
     }
 
@@ -150,16 +150,16 @@ mod tests {
 
     use super::PoisoningDisk;
     use crate::env::sim::{Fault, Op, SimDisk};
-    use crate::env::{Disk, Fence};
+    use crate::env::{Disk, TakeoverGuard};
 
     #[test]
     fn f07_a_failed_sync_of_a_directory_stays_failed() {
         let sim = SimDisk::new(1);
         sim.create_dir(Path::new("/store")).unwrap();
         sim.create_dir(Path::new("/other")).unwrap();
-        let fence = Fence::new("/store");
-        let poisoned = &fence.poisoned;
-        let disk = PoisoningDisk::new(Arc::new(sim.clone()), Arc::clone(&fence));
+        let guard = TakeoverGuard::new("/store");
+        let poisoned = &guard.poisoned;
+        let disk = PoisoningDisk::new(Arc::new(sim.clone()), Arc::clone(&guard));
         disk.sync_dir(Path::new("/store")).unwrap();
         assert!(poisoned.get().is_none());
 
@@ -180,7 +180,7 @@ mod tests {
     fn f07_a_later_refusal_says_what_the_first_failure_was() {
         let sim = SimDisk::new(1);
         sim.create_dir(Path::new("/store")).unwrap();
-        let disk = PoisoningDisk::new(Arc::new(sim.clone()), Fence::new("/store"));
+        let disk = PoisoningDisk::new(Arc::new(sim.clone()), TakeoverGuard::new("/store"));
         sim.inject(Fault::error(Op::SyncDir, 1, io::ErrorKind::StorageFull));
         let first = disk.sync_dir(Path::new("/store")).unwrap_err().to_string();
         let again = disk.sync_dir(Path::new("/store")).unwrap_err().to_string();

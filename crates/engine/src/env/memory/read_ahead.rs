@@ -42,8 +42,8 @@ const CREDIT_PER_BLOCK: u64 = 4 * REQUEST_COST;
 const CREDIT_MAX: u64 = 2048 * REQUEST_COST;
 /// The assumed length of an entry while no long values were read.
 const ITEM_BYTES: usize = 160;
-/// The assumed length of the head and the key of an entry.
-const HEAD_BYTES: usize = 64;
+/// The assumed length of the header and the key of an entry.
+const HEADER_BYTES: usize = 64;
 /// A value of at most this length hardly ever needs a second page.
 const SHORT_BYTES: usize = 256;
 /// A wrong guess of the length of an entry wastes at most this many bytes.
@@ -54,7 +54,7 @@ const GUESSES_PER_VALUE: usize = 2;
 /// Guesses can be saved up to this number, because scans hint at many entries before they read the values.
 const GUESSES_MAX: usize = 256;
 /// Two successive reads belong to one sequence if they are at most this far apart.
-const GAP_BYTES: usize = 32 << 10;
+const JUMP_BYTES: usize = 32 << 10;
 /// Each request extends a sequence by the distance from its first read to its latest, but by at least 16 KiB
 /// and at most 512 KiB. So a short scan wastes little, and a long scan needs few requests.
 const AHEAD_BYTES: Range<usize> = 16 << 10..512 << 10;
@@ -98,7 +98,7 @@ impl State {
     fn guess(&mut self) -> usize {
         let Some(left) = self.guesses.checked_sub(1) else { return ITEM_BYTES };
         self.guesses = left;
-        HEAD_BYTES + self.value_bytes.min(GUESS_BYTES_MAX)
+        HEADER_BYTES + self.value_bytes.min(GUESS_BYTES_MAX)
     }
 
     /// The addresses to request for a single entry. `place` finds the addresses of the entry for a guessed
@@ -147,7 +147,7 @@ impl Stream {
     /// those bytes.
     fn next(&mut self, at: usize, item_bytes: usize) -> Option<Range<usize>> {
         let last = std::mem::replace(&mut self.last, at);
-        if at.abs_diff(last) > GAP_BYTES {
+        if at.abs_diff(last) > JUMP_BYTES {
             // A jump begins a new sequence.
             self.first = at;
             self.requested = at..at + item_bytes;
@@ -268,7 +268,7 @@ fn apply_hint(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{AHEAD_BYTES, HEAD_BYTES, ITEM_BYTES, State, Stream};
+    use super::{AHEAD_BYTES, HEADER_BYTES, ITEM_BYTES, State, Stream};
 
     /// An address with space on both sides. It lies at the start of a page.
     const MIDDLE: usize = 1 << 30;
@@ -312,16 +312,16 @@ mod tests {
 
         // The first long value needs its own request. The next entries are guessed at its length.
         assert_eq!(get(0, 8000), [0, 8000]);
-        assert_eq!(get(0, 8000), [HEAD_BYTES + 8000, 0]);
-        assert_eq!(get(0, 1000), [HEAD_BYTES + 8000, 0]);
+        assert_eq!(get(0, 8000), [HEADER_BYTES + 8000, 0]);
+        assert_eq!(get(0, 1000), [HEADER_BYTES + 8000, 0]);
 
         // A guess within one page needs no request, and a guess that is too short needs a second one.
         assert_eq!(get(3000, 1000), [0, 0]);
-        assert_eq!(get(3500, 100_000), [HEAD_BYTES + 1000, 100_000]);
+        assert_eq!(get(3500, 100_000), [HEADER_BYTES + 1000, 100_000]);
 
         // Five values have earned ten guesses, of which six are left. Each is cut to 16 KiB.
         for _ in 0..6 {
-            assert_eq!(get(0, 0), [HEAD_BYTES + (16 << 10), 0]);
+            assert_eq!(get(0, 0), [HEADER_BYTES + (16 << 10), 0]);
         }
         assert_eq!(get(3500, 0), [0, 0], "short values have used up the guesses");
         assert_eq!(get(4000, 0), [ITEM_BYTES, 0]);

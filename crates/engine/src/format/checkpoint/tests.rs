@@ -1,13 +1,13 @@
-//! Tests that the decoder of checkpoints refuses a damaged head or table, and a table that has the right
+//! Tests that the decoder of checkpoints refuses a damaged header or table, and a table that has the right
 //! checksum but contradicts the file.
 //!
-//! The sample checkpoint has its head at the offsets 0..256, two sections at 256..384 and 384..448, and then
-//! its table. `Head::seal` encodes a table, and records its length and checksum in the head.
+//! The sample checkpoint has its header at the offsets 0..256, two sections at 256..384 and 384..448, and
+//! then its table. `Header::seal` encodes a table, and records its length and checksum in the header.
 
-use super::{CHUNK_MAX, Chunks, CoveredSegment, HEAD_BYTES, Head, Section, SectionKind, Table};
+use super::{CHUNK_MAX, Chunks, CoveredSegment, HEADER_BYTES, Header, Section, SectionKind, Table};
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 
-/// Chunk records with these lengths, and an arbitrary checksum.
+/// Chunk rows with these lengths, and an arbitrary checksum.
 fn chunks(lengths: &[u32]) -> Chunks {
     let mut chunks = Chunks::default();
     for length in lengths {
@@ -46,9 +46,9 @@ fn table() -> Table {
     }
 }
 
-/// A valid head that covers the log up to frame 12.
-fn head() -> Head {
-    Head {
+/// A valid header that covers the log up to frame 12.
+fn header() -> Header {
+    Header {
         table_at: 448,
         generation: 11,
         frame: FrameNumber(12),
@@ -61,34 +61,34 @@ fn head() -> Head {
         slots: (2, 5),
         live: 4,
         next_slot: 2,
-        ..Head::new([9; 16], SegmentId(8))
+        ..Header::new([9; 16], SegmentId(8))
     }
 }
 
 #[test]
 fn f04_every_flipped_bit_is_noticed() {
-    let (head, table_bytes) = head().seal(&table());
-    let head_bytes = head.encode();
-    assert_eq!(Head::decode(&head_bytes), Some(head.clone()));
-    assert_eq!(head.table(&table_bytes), Some(table()));
+    let (header, table_bytes) = header().seal(&table());
+    let header_bytes = header.encode();
+    assert_eq!(Header::decode(&header_bytes), Some(header.clone()));
+    assert_eq!(header.table(&table_bytes), Some(table()));
 
-    assert_eq!(Head::decode(&head_bytes[..HEAD_BYTES - 1]), None);
-    for bit in 0..head_bytes.len() * 8 {
-        let mut bad = head_bytes;
+    assert_eq!(Header::decode(&header_bytes[..HEADER_BYTES - 1]), None);
+    for bit in 0..header_bytes.len() * 8 {
+        let mut bad = header_bytes;
         bad[bit / 8] ^= 1 << (bit % 8);
-        assert_eq!(Head::decode(&bad), None, "bit {bit} of the head");
+        assert_eq!(Header::decode(&bad), None, "bit {bit} of the header");
     }
     for bit in 0..table_bytes.len() * 8 {
         let mut bad = table_bytes.to_vec();
         bad[bit / 8] ^= 1 << (bit % 8);
-        assert_eq!(head.table(&bad.into()), None, "bit {bit} of the table");
+        assert_eq!(header.table(&bad.into()), None, "bit {bit} of the table");
     }
 }
 
 #[test]
 fn f04_a_table_that_leads_out_of_its_file_is_none() {
     let defects: [fn(&mut Table); 9] = [
-        // A section begins inside the head.
+        // A section begins inside the header.
         |table| table.sections[0].offset = 192,
         // A section is not aligned.
         |table| table.sections[0].offset = 257,
@@ -110,8 +110,8 @@ fn f04_a_table_that_leads_out_of_its_file_is_none() {
     for (number, spoil) in defects.iter().enumerate() {
         let mut table = table();
         spoil(&mut table);
-        let (head, bytes) = head().seal(&table);
-        assert_eq!(head.table(&bytes), None, "number {number}");
+        let (header, bytes) = header().seal(&table);
+        assert_eq!(header.table(&bytes), None, "number {number}");
     }
 
     // The table moves far back, so that the section fits and only the length of its chunk is wrong.
@@ -119,12 +119,12 @@ fn f04_a_table_that_leads_out_of_its_file_is_none() {
     let length = u32::try_from(CHUNK_MAX + 64).unwrap();
     long.sections[1].chunks = chunks(&[length]);
     long.sections[1].length = u64::from(length);
-    let (head, bytes) = Head { table_at: 1 << 20, ..head() }.seal(&long);
-    assert_eq!(head.table(&bytes), None, "a chunk that is too long");
+    let (header, bytes) = Header { table_at: 1 << 20, ..header() }.seal(&long);
+    assert_eq!(header.table(&bytes), None, "a chunk that is too long");
 }
 
 #[test]
-fn a_head_that_covers_more_than_was_durable_is_none() {
-    let (head, _) = Head { durable_watermark: FrameNumber(11), ..head() }.seal(&table());
-    assert_eq!(Head::decode(&head.encode()), None);
+fn a_header_that_covers_more_than_was_durable_is_none() {
+    let (header, _) = Header { durable_watermark: FrameNumber(11), ..header() }.seal(&table());
+    assert_eq!(Header::decode(&header.encode()), None);
 }

@@ -29,7 +29,9 @@
 //!
 //! Invariant: each number takes the narrowest width that holds it, so an entry has one packed form.
 
-use super::{CODEC, EntryHead, KeyRevision, MOVED, PACKED_CODEC, PACKED_REVISION, Place, REVISION, Subject};
+use super::{
+    CODEC, EntryHeader, KeyRevision, MOVED, PACKED_CODEC, PACKED_REVISION, Place, REVISION, Subject,
+};
 use crate::format::CHUNKED_ABOVE;
 use crate::format::bytes::u64_at;
 use crate::numbers::Sequence;
@@ -164,7 +166,7 @@ fn low_bits(word: u64, width: u32) -> u64 {
     word & ((1 << width) - 1)
 }
 
-/// The parts of a head that only a packed entry has.
+/// The parts of a header that only a packed entry has.
 pub(super) struct Packing {
     pub(super) word: Packed,
     /// The rank, if the word has no space for it.
@@ -173,7 +175,7 @@ pub(super) struct Packing {
     pub(super) revision: Option<KeyRevision>,
 }
 
-impl EntryHead<'_> {
+impl EntryHeader<'_> {
     /// Whether the entry is a value of a user. Tombstones and system entries have no meaningful key revision.
     fn counts_versions(&self) -> bool {
         !self.is_tombstone() && !matches!(self.subject, Subject::System(_))

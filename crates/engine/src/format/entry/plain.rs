@@ -1,5 +1,5 @@
 //! The fast decoder and encoder for the most common entries, which reads and commits use. For any other
-//! entry, the callers fall back on the general code in `EntryHead`.
+//! entry, the callers fall back on the general code in `EntryHeader`.
 //!
 //! An entry is laid out like this. Its flags select the fields in brackets:
 //!
@@ -14,8 +14,8 @@
 //! entry that is not packed has the field `original commit`. A *key revision* names the commit that created
 //! the key, and counts its versions.
 //!
-//! `Plain` is the decoder, and also reads tombstones, moved entries and compressed values. `PlainHead` is the
-//! encoder, and writes only new entries with an uncompressed value.
+//! `Plain` is the decoder, and also reads tombstones, moved entries and compressed values. `PlainHeader` is
+//! the encoder, and writes only new entries with an uncompressed value.
 //!
 //! Invariant: the decoder accepts only plain entries, and returns the same layout as the general decoder.
 
@@ -202,7 +202,7 @@ impl Plain {
         self.has(CODEC)
     }
 
-    /// The key revision, as `EntryHead::revision` has it:
+    /// The key revision, as `EntryHeader::revision` has it:
     ///
     /// - `Some(Some(_))` if the entry stores a revision, or is packed and implies one;
     /// - `Some(None)` if the entry is in the log and stores none;
@@ -251,7 +251,7 @@ impl Plain {
     }
 }
 
-/// The key of a [`PlainHead`].
+/// The key of a [`PlainHeader`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PlainName<'k> {
     Key(&'k [u8]),
@@ -261,10 +261,10 @@ pub(crate) enum PlainName<'k> {
     Hash(u64),
 }
 
-/// The head of a new entry whose value is one unchunked, uncompressed payload. It encodes to the same bytes
-/// as its `EntryHead`.
+/// The header of a new entry whose value is one unchunked, uncompressed payload. It encodes to the same bytes
+/// as its `EntryHeader`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PlainHead<'k> {
+pub(crate) struct PlainHeader<'k> {
     pub(crate) name: PlainName<'k>,
     pub(crate) deadline: Option<Timestamp>,
     pub(crate) revision: Option<KeyRevision>,
@@ -272,7 +272,7 @@ pub(crate) struct PlainHead<'k> {
     pub(crate) checksum: u32,
 }
 
-impl PlainHead<'_> {
+impl PlainHeader<'_> {
     /// Appends everything before the padding.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn encode(&self, buffer: &mut Vec<u8>) {

@@ -1,12 +1,12 @@
-//! Tests of the heads of entries: round trips, sizes, and invalid bytes.
+//! Tests of the headers of entries: round trips, sizes, and invalid bytes.
 //!
-//! The *head* is an entry without its value. A *moved* entry was copied by compaction, and its head names its
-//! original commit. Without the time of that commit, such a head has a shorter, *packed* form. A *key
+//! The *header* is an entry without its value. A *moved* entry was copied by compaction, and its header names
+//! its original commit. Without the time of that commit, such a header has a shorter, *packed* form. A *key
 //! revision* is the commit that created the key, and the number of versions since.
 
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 
-use super::{EntryFault, EntryHead, KeyRevision, Moved, Place, Plain, Subject};
+use super::{EntryFault, EntryHeader, KeyRevision, Moved, Place, Plain, Subject};
 use crate::format::NUMBERS_END;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 
@@ -32,10 +32,10 @@ fn number(bits: u32) -> impl Strategy<Value = u64> {
     (0..1_u64 << bits, 0..=bits).prop_map(|(number, shift)| number >> shift)
 }
 
-/// Checks the fast decoder against `head`, whose encoded `bytes` lie at `start`. It must accept exactly the
+/// Checks the fast decoder against `header`, whose encoded `bytes` lie at `start`. It must accept exactly the
 /// *plain* entries: tombstones and inline values without chunks, under a user's key. It must return the same
 /// facts.
-fn check_plain(bytes: &[u8], head: &EntryHead<'_>, start: u64, alignment: u64) {
+fn check_plain(bytes: &[u8], header: &EntryHeader<'_>, start: u64, alignment: u64) {
     // The decoder reads by offsets in the segment.
     let slice = |offset: u64, length: u64| {
         let from = usize::try_from(offset - start).ok()?;
@@ -43,16 +43,16 @@ fn check_plain(bytes: &[u8], head: &EntryHead<'_>, start: u64, alignment: u64) {
         bytes.get(from..)?.get(..length)
     };
     let plain = Plain::decode(slice, start, alignment);
-    let layout = head.layout(start, alignment);
+    let layout = header.layout(start, alignment);
     let is_in_one_piece =
-        layout.table.is_none() && !matches!(head.place, Place::External { .. } | Place::Linked(_));
-    let has_user_key = matches!(head.subject, Subject::Key(_) | Subject::Named(_));
+        layout.table.is_none() && !matches!(header.place, Place::External { .. } | Place::Linked(_));
+    let has_user_key = matches!(header.subject, Subject::Key(_) | Subject::Named(_));
     assert_eq!(plain.is_some(), is_in_one_piece && has_user_key);
     let Some(plain) = plain else { return };
 
     let key = slice(plain.key, plain.key_length).unwrap();
     let subject = if plain.is_named() { Subject::Named(key) } else { Subject::Key(key) };
-    assert_eq!(subject, head.subject);
+    assert_eq!(subject, header.subject);
     let Plain { payload_length: length, checksum, .. } = plain;
     let place = if plain.is_tombstone() {
         Place::None
@@ -61,9 +61,9 @@ fn check_plain(bytes: &[u8], head: &EntryHead<'_>, start: u64, alignment: u64) {
     } else {
         Place::Inline { length, checksum }
     };
-    assert_eq!((place, plain.layout(start), plain.deadline), (head.place, layout, head.deadline));
-    assert_eq!(plain.sequence, head.moved.map(|moved| moved.sequence));
-    assert_eq!(plain.key_revision(slice), Some(head.revision));
+    assert_eq!((place, plain.layout(start), plain.deadline), (header.place, layout, header.deadline));
+    assert_eq!(plain.sequence, header.moved.map(|moved| moved.sequence));
+    assert_eq!(plain.key_revision(slice), Some(header.revision));
 
     // The shortcut for entries without flags may decline, but must not disagree.
     assert!(Plain::decode_first(bytes, start, alignment).is_none_or(|first| first == plain));
@@ -71,7 +71,7 @@ fn check_plain(bytes: &[u8], head: &EntryHead<'_>, start: u64, alignment: u64) {
 
 proptest! {
     #[test]
-    fn heads_round_trip(
+    fn headers_round_trip(
         key in proptest::collection::vec(any::<u8>(), 0..300),
         hash in proptest::option::of(any::<u64>()),
         place in place(),
@@ -82,7 +82,7 @@ proptest! {
         is_cache_aligned in any::<bool>(),
     ) {
         let alignment = if is_cache_aligned { 64 } else { 8 };
-        let head = EntryHead {
+        let header = EntryHeader {
             subject: hash.map_or(Subject::Key(&key), Subject::Hash),
             place,
             deadline: deadline.filter(|_| place != Place::None).map(Timestamp),
@@ -98,23 +98,23 @@ proptest! {
             },
         };
         let mut bytes = Vec::new();
-        head.encode(&mut bytes);
-        prop_assert_eq!(bytes.len() as u64, head.head_length());
-        let layout = head.layout(start, alignment);
-        prop_assert_eq!(EntryHead::decode(&bytes, start, alignment), Ok((head, layout)));
-        check_plain(&bytes, &head, start, alignment);
+        header.encode(&mut bytes);
+        prop_assert_eq!(bytes.len() as u64, header.header_length());
+        let layout = header.layout(start, alignment);
+        prop_assert_eq!(EntryHeader::decode(&bytes, start, alignment), Ok((header, layout)));
+        check_plain(&bytes, &header, start, alignment);
 
-        // The value and the next entry are aligned, and a head that lacks one byte is incomplete.
+        // The value and the next entry are aligned, and a header that lacks one byte is incomplete.
         if layout.payload_length > 0 {
             prop_assert_eq!(layout.payload % alignment, 0);
         }
         prop_assert_eq!(layout.end % 8, 0);
         let cut_short = &bytes[..bytes.len() - 1];
-        prop_assert_eq!(EntryHead::decode(cut_short, start, alignment), Err(EntryFault::Short));
+        prop_assert_eq!(EntryHeader::decode(cut_short, start, alignment), Err(EntryFault::Short));
     }
 
     #[test]
-    fn packed_heads_round_trip_and_are_at_most_a_word_longer_than_in_the_log(
+    fn packed_headers_round_trip_and_are_at_most_a_word_longer_than_in_the_log(
         (key_length, length, sequence, ordinal) in (number(16), number(20), number(42), number(20)),
         (subject_kind, is_tombstone, has_deadline, is_first_version) in
             (0..5, any::<bool>(), any::<bool>(), any::<bool>()),
@@ -136,7 +136,7 @@ proptest! {
         let is_user_value = !matches!(subject, Subject::System(_)) && !is_tombstone;
 
         // The entry as a commit writes it. Only a user's value has a codec, a deadline or a key revision.
-        let logged = EntryHead {
+        let logged = EntryHeader {
             subject,
             place: match length {
                 _ if is_tombstone => Place::None,
@@ -151,22 +151,22 @@ proptest! {
         // The entry after compaction has moved it. It has no time, so it is packed.
         let implied = if is_user_value { KeyRevision::first(sequence) } else { KeyRevision::UNKNOWN };
         let moved = Some(Moved { sequence, time: None, ordinal });
-        let packed = EntryHead { moved, revision: logged.revision.or(Some(implied)), ..logged };
+        let packed = EntryHeader { moved, revision: logged.revision.or(Some(implied)), ..logged };
         let mut bytes = Vec::new();
         packed.encode(&mut bytes);
-        prop_assert_eq!(bytes.len() as u64, packed.head_length());
-        proptest::prop_assert!([0, 8].contains(&(packed.head_length() - logged.head_length())));
+        prop_assert_eq!(bytes.len() as u64, packed.header_length());
+        proptest::prop_assert!([0, 8].contains(&(packed.header_length() - logged.header_length())));
         let layout = packed.layout(START, ALIGNMENT);
-        prop_assert_eq!(EntryHead::decode(&bytes, START, ALIGNMENT), Ok((packed, layout)));
+        prop_assert_eq!(EntryHeader::decode(&bytes, START, ALIGNMENT), Ok((packed, layout)));
 
         check_plain(&bytes, &packed, START, ALIGNMENT);
         let mut in_the_log = Vec::new();
         logged.encode(&mut in_the_log);
         check_plain(&in_the_log, &logged, START, ALIGNMENT);
 
-        // Each head has one encoding. If a changed first word still decodes, it encodes to the same bytes.
+        // Each header has one encoding. If a changed first word still decodes, it encodes to the same bytes.
         bytes[flipped_bit / 8] ^= 1 << (flipped_bit % 8);
-        if let Ok((changed, _)) = EntryHead::decode(&bytes, START, ALIGNMENT) {
+        if let Ok((changed, _)) = EntryHeader::decode(&bytes, START, ALIGNMENT) {
             let mut encoded_again = Vec::new();
             changed.encode(&mut encoded_again);
             proptest::prop_assert!(bytes.starts_with(&encoded_again));
@@ -175,27 +175,27 @@ proptest! {
 
     #[test]
     fn f14_arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
-        if let Ok((head, layout)) = EntryHead::decode(&bytes, START, ALIGNMENT) {
-            prop_assert_eq!(head.layout(START, ALIGNMENT), layout);
+        if let Ok((header, layout)) = EntryHeader::decode(&bytes, START, ALIGNMENT) {
+            prop_assert_eq!(header.layout(START, ALIGNMENT), layout);
         }
     }
 }
 
 #[test]
 fn a_short_entry_costs_twelve_bytes() {
-    let head = EntryHead {
+    let header = EntryHeader {
         subject: Subject::Key(b"0123456789abcdef"),
         place: Place::Inline { length: 100, checksum: 1 },
         deadline: None,
         moved: None,
         revision: None,
     };
-    assert_eq!(head.head_length(), 12 + 16);
-    assert_eq!(head.layout(START, ALIGNMENT).end - START, 136, "28 and 4 of padding, 100 and 4");
+    assert_eq!(header.header_length(), 12 + 16);
+    assert_eq!(header.layout(START, ALIGNMENT).end - START, 136, "28 and 4 of padding, 100 and 4");
 
     // A later version of the key also records its key revision, in 12 more bytes.
-    let second = EntryHead { revision: Some(KeyRevision::first(Sequence(1)).next()), ..head };
-    assert_eq!(second.head_length(), 24 + 16);
+    let second = EntryHeader { revision: Some(KeyRevision::first(Sequence(1)).next()), ..header };
+    assert_eq!(second.header_length(), 24 + 16);
     assert_eq!(second.layout(START, ALIGNMENT).end - START, 144, "40, 100 and 4");
 }
 
@@ -203,42 +203,42 @@ fn a_short_entry_costs_twelve_bytes() {
 /// commit panicked. Found by fuzzing.
 #[test]
 fn f15_an_entry_with_a_number_that_no_store_reaches_is_malformed() {
-    let sound = EntryHead {
+    let sound = EntryHeader {
         subject: Subject::Key(b"key"),
         place: Place::External { segment: SegmentId(2), length: 3, checksum: 4 },
         deadline: None,
         moved: Some(Moved { sequence: Sequence(5), time: Some(Timestamp(u64::MAX)), ordinal: 6 }),
         revision: Some(KeyRevision::first(Sequence(4))),
     };
-    let decoded = |head: EntryHead<'_>| {
+    let decoded = |header: EntryHeader<'_>| {
         let mut bytes = Vec::new();
-        head.encode(&mut bytes);
-        EntryHead::decode(&bytes, START, ALIGNMENT).map(|_| ())
+        header.encode(&mut bytes);
+        EntryHeader::decode(&bytes, START, ALIGNMENT).map(|_| ())
     };
     assert_eq!(decoded(sound), Ok(()));
-    let unmoved = EntryHead { moved: None, ..sound };
+    let unmoved = EntryHeader { moved: None, ..sound };
     assert_eq!(decoded(unmoved), Ok(()));
 
     let too_late = Moved { sequence: Sequence(NUMBERS_END), time: None, ordinal: 0 };
     let revision = |created, versions| Some(KeyRevision { created: Sequence(created), versions });
     let external = |segment, length| Place::External { segment: SegmentId(segment), length, checksum: 4 };
-    for head in [
+    for header in [
         // A sequence, a segment id, a length or a creating commit is too large.
-        EntryHead { moved: Some(too_late), ..sound },
-        EntryHead { place: external(NUMBERS_END, 3), ..sound },
-        EntryHead { place: external(2, NUMBERS_END), ..sound },
-        EntryHead { revision: revision(NUMBERS_END, 1), ..sound },
+        EntryHeader { moved: Some(too_late), ..sound },
+        EntryHeader { place: external(NUMBERS_END, 3), ..sound },
+        EntryHeader { place: external(2, NUMBERS_END), ..sound },
+        EntryHeader { revision: revision(NUMBERS_END, 1), ..sound },
         // Only one half of the key revision is 0, which means unknown.
-        EntryHead { revision: revision(0, 1), ..unmoved },
-        EntryHead { revision: revision(1, 0), ..unmoved },
+        EntryHeader { revision: revision(0, 1), ..unmoved },
+        EntryHeader { revision: revision(1, 0), ..unmoved },
         // A tombstone or a system entry has a key revision.
-        EntryHead { place: Place::None, ..unmoved },
-        EntryHead {
+        EntryHeader { place: Place::None, ..unmoved },
+        EntryHeader {
             subject: Subject::System(b"key"),
             place: Place::Inline { length: 1, checksum: 1 },
             ..unmoved
         },
     ] {
-        assert_eq!(decoded(head), Err(EntryFault::Malformed), "{head:?}");
+        assert_eq!(decoded(header), Err(EntryFault::Malformed), "{header:?}");
     }
 }

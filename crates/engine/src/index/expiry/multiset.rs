@@ -306,7 +306,7 @@ impl<const N: usize> Snapshot<N> {
     /// The remaining items of each run, ordered so that a merge only has to concatenate them; `None` if it
     /// must do more. Deadlines usually allow this, because later commits have later deadlines.
     fn consecutive_items(&self) -> Option<Vec<&[[u64; N]]>> {
-        let mut parts = self.runs.iter().map(Run::items_without_gaps).collect::<Option<Vec<_>>>()?;
+        let mut parts = self.runs.iter().map(Run::items_without_holes).collect::<Option<Vec<_>>>()?;
         parts.retain(|items| !items.is_empty());
         parts.sort_unstable_by_key(|items| items.first());
         parts.windows(2).all(|pair| pair[0].last() <= pair[1].first()).then_some(parts)
@@ -359,10 +359,10 @@ impl<const N: usize> Run<N> {
     }
 
     /// The remaining items, if they are in memory and no removed item lies between them.
-    fn items_without_gaps(&self) -> Option<&[[u64; N]]> {
+    fn items_without_holes(&self) -> Option<&[[u64; N]]> {
         let items = &self.items()[self.front..];
-        let has_no_gaps = items.len() == self.remaining;
-        (has_no_gaps && !self.is_in_file()).then_some(items)
+        let has_no_holes = items.len() == self.remaining;
+        (has_no_holes && !self.is_in_file()).then_some(items)
     }
 
     /// Whether the array is in a file. An empty array counts as such too.

@@ -2,17 +2,17 @@
 //! continue.
 //!
 //! 1. [`Freeze::begin`] fixes the moment. It copies no page.
-//! 2. Before the writer changes a page, it saves the old contents in the *undo records* of that page.
-//! 3. [`Freeze::take`] restores the pages in order from their undo records. A page that was taken needs no
-//!    more records.
-//! 4. [`Freeze::end`] frees all records.
+//! 2. Before the writer changes a page, it saves the old contents in the *undo log* of that page.
+//! 3. [`Freeze::take`] restores the pages in order from their undo logs. A page that was taken needs no
+//!    more saved contents.
+//! 4. [`Freeze::end`] frees all undo logs.
 //!
 //! A bulk load changes every page within moments, and copies of all pages would double the memory of the
-//! table. So the undo records hold single slots while those are few. After that, or before a change of
+//! table. So the undo logs hold single slots while those are few. After that, or before a change of
 //! several slots, they get one copy of the whole page. To restore a page, take that copy or else the current
 //! page, and put the saved slots back, newest first.
 //!
-//! Invariant: the undo records can restore every frozen page that the checkpoint has not taken yet. So the
+//! Invariant: the undo logs can restore every frozen page that the checkpoint has not taken yet. So the
 //! writer calls [`Freeze::before_store`] or [`Freeze::before_change`] before it changes a page. The writer
 //! and the checkpoint both hold the writer lock of the index; readers are not involved.
 
@@ -28,7 +28,7 @@ use crate::env::{Scratch, SpillVec, will_read};
 /// At most this many single slots are saved for a page. They take a quarter of the memory of a copy.
 const SLOTS_MAX: usize = 64;
 
-/// The undo records of a frozen table.
+/// The undo logs of a frozen table.
 #[derive(Debug)]
 pub(super) struct Freeze {
     /// Whether `frozen` is set. The writer tests this flag before each store, without the mutex.
@@ -46,15 +46,15 @@ struct Frozen {
     pages: u64,
     /// The first page that was not taken yet.
     next_page: u64,
-    /// The undo records of the pages that changed since the freeze, by page number.
-    undo: BTreeMap<u64, UndoRecords>,
+    /// The undo logs of the pages that changed since the freeze, by page number.
+    undo: BTreeMap<u64, UndoLog>,
     /// The copies of whole pages. This array may be in a file.
     copies: SpillVec<Words>,
 }
 
-/// The undo records of one page.
+/// The undo log of one page.
 #[derive(Debug, Default)]
-struct UndoRecords {
+struct UndoLog {
     /// The slots that were overwritten, oldest first, each with its number in the page.
     slots: Vec<(usize, Slot)>,
     /// The index in `Frozen::copies` of the page as it was after the stores that `slots` undoes.
@@ -78,7 +78,7 @@ impl Freeze {
         self.is_on.store(true, Ordering::Relaxed);
     }
 
-    /// Ends the freeze, and frees the undo records.
+    /// Ends the freeze, and frees the undo logs.
     pub(super) fn end(&self) {
         self.is_on.store(false, Ordering::Relaxed);
         *self.frozen() = None;
@@ -140,7 +140,7 @@ impl Freeze {
             will_read(&frozen.copies[copy..=copy]);
         }
         while frozen.next_page < end.min(frozen.pages) {
-            let UndoRecords { slots, copy } = frozen.undo.remove(&frozen.next_page).unwrap_or_default();
+            let UndoLog { slots, copy } = frozen.undo.remove(&frozen.next_page).unwrap_or_default();
             let mut words = match copy {
                 Some(copy) => frozen.copies[copy],
                 None => current_page(frozen.next_page),

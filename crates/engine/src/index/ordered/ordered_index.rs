@@ -1,6 +1,6 @@
 //! The ordered index of one space of keys, as the rest of the index uses it. It joins two parts: the list of
-//! sorted *runs*, and the *gaps*, a cache of key ranges without a live key. Most methods only pass a call on
-//! to one of them.
+//! sorted *runs*, and the *empty spans*, a cache of key ranges without a live key. Most methods only pass a
+//! call on to one of them.
 //!
 //! This file also holds the policy for background merges. [`OrderedIndex::maintain`] takes the first rule
 //! that applies:
@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::cursor::{Cursor, Filled};
-use super::gaps::Gaps;
+use super::empty_spans::EmptySpans;
 use super::list::{CurrentSize, Effort, RunList, Runs};
 use super::merge::{Direction, MergeFilter};
 use super::run::{Bounds, Keys, List, Record, Run, SpaceKeys};
@@ -57,7 +57,7 @@ const IDLE_NS_PER_RECORD: u128 = 400;
 #[derive(Debug, Default)]
 pub(crate) struct OrderedIndex {
     pub(super) runs: RunList,
-    pub(super) gaps: Gaps,
+    pub(super) empty_spans: EmptySpans,
     /// Set when a long scan would be faster after a merge.
     // Relaxed, like the next two fields: they only decide when a merge begins.
     pub(super) is_merge_requested: AtomicBool,
@@ -136,8 +136,8 @@ impl OrderedIndex {
         self.runs.current().records
     }
 
-    /// Adds the records of one or more commits, oldest first, and takes their keys out of the gaps. Returns
-    /// whether [`Self::flush_if_due`] has work.
+    /// Adds the records of one or more commits, oldest first, and takes their keys out of the empty spans.
+    /// Returns whether [`Self::flush_if_due`] has work.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn append<'k, E: Entries>(
         &self,
@@ -146,7 +146,7 @@ impl OrderedIndex {
         merge_filter: &VisibilityFilter<'_, E>,
     ) -> bool {
         let is_flush_due = self.runs.append(records.clone(), keys, merge_filter);
-        self.gaps.cut(records.map(|(key, ..)| key));
+        self.empty_spans.cut(records.map(|(key, ..)| key));
         is_flush_due
     }
 
@@ -209,16 +209,16 @@ impl OrderedIndex {
         MergeOutcome { is_more: merge(effort), removed: None }
     }
 
-    /// Forgets all gaps, except those that are private to a view at or after the oldest snapshot.
-    pub(crate) fn forget_gaps(&self, oldest_snapshot: &View) {
-        self.gaps.forget(oldest_snapshot);
+    /// Forgets all empty spans, except those that are private to a view at or after the oldest snapshot.
+    pub(crate) fn forget_empty_spans(&self, oldest_snapshot: &View) {
+        self.empty_spans.forget(oldest_snapshot);
     }
 
-    /// Forgets the private gaps of closed views, if many views have gaps. `is_pinned` says whether an open
-    /// view reads at a commit.
+    /// Forgets the private empty spans of closed views, if many views have empty spans. `is_pinned` says
+    /// whether an open view reads at a commit.
     #[inline]
-    pub(crate) fn sweep_gaps(&self, is_pinned: impl Fn(crate::numbers::Sequence) -> bool) {
-        self.gaps.sweep_if_due(is_pinned);
+    pub(crate) fn sweep_empty_spans(&self, is_pinned: impl Fn(crate::numbers::Sequence) -> bool) {
+        self.empty_spans.sweep_if_due(is_pinned);
     }
 
     /// The idle time that justifies a merge of this many records.

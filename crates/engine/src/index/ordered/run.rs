@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | [`front_coding`], [`pointer`](mod@pointer) | the two parts of a record |
 //! | [`sorted_run`], [`builder`], [`checkpoint`] | a run, its construction, and its form in a file |
-//! | [`fences`], [`seek`] | find the block of a key, and then its record |
+//! | [`separators`], [`seek`] | find the block of a key, and then its record |
 //! | [`long_keys`] | reads the keys that a run has cut |
 //! | [`stretches`] | remembers the records that readers pass at once |
 //! | [`buffer`] | the newest records |
@@ -13,11 +13,11 @@
 mod buffer;
 mod builder;
 mod checkpoint;
-mod fences;
 mod front_coding;
 mod long_keys;
 mod pointer;
 mod seek;
+mod separators;
 mod sort;
 mod sorted_run;
 mod sources;
@@ -25,10 +25,10 @@ mod stretches;
 
 pub(crate) use buffer::{BufferSize, WriteBuffer};
 pub(crate) use builder::{Record, RunBuilder, build_unsorted};
-pub(crate) use fences::partition;
 pub(crate) use front_coding::{KEY_BYTES_MAX as LONG_KEY_BYTES, KeyDecoder, is_long, key_word, shared};
 pub(crate) use long_keys::{Keys, Missing, SpaceKeys};
 pub(crate) use seek::{Approach, Bounds, Target};
+pub(crate) use separators::partition;
 pub(crate) use sort::sort_positions;
 pub(crate) use sorted_run::Run;
 pub(crate) use sources::{List, Source, Sources};

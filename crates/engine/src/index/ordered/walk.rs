@@ -5,24 +5,24 @@
 //!    of a key newest first.
 //! 2. The walk passes each row to the visitor. The answer, a [`Visited`], says which rows the cursor can
 //!    skip.
-//! 3. The walk also reports each answer to a `GapFinder`. A *gap* is a cached range without a live key. The
-//!    finder records new gaps, and notices when the walk has entered a known gap.
-//! 4. The walk opens a new cursor in two cases: to jump to the end of a known gap, or because its cursor is
-//!    *stale*. A cursor becomes stale if a merge has replaced its runs and compaction has then moved an
-//!    entry.
+//! 3. The walk also reports each answer to a `SpanFinder`. An *empty span* is a cached range without a live
+//!    key. The finder records new empty spans, and notices when the walk has entered a known empty span.
+//! 4. The walk opens a new cursor in two cases: to jump to the end of a known empty span, or because its
+//!    cursor is *stale*. A cursor becomes stale if a merge has replaced its runs and compaction has then
+//!    moved an entry.
 //!
 //! A *position* is a point between keys. It lies just before the key that names it.
 //!
 //! Invariant: if the list of runs changes, the walk resumes after the last key that the visitor finished.
 
-mod gap_finder;
+mod span_finder;
 
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use self::gap_finder::{GapFinder, start_position};
+use self::span_finder::{SpanFinder, start_position};
 use super::cursor::{Cursor, Recheck, Row, Stale};
-use super::gaps::Sought;
+use super::empty_spans::Sought;
 use super::merge::Direction;
 use super::ordered_index::{MERGE_REQUEST_ROWS, OrderedIndex};
 use super::run::{Bounds, KeyDecoder, Keys};
@@ -64,7 +64,7 @@ pub(crate) trait Visitor {
     /// Visits the newest version of the next key, or an older version of the same key.
     fn version(&mut self, step: Step<'_>) -> Visited;
 
-    /// Which keys the visitor must not miss. This decides which gaps the walk may jump over.
+    /// Which keys the visitor must not miss. This decides which empty spans the walk may jump over.
     fn sought(&self) -> Sought {
         Sought::Rows
     }
@@ -86,14 +86,14 @@ pub(crate) trait Visitor {
 /// The answer of a visitor for one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Visited {
-    /// Continue with the next version. The key counts as live, so no gap will cover it.
+    /// Continue with the next version. The key counts as live, so no empty span will cover it.
     Continue,
     /// The view does not include this version. The walk may skip further versions that are too new.
     TooNew,
     /// The visitor already has the version of this key that its view sees. The walk skips the older ones.
     Older,
     /// The view sees this key as deleted or expired. The walk skips the older versions, and the key may
-    /// become part of a gap.
+    /// become part of an empty span.
     Dead,
     /// There is no entry at this address. If compaction has moved the entry, the visitor gets the version
     /// again with its new address.
@@ -106,8 +106,8 @@ pub(crate) enum Visited {
 enum Interruption {
     /// The list of runs has changed, and the cursor has an outdated address.
     Stale,
-    /// The walk has entered a known gap, which ends at this position.
-    Gap(Vec<u8>),
+    /// The walk has entered a known empty span, which ends at this position.
+    EmptySpan(Vec<u8>),
 }
 
 impl From<Stale> for Interruption {
@@ -141,7 +141,7 @@ fn remaining_bounds<'b>(
 
 impl OrderedIndex {
     /// A cursor for the fast path of scans, which reads it with [`OrderedIndex::fill`]. The cursor skips a
-    /// known gap at the start of the range.
+    /// known empty span at the start of the range.
     pub(crate) fn live_cursor(
         &self,
         view: &View,
@@ -149,24 +149,24 @@ impl OrderedIndex {
         direction: Direction,
         keys: &dyn Keys,
     ) -> Cursor {
-        let gap_end = self.end_of_leading_gap(view, bounds, direction, Sought::Rows);
-        let from = gap_end.map(|end| bound_at(end, direction));
+        let span_end = self.end_of_leading_span(view, bounds, direction, Sought::Rows);
+        let from = span_end.map(|end| bound_at(end, direction));
         self.cursor(Some(view), remaining_bounds(bounds, from.as_ref(), direction), direction, keys)
     }
 
-    /// The far end of a known gap at the start of a range.
+    /// The far end of a known empty span at the start of a range.
     #[inline]
-    fn end_of_leading_gap(
+    fn end_of_leading_span(
         &self,
         view: &View,
         bounds: Bounds<'_>,
         direction: Direction,
         sought: Sought,
     ) -> Option<Vec<u8>> {
-        if !self.gaps.may_serve(view) {
+        if !self.empty_spans.may_serve(view) {
             return None;
         }
-        self.gaps.skip(&start_position(bounds, direction)?, direction, view, sought)
+        self.empty_spans.skip(&start_position(bounds, direction)?, direction, view, sought)
     }
 
     /// Passes the versions between the bounds to `visitor`. The versions of a key are adjacent, newest first.
@@ -181,13 +181,13 @@ impl OrderedIndex {
         visitor: &mut impl Visitor,
     ) {
         let sought = visitor.sought();
-        // Whether a key is dead depends on the view, so a walk without a view uses no gaps.
-        let mut finder = view.map(|view| GapFinder::new(self, keys, *view, bounds, direction, sought));
-        let mut gap_end = view.and_then(|view| self.end_of_leading_gap(view, bounds, direction, sought));
-        // The bound at which the walk resumes, after a gap or a change of the list.
+        // Whether a key is dead depends on the view, so a walk without a view uses no empty spans.
+        let mut finder = view.map(|view| SpanFinder::new(self, keys, *view, bounds, direction, sought));
+        let mut span_end = view.and_then(|view| self.end_of_leading_span(view, bounds, direction, sought));
+        // The bound at which the walk resumes, after an empty span or a change of the list.
         let mut from = None;
         loop {
-            if let Some(end) = gap_end.take()
+            if let Some(end) = span_end.take()
                 && let Some(finder) = &mut finder
             {
                 finder.resume_at(&end);
@@ -197,7 +197,7 @@ impl OrderedIndex {
                 self.cursor(view, remaining_bounds(bounds, from.as_ref(), direction), direction, keys);
             match self.walk_cursor(cursor, keys, &mut finder, visitor) {
                 Ok(()) => return,
-                Err(Interruption::Gap(end)) => gap_end = Some(end),
+                Err(Interruption::EmptySpan(end)) => span_end = Some(end),
                 Err(Interruption::Stale) => {
                     if let Some(key) = visitor.last_finished_key() {
                         from = Some(Bound::Excluded(key.to_vec()));
@@ -227,7 +227,7 @@ impl OrderedIndex {
         &self,
         mut cursor: Cursor,
         keys: &dyn Keys,
-        finder: &mut Option<GapFinder<'_>>,
+        finder: &mut Option<SpanFinder<'_>>,
         visitor: &mut V,
     ) -> Result<(), Interruption> {
         if V::READS_ENTRIES {
@@ -265,7 +265,7 @@ impl OrderedIndex {
             if visited != Visited::Missing {
                 is_new_key = false;
             }
-            let mut gap_end = None;
+            let mut span_end = None;
             match visited {
                 Visited::Continue | Visited::Stop => {
                     if let Some(finder) = finder {
@@ -279,13 +279,13 @@ impl OrderedIndex {
                 Visited::TooNew => {
                     cursor.skip_newer(|address| visitor.is_too_new(address));
                     if let Some(finder) = finder {
-                        gap_end = finder.pass_too_new(row, &cursor);
+                        span_end = finder.pass_too_new(row, &cursor);
                     }
                 }
                 // The key of the row is unreadable. It may be another key, so the row hides nothing.
                 Visited::Missing if row.is_uncertain => {}
-                // The row has a long key, which was lost with its entry, so it cannot extend a gap. The
-                // cursor skips the older versions, and the next long keys whose entries are gone too.
+                // The row has a long key, which was lost with its entry, so it cannot extend an empty span.
+                // The cursor skips the older versions, and the next long keys whose entries are gone too.
                 Visited::Missing if cursor.record(&row, &mut decoders).is_none() => {
                     cursor.skip_older();
                     cursor.skip_gone(&row, &self.runs, keys)?;
@@ -294,12 +294,12 @@ impl OrderedIndex {
                 Visited::Missing | Visited::Dead => {
                     cursor.skip_older();
                     if let Some(finder) = finder {
-                        gap_end = finder.pass_dead(row, &cursor);
+                        span_end = finder.pass_dead(row, &cursor);
                     }
                 }
             }
-            if let Some(end) = gap_end {
-                return Err(Interruption::Gap(end));
+            if let Some(end) = span_end {
+                return Err(Interruption::EmptySpan(end));
             }
         }
         if let Some(finder) = finder {

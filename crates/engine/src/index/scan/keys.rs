@@ -56,7 +56,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// Whether no key between the bounds was written after `view`, which must be in use. Visits every key in
-    /// the range, except in *gaps*: the cached ranges of dead keys.
+    /// the range, except in *empty spans*: the cached ranges of dead keys.
     pub(crate) fn is_unchanged_between(&self, space: Space, bounds: Bounds<'_>, view: View) -> bool {
         let range_deletes = self.range_tombstones();
         let mut is_unchanged = true;
@@ -92,7 +92,7 @@ impl<E: Entries> Index<E> {
     /// | `None`: ignore this version | the next older version |
     /// | `TooNew` | an older version; the walk may skip others that are too new |
     /// | `Continue`: the key is decided | the next key |
-    /// | `Dead`: the key is decided, and may become part of a gap | the next key |
+    /// | `Dead`: the key is decided, and may become part of an empty span | the next key |
     /// | `Stop` | nothing |
     fn decide_keys(
         &self,

@@ -3,7 +3,8 @@
 //!
 //! The cost is counted in *steps*, the records that a scan visits. `steps::take` returns the steps since its
 //! last call. Two things keep that number low. A merge moves dead versions to *history runs*, which only
-//! older views read. And a scan remembers a stretch of dead keys as a *gap*, over which the next scan jumps.
+//! older views read. And a scan remembers a stretch of dead keys as an *empty span*, over which the next scan
+//! jumps.
 //!
 //! Commits are numbered from 1. `store.rows(commit, time, direction)` scans the view at that commit and time.
 
@@ -121,18 +122,19 @@ fn a_key_that_is_written_into_a_stretch_of_dead_ones_is_found() {
     let keys: Vec<_> = (0..100).map(key).collect();
     store.write_all(&keys, PLAIN);
     store.write_all(&keys[10..90], DELETE);
-    // These scans record the deleted keys as a gap.
+    // These scans record the deleted keys as an empty span.
     for direction in [Direction::Forward, Direction::Backward] {
         assert_eq!(store.rows(2, 0, direction).len(), 20);
     }
 
-    // Write into the middle of the gap, at both of its ends, and next to a key that was written before.
+    // Write into the middle of the empty span, at both of its ends, and next to a key that was written
+    // before.
     let mut expected = [&keys[..10], &keys[90..]].concat();
     for (number, sequence) in [(50, 3), (10, 4), (89, 5), (51, 6)] {
         store.write(&[keyed(&keys[number], PLAIN)]);
         expected.push(keys[number].clone());
         expected.sort();
-        // The second round uses any gaps that the first round has recorded.
+        // The second round uses any empty spans that the first round has recorded.
         for _ in 0..2 {
             assert_eq!(store.rows(sequence, 0, Direction::Forward), expected);
             let mut back = store.rows(sequence, 0, Direction::Backward);

@@ -19,7 +19,7 @@ use std::sync::Weak;
 use super::page_sums::PageSums;
 use super::reader::CheckpointFile;
 use crate::format::UNIT;
-use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::format::checkpoint::{CoveredSegment, SectionKind};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::log::recovery::LogState;
@@ -92,11 +92,11 @@ impl Coverage {
             return true;
         }
         // The other segments hold only values, and no checkpoint covers them.
-        let with_frames = || catalog.segments.iter().filter(|record| record.kind.has_frames());
+        let with_frames = || catalog.segments.iter().filter(|description| description.kind.has_frames());
         let covered_and_listed =
-            with_frames().filter(|record| self.segments.contains_key(&record.id)).count();
+            with_frames().filter(|description| self.segments.contains_key(&description.id)).count();
         let all_covered_exist = covered_and_listed == self.segments.len();
-        all_covered_exist && with_frames().all(|record| self.fits_segment(record))
+        all_covered_exist && with_frames().all(|description| self.fits_segment(description))
     }
 
     /// Advances `before`, a state of the log, over the covered frames.
@@ -112,25 +112,25 @@ impl Coverage {
     }
 
     /// Whether one segment of the catalog matches the checkpoint.
-    fn fits_segment(&self, record: &SegmentRecord) -> bool {
-        let is_log = record.kind == SegmentKind::Log;
-        let is_after_checkpoint = is_log && record.id > self.end_segment();
-        let covered = match self.segments.get(&record.id) {
-            Some((covered, _)) if covered.nonce == record.nonce => covered,
+    fn fits_segment(&self, description: &SegmentDescription) -> bool {
+        let is_log = description.kind == SegmentKind::Log;
+        let is_after_checkpoint = is_log && description.id > self.end_segment();
+        let covered = match self.segments.get(&description.id) {
+            Some((covered, _)) if covered.nonce == description.nonce => covered,
             // Only a later log segment may be unknown to the checkpoint.
             _ => return is_after_checkpoint,
         };
         if is_after_checkpoint || covered.end < segment_header::LENGTH {
             return false;
         }
-        let has_last_frame = is_log && record.id == self.end_segment();
+        let has_last_frame = is_log && description.id == self.end_segment();
         if has_last_frame {
             // Commits may have continued in this segment, and it may still be active.
-            let is_inside = record.sealed.is_none_or(|sealed| covered.end <= sealed.length);
+            let is_inside = description.sealed.is_none_or(|sealed| covered.end <= sealed.length);
             is_inside && covered.end == self.end_offset()
         } else {
             // Any other segment must be sealed, and covered to its end.
-            record.sealed.is_some_and(|sealed| covered.end == sealed.length)
+            description.sealed.is_some_and(|sealed| covered.end == sealed.length)
         }
     }
 }

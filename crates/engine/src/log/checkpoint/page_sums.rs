@@ -102,11 +102,12 @@ impl PageSums {
     /// need no checksum.
     pub(crate) fn append_ends(&mut self, offset: u64, value: &[u8]) {
         let end = offset + value.len() as u64;
-        // The head of the value reaches to the first page boundary, and its tail begins at the last.
-        let head_end = value.len().min(to_usize(offset.next_multiple_of(PAGE) - offset));
-        let tail_start = value.len().saturating_sub(to_usize(end % PAGE)).max(head_end);
-        self.append(offset, &value[..head_end]);
-        self.append(offset + tail_start as u64, &value[tail_start..]);
+        // The first piece of the value reaches to the first page boundary, and its last piece begins at the
+        // last.
+        let first_end = value.len().min(to_usize(offset.next_multiple_of(PAGE) - offset));
+        let last_start = value.len().saturating_sub(to_usize(end % PAGE)).max(first_end);
+        self.append(offset, &value[..first_end]);
+        self.append(offset + last_start as u64, &value[last_start..]);
     }
 
     /// The checksum of a page, if it has one.

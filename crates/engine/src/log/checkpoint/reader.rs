@@ -1,13 +1,13 @@
 //! Finds and reads checkpoints. An open maps its indexes from a checkpoint, and `verify` checks all of them.
 //!
 //! ```text
-//! | head | section | section | ... | table |
+//! | header | section | section | ... | table |
 //! ```
 //!
 //! A *section* holds one part of the indexes, such as a sorted run. It is cut into *chunks*, which have one
-//! checksum each. The *table* lists the sections, and the length and checksum of each chunk. The head locates
-//! the table. [`CheckpointFile::open`] verifies only the head and the table, and the chunks are verified on
-//! use.
+//! checksum each. The *table* lists the sections, and the length and checksum of each chunk. The header
+//! locates the table. [`CheckpointFile::open`] verifies only the header and the table, and the chunks are
+//! verified on use.
 //!
 //! The table has no offsets of chunks. So this reader groups the chunks of a section into *spans*, keeps the
 //! offset of each span, and adds up the lengths within a span.
@@ -41,7 +41,7 @@ use crate::env::{
 };
 use crate::error::{Error, Result};
 use crate::format::bytes::{is_zero, length_u64};
-use crate::format::checkpoint::{Chunk, HEAD_BYTES, Head, Section, SectionKind, Table};
+use crate::format::checkpoint::{Chunk, HEADER_BYTES, Header, Section, SectionKind, Table};
 use crate::format::{checksum, names};
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
@@ -53,11 +53,11 @@ const MEMORY_DIVISOR: u64 = 8;
 /// The chunks of a section are located and read in spans of this many.
 const SPAN_CHUNKS: usize = 64;
 
-/// A checkpoint whose head and table are valid.
+/// A checkpoint whose header and table are valid.
 #[derive(Debug)]
 pub(crate) struct CheckpointFile {
     pub(crate) path: PathBuf,
-    pub(crate) head: Head,
+    pub(crate) header: Header,
     pub(crate) table: Table,
     /// The read-only map of the file. Checksums are computed over the bytes in this map.
     map: StoreMap,
@@ -99,24 +99,26 @@ pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<(SegmentId, PathBu
     Ok(checkpoints)
 }
 
-/// Reads the head of a file, if it is a valid checkpoint of this store. Also returns the open file.
-fn read_head(
+/// Reads the header of a file, if it is a valid checkpoint of this store. Also returns the open file.
+fn read_header(
     disk: &dyn Disk,
     path: &Path,
     store_id: [u8; 16],
-) -> std::io::Result<Option<(Head, Box<dyn File>)>> {
+) -> std::io::Result<Option<(Header, Box<dyn File>)>> {
     let file = match disk.open(path, Access::Read) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         opened => opened?,
     };
-    let mut bytes = [0; HEAD_BYTES];
-    if file.read_full_at(&mut bytes, 0)? < HEAD_BYTES {
+    let mut bytes = [0; HEADER_BYTES];
+    if file.read_full_at(&mut bytes, 0)? < HEADER_BYTES {
         return Ok(None);
     }
-    let Some(head) = Head::decode(&bytes).filter(|head| head.store_id == store_id) else { return Ok(None) };
-    let table_length = head.length - head.table_at;
-    let has_valid_lengths = file.length()? == head.length && table_length <= TABLE_BYTES_MAX;
-    Ok(has_valid_lengths.then_some((head, file)))
+    let Some(header) = Header::decode(&bytes).filter(|header| header.store_id == store_id) else {
+        return Ok(None);
+    };
+    let table_length = header.length - header.table_at;
+    let has_valid_lengths = file.length()? == header.length && table_length <= TABLE_BYTES_MAX;
+    Ok(has_valid_lengths.then_some((header, file)))
 }
 
 /// Damage in a checkpoint. No data is lost, because the log has everything.
@@ -131,7 +133,7 @@ pub(crate) struct CheckpointFault {
 pub(crate) fn faults(disk: &dyn Disk, dir: &Path, store_id: [u8; 16]) -> Result<Vec<CheckpointFault>> {
     const BAD_SECTION: &str =
         "a part of this checkpoint of the indexes fails its checksum; the next open reads the log instead";
-    const BAD_HEAD: &str =
+    const BAD_HEADER: &str =
         "this checkpoint of the indexes is incomplete or damaged; the next open reads the log instead";
     let mut faults = Vec::new();
     for (_, path) in list(disk, dir)? {
@@ -139,7 +141,7 @@ pub(crate) fn faults(disk: &dyn Disk, dir: &Path, store_id: [u8; 16]) -> Result<
             Some(file) => file.first_fault().map(|at| (at, BAD_SECTION)),
             // The checkpoint was replaced since the directory was listed.
             None if disk.kind(&path).map_err(|e| Error::io("inspect", &path, &e))?.is_none() => None,
-            None => Some((0, BAD_HEAD)),
+            None => Some((0, BAD_HEADER)),
         };
         if let Some((offset, what)) = fault {
             faults.push(CheckpointFault { file: path, offset, what });
@@ -149,27 +151,27 @@ pub(crate) fn faults(disk: &dyn Disk, dir: &Path, store_id: [u8; 16]) -> Result<
 }
 
 impl CheckpointFile {
-    /// Opens a checkpoint; `None` if the file is missing or belongs to another store, or if its head or table
-    /// is damaged.
+    /// Opens a checkpoint; `None` if the file is missing or belongs to another store, or if its header or
+    /// table is damaged.
     pub(crate) fn open(disk: &dyn Disk, path: &Path, store_id: [u8; 16]) -> Result<Option<Self>> {
         Self::read(disk, path, store_id).map_err(|e| Error::io("read", path, &e))
     }
 
     fn read(disk: &dyn Disk, path: &Path, store_id: [u8; 16]) -> std::io::Result<Option<Self>> {
-        let Some((head, file)) = read_head(disk, path, store_id)? else { return Ok(None) };
-        let map = file.map_for_store(head.length)?;
-        let private = file.map_private(head.length)?;
+        let Some((header, file)) = read_header(disk, path, store_id)? else { return Ok(None) };
+        let map = file.map_for_store(header.length)?;
+        let private = file.map_private(header.length)?;
         // Lookups read single pages, so read-ahead is turned off. Longer reads request their bytes with
         // `fetch`.
         map.advise_random();
-        let table_length = head.length - head.table_at;
-        map.fetch(head.table_at, table_length);
-        let Some(table) = head.table(&map.share(head.table_at, table_length)) else { return Ok(None) };
+        let table_length = header.length - header.table_at;
+        map.fetch(header.table_at, table_length);
+        let Some(table) = header.table(&map.share(header.table_at, table_length)) else { return Ok(None) };
         let spans = table.sections.iter().map(span_offsets).collect();
-        let preload = Preload::new(head.length);
+        let preload = Preload::new(header.length);
         Ok(Some(Self {
             path: path.to_owned(),
-            head,
+            header,
             table,
             map,
             preload,
@@ -203,9 +205,9 @@ impl CheckpointFile {
     fn locate(&self, section: usize, chunk: usize) -> Option<(u64, u64)> {
         let chunks = &self.table.sections.get(section)?.chunks;
         let span = chunk / SPAN_CHUNKS;
-        let (record, earlier_in_span) = chunks.get(span * SPAN_CHUNKS..=chunk)?.split_last()?;
+        let (row, earlier_in_span) = chunks.get(span * SPAN_CHUNKS..=chunk)?.split_last()?;
         let offset = self.spans[section][span] + total_length(earlier_in_span);
-        Some((offset, record.length()))
+        Some((offset, row.length()))
     }
 
     /// Asks the disk for a chunk, if it exists.
@@ -218,7 +220,7 @@ impl CheckpointFile {
     /// Counts a read at the memory address `address` in the map. If such reads keep missing the page cache,
     /// loads the whole extent (an aligned 2 MiB) around the address.
     pub(crate) fn before_cold_read(&self, address: usize) {
-        if let Some(mapped_addresses) = self.map.addresses(0..self.head.length)
+        if let Some(mapped_addresses) = self.map.addresses(0..self.header.length)
             && let Some(extent) = self.preload.extent_to_load(mapped_addresses, address)
         {
             self.map.load(extent);
@@ -263,7 +265,7 @@ impl CheckpointFile {
 
     /// Reads a span from the disk before its chunks are verified.
     fn load_span(&self, offset: u64, length: u64) {
-        let uses_huge_pages = length >= EXTENT_BYTES && self.head.length <= memory_limit() / MEMORY_DIVISOR;
+        let uses_huge_pages = length >= EXTENT_BYTES && self.header.length <= memory_limit() / MEMORY_DIVISOR;
         if !uses_huge_pages {
             self.map.fetch(offset, length);
             return;
@@ -271,7 +273,7 @@ impl CheckpointFile {
         // This maps whole extents. Page faults would map the span in much smaller steps.
         for extent in offset / EXTENT_BYTES..(offset + length).div_ceil(EXTENT_BYTES) {
             let start = extent * EXTENT_BYTES;
-            let end = self.head.length.min(start + EXTENT_BYTES);
+            let end = self.header.length.min(start + EXTENT_BYTES);
             self.map.load(start..end);
         }
     }
@@ -322,27 +324,27 @@ impl CheckpointFile {
 
     /// The offset of the first damaged chunk, or of the first non-zero byte between sections.
     pub(crate) fn first_fault(&self) -> Option<u64> {
-        // Before each section and before the table lies a gap, which may be empty.
-        let mut gap_start = length_u64(HEAD_BYTES);
+        // Before each section and before the table lies padding, which may be empty.
+        let mut padding_start = length_u64(HEADER_BYTES);
         for (number, section) in self.table.sections.iter().enumerate() {
-            if !self.map.slice(gap_start, section.offset - gap_start).is_some_and(is_zero) {
-                return Some(gap_start);
+            if !self.map.slice(padding_start, section.offset - padding_start).is_some_and(is_zero) {
+                return Some(padding_start);
             }
             if !self.verify(number, Helpers::default()) {
                 let damaged_chunk =
                     (0..section.chunks.len()).find(|chunk| !self.verify_chunk(number, *chunk));
                 let location = damaged_chunk.and_then(|chunk| self.locate(number, chunk));
-                return Some(location.map_or(gap_start, |(offset, _)| offset));
+                return Some(location.map_or(padding_start, |(offset, _)| offset));
             }
-            gap_start = section.offset + section.length;
+            padding_start = section.offset + section.length;
         }
-        let last_gap_length = self.head.table_at.checked_sub(gap_start);
-        let last_gap = last_gap_length.and_then(|length| self.map.slice(gap_start, length));
-        if last_gap.is_some_and(is_zero) { None } else { Some(gap_start) }
+        let last_padding_length = self.header.table_at.checked_sub(padding_start);
+        let last_padding = last_padding_length.and_then(|length| self.map.slice(padding_start, length));
+        if last_padding.is_some_and(is_zero) { None } else { Some(padding_start) }
     }
 
     /// The length of the file in bytes.
     pub(crate) fn length(&self) -> u64 {
-        self.head.length.max(length_u64(HEAD_BYTES))
+        self.header.length.max(length_u64(HEADER_BYTES))
     }
 }

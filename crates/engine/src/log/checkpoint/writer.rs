@@ -1,12 +1,12 @@
 //! Writes the file of a checkpoint, for `maintenance/checkpoint.rs`.
 //!
-//! The file has a head, *sections* with the parts of the indexes, and a table that lists the sections. Each
+//! The file has a header, *sections* with the parts of the indexes, and a table that lists the sections. Each
 //! section is cut into *chunks*, and the table has the length and the checksum of each chunk. The steps are:
 //!
 //! 1. [`CheckpointWriter::new`] creates the file under a temporary name.
 //! 2. For each section, the caller calls `begin`, appends bytes with `put` or `chunk`, and ends the last
 //!    chunk.
-//! 3. [`CheckpointWriter::finish`] writes the table and then the head, and syncs the file.
+//! 3. [`CheckpointWriter::finish`] writes the table and then the header, and syncs the file.
 //! 4. [`CheckpointWriter::name`] renames the file.
 //!
 //! Invariant: the file gets its final name only when it is completely durable. If step 2 or 3 fails, the
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use crate::env::{Access, Disk, File, uninterrupted};
 use crate::error::{Error, Result};
 use crate::format::bytes::length_u64;
-use crate::format::checkpoint::{ALIGN, Chunks, HEAD_BYTES, Head, Section, SectionKind, Table};
+use crate::format::checkpoint::{ALIGN, Chunks, HEADER_BYTES, Header, Section, SectionKind, Table};
 use crate::format::{CHUNK_SIZE, align_up, checksum, names};
 use crate::log::aligned_writer::AlignedWriter;
 use crate::planted::{Bug, planted};
@@ -57,11 +57,11 @@ impl CheckpointWriter {
         };
         Ok(Self {
             file: create().map_err(|e| Error::io("create", &path, &e))?,
-            appender: AlignedWriter::new(length_u64(HEAD_BYTES)),
+            appender: AlignedWriter::new(length_u64(HEADER_BYTES)),
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
             buffer: Vec::with_capacity(FLUSH_BYTES + CHUNK_SIZE),
-            buffer_offset: length_u64(HEAD_BYTES),
+            buffer_offset: length_u64(HEADER_BYTES),
             chunk_start: 0,
             table: Table::default(),
         })
@@ -144,25 +144,25 @@ impl CheckpointWriter {
         Ok(())
     }
 
-    /// Writes the table and the head, and makes the file durable. Returns its length.
-    pub(crate) fn finish(&mut self, head: Head) -> Result<u64> {
+    /// Writes the table and the header, and makes the file durable. Returns its length.
+    pub(crate) fn finish(&mut self, header: Header) -> Result<u64> {
         self.flush()?;
-        let head = Head { table_at: self.buffer_offset, ..head };
+        let header = Header { table_at: self.buffer_offset, ..header };
         // This adds the length of the file, and the counts and the checksum of the table.
-        let (head, encoded_table) = head.seal(&self.table);
+        let (header, encoded_table) = header.seal(&self.table);
         let mut write = || {
             self.appender.flush(&*self.file)?;
-            self.file.write_all_at(&encoded_table, head.table_at)?;
-            self.file.write_all_at(&head.encode(), 0)?;
+            self.file.write_all_at(&encoded_table, header.table_at)?;
+            self.file.write_all_at(&header.encode(), 0)?;
             self.file.sync_whole()
         };
         write().map_err(|e| Error::io("write to", &self.temporary_path(), &e))?;
-        Ok(head.length)
+        Ok(header.length)
     }
 
     /// Gives the file its final name, durably.
-    pub(crate) fn name(self, head: &Head) -> Result<PathBuf> {
-        let path = self.dir.join(names::checkpoint(head.id));
+    pub(crate) fn name(self, header: &Header) -> Result<PathBuf> {
+        let path = self.dir.join(names::checkpoint(header.id));
         self.disk.rename(&self.temporary_path(), &path).map_err(|e| Error::io("name", &path, &e))?;
         if !planted(Bug::NoDirectorySync) {
             uninterrupted(|| self.disk.sync_dir(&self.dir))

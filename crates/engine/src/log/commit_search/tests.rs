@@ -74,7 +74,7 @@ impl Log {
         };
         let new = create_segment(&Environment::real(), dir, STORE_ID, &plan).unwrap();
 
-        let mut writer = FrameWriter::new(new.record.nonce, ALIGNMENT, segment_header::LENGTH);
+        let mut writer = FrameWriter::new(new.description.nonce, ALIGNMENT, segment_header::LENGTH);
         let mut starts = Vec::new();
         let final_sequence = self.last_sequence + commits;
         for frame in 0.. {
@@ -95,7 +95,7 @@ impl Log {
         }
         writer.write_to(&*new.file).unwrap();
 
-        let segment = Segment::mapped(dir, &new.record, new.map);
+        let segment = Segment::mapped(dir, &new.description, new.map);
         segment.set_end(writer.position());
         self.end += writer.position();
         if note_starts {

@@ -1,14 +1,14 @@
 //! Admits only one writer where locks do not work, as in a folder that a host shares with a container.
 //!
-//! The last writer to open the store owns it. Each writer has a [`Fence`]: a check that runs around its
-//! writes, and fails once another writer has taken over. A fence checks nothing until it is *armed* with one
-//! of the two tests below. An open for writing calls [`take`] before it reads the log, and [`confirm`] before
-//! and after it makes the log writable.
+//! The last writer to open the store owns it. Each writer has a [`TakeoverGuard`]: a check that runs around
+//! its writes, and fails once another writer has taken over. A guard checks nothing until it is *armed* with
+//! one of the two tests below. An open for writing calls [`take`] before it reads the log, and [`confirm`]
+//! before and after it makes the log writable.
 //!
 //! The *token* in the file `writer` names the owner. The *takeover word* lies in `head`, the small file that
 //! all processes map.
 //!
-//! | the writer's file system | at its open | its fence |
+//! | the writer's file system | at its open | its guard |
 //! | --- | --- | --- |
 //! | not known to be local | writes its token, changes the word | reads the token past the page cache |
 //! | local | clears and removes the file `writer` | loads the takeover word from its map |
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::env::{
-    Access, Disk, Environment, Fence, File, SHARED_FOLDER_ADVICE, remote_mount_id, uninterrupted,
+    Access, Disk, Environment, File, SHARED_FOLDER_ADVICE, TakeoverGuard, remote_mount_id, uninterrupted,
 };
 use crate::error::{Error, ErrorKind, Result, is_full};
 use crate::format::names;
@@ -43,7 +43,7 @@ const TOKEN_SPACE_BYTES: u64 = 16 << 10;
 struct Token {
     /// The id of the writer's mount.
     mount: [u8; 8],
-    /// Identifies one open. The fence compares only this field.
+    /// Identifies one open. The guard compares only this field.
     random: [u8; 8],
 }
 
@@ -87,12 +87,12 @@ pub(crate) fn is_local(disk: &dyn Disk, dir: &Path) -> Result<bool> {
 }
 
 /// Stops any writer on another mount. The caller has the lock, and has not read the log yet.
-/// Arms the fence unless the file system is local.
-pub(crate) fn take(environment: &Environment, dir: &Path, fence: &Fence) -> Result<()> {
+/// Arms the guard unless the file system is local.
+pub(crate) fn take(environment: &Environment, dir: &Path, guard: &TakeoverGuard) -> Result<()> {
     let disk = &*environment.disk;
     let path = dir.join(names::WRITER);
     let taken = match remote_mount_id(disk, dir).map_err(|e| Error::io("inspect", dir, &e))? {
-        Some(mount) => take_as_remote_writer(environment, dir, mount, fence),
+        Some(mount) => take_as_remote_writer(environment, dir, mount, guard),
         None if has_token(disk, dir)? => take_as_local_writer(environment, &path),
         None => Ok(()),
     };
@@ -100,12 +100,17 @@ pub(crate) fn take(environment: &Environment, dir: &Path, fence: &Fence) -> Resu
 }
 
 /// Writes the token, with space from the reserve if the disk is full.
-fn take_as_remote_writer(environment: &Environment, dir: &Path, mount: u64, fence: &Fence) -> io::Result<()> {
-    let written = write_token(environment, dir, mount, fence);
+fn take_as_remote_writer(
+    environment: &Environment,
+    dir: &Path,
+    mount: u64,
+    guard: &TakeoverGuard,
+) -> io::Result<()> {
+    let written = write_token(environment, dir, mount, guard);
     if written.as_ref().is_err_and(is_full) {
         let has_made_space = shorten_reserve(&*environment.disk, dir).is_ok();
         if has_made_space {
-            return write_token(environment, dir, mount, fence);
+            return write_token(environment, dir, mount, guard);
         }
     }
     written
@@ -121,9 +126,9 @@ fn take_as_local_writer(environment: &Environment, path: &Path) -> io::Result<()
     Ok(())
 }
 
-/// Writes a new token, and arms the fence with it. The lock has already excluded writers on the same mount,
+/// Writes a new token, and arms the guard with it. The lock has already excluded writers on the same mount,
 /// so only a change of the mount needs a takeover.
-fn write_token(environment: &Environment, dir: &Path, mount: u64, fence: &Fence) -> io::Result<()> {
+fn write_token(environment: &Environment, dir: &Path, mount: u64, guard: &TakeoverGuard) -> io::Result<()> {
     let disk = &*environment.disk;
     let mut random = [0; 8];
     environment.random.fill(&mut random)?;
@@ -145,11 +150,11 @@ fn write_token(environment: &Environment, dir: &Path, mount: u64, fence: &Fence)
         check_token(&*file, random)?;
     }
     Token { mount: mount.to_le_bytes(), random }.write_to(&*file)?;
-    fence.arm(move || check_token(&*file, random));
+    guard.arm(move || check_token(&*file, random));
     Ok(())
 }
 
-/// Stops a writer on a local file system, whose fence watches this word. Returns `false` if the store has no
+/// Stops a writer on a local file system, whose guard watches this word. Returns `false` if the store has no
 /// head.
 fn change_takeover_word(disk: &dyn Disk, dir: &Path, random: [u8; 8]) -> io::Result<bool> {
     const WORD_BYTES: u64 = 8;
@@ -196,22 +201,27 @@ fn write_durably(file: &dyn File, bytes: &[u8], offset: u64) -> io::Result<()> {
 
 /// Fails if another writer has come since [`take`].
 ///
-/// `take` has armed the fence of a remote writer, so that fence decides. A local writer needs the map of the
-/// head for its fence, and gets that map only after the log is writable. So its first call passes no `head`
-/// and only looks for a token, and its second call also arms the fence. Without a head, that fence stays
+/// `take` has armed the guard of a remote writer, so that guard decides. A local writer needs the map of the
+/// head for its guard, and gets that map only after the log is writable. So its first call passes no `head`
+/// and only looks for a token, and its second call also arms the guard. Without a head, that guard stays
 /// unarmed.
-pub(crate) fn confirm(disk: &dyn Disk, dir: &Path, fence: &Fence, head: Option<&Arc<Head>>) -> Result<()> {
+pub(crate) fn confirm(
+    disk: &dyn Disk,
+    dir: &Path,
+    guard: &TakeoverGuard,
+    head: Option<&Arc<Head>>,
+) -> Result<()> {
     let refusal = |e| Error::io("open", dir, &e).with_kind(ErrorKind::Locked);
-    if fence.is_armed() {
-        return fence.check().map_err(refusal);
+    if guard.is_armed() {
+        return guard.check().map_err(refusal);
     }
     if let Some(head) = head.cloned() {
         let word_at_open = head.load(Word::Takeover);
         let check_word =
             move || if head.load(Word::Takeover) == word_at_open { Ok(()) } else { Err(taken_over()) };
-        fence.arm(check_word);
+        guard.arm(check_word);
     }
-    // The fence misses a change of the word that came before it was armed. But the other writer creates its
+    // The guard misses a change of the word that came before it was armed. But the other writer creates its
     // token before it changes the word, so this test finds that writer.
     if has_token(disk, dir)? { Err(refusal(taken_over())) } else { Ok(()) }
 }

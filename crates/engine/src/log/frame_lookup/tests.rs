@@ -51,7 +51,7 @@ fn write_segment(dir: &Path, count: u64, moved: Option<Moved>) -> (Segment, Vec<
     let entries_of = |number: u64| Vec::from_iter((0..=number % 7).map(|entry| tombstone(number, entry)));
     let commits: Vec<Vec<OwnedEntry>> = (1..=count).map(entries_of).collect();
 
-    let mut writer = FrameWriter::new(new.record.nonce, ALIGNMENT, segment_header::LENGTH);
+    let mut writer = FrameWriter::new(new.description.nonce, ALIGNMENT, segment_header::LENGTH);
     let mut frames = Vec::new();
     for (number, owned_entries) in (1..).zip(&commits) {
         let header = FrameHeader {
@@ -71,7 +71,7 @@ fn write_segment(dir: &Path, count: u64, moved: Option<Moved>) -> (Segment, Vec<
         frames.push(WrittenFrame { start, entries: positions });
     }
     writer.write_to(&*new.file).unwrap();
-    let segment = Segment::mapped(dir, &new.record, new.map);
+    let segment = Segment::mapped(dir, &new.description, new.map);
     segment.set_end(writer.position());
     (segment, frames)
 }

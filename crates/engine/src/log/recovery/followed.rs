@@ -27,8 +27,8 @@ use super::{
 };
 use crate::env::{Access, Disk};
 use crate::error::{Error, Result};
-use crate::format::catalog::{Catalog, SegmentRecord};
-use crate::format::entry::{EntryHead, Layout};
+use crate::format::catalog::{Catalog, SegmentDescription};
+use crate::format::entry::{EntryHeader, Layout};
 use crate::format::frame::FrameHeader;
 use crate::format::identity::Identity;
 use crate::format::{UNIT, segment_header};
@@ -56,12 +56,12 @@ pub(crate) fn open_new_segment(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     identity: &Identity,
-    record: &SegmentRecord,
+    description: &SegmentDescription,
     map_bytes: u64,
 ) -> Result<Arc<Segment>> {
     let files = Files { disk, dir, identity, map_bytes };
     let coverage = None;
-    let opened = open_segment(&files, record, coverage, &mut RecoveryPolicy::Refuse)?;
+    let opened = open_segment(&files, description, coverage, &mut RecoveryPolicy::Refuse)?;
     let (segment, _) = opened.expect("this policy skips nothing");
     Ok(segment)
 }
@@ -119,7 +119,7 @@ pub(crate) struct Ignore;
 impl Replay for Ignore {
     fn frame(&mut self, _: &Arc<Segment>, _: u64, _: &FrameHeader) {}
 
-    fn entry(&mut self, _: &Arc<Segment>, _: &EntryHead<'_>, _: &Layout) {}
+    fn entry(&mut self, _: &Arc<Segment>, _: &EntryHeader<'_>, _: &Layout) {}
 }
 
 /// The last valid frame of an active segment whose writer has ended. Replays nothing. The search begins at

@@ -19,7 +19,7 @@ use super::policy::RecoveryPolicy;
 use super::{Files, LogState, Replay, missing_frames, report_hole_before, state_before};
 use super::{open_segment, replay_sealed, report_if_stream_is_missing};
 use crate::error::Result;
-use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::log::checkpoint::coverage::Coverage;
 use crate::log::segment::Segment;
@@ -57,11 +57,11 @@ impl ListedReader<'_> {
         };
         let mut listed = ListedSegments { segments: Vec::new(), active: None, state };
         self.add_value_segments(&mut listed.segments)?;
-        for record in catalog.of_kind(SegmentKind::Compacted) {
-            self.read_compacted(record, &mut listed)?;
+        for description in catalog.of_kind(SegmentKind::Compacted) {
+            self.read_compacted(description, &mut listed)?;
         }
-        for record in catalog.of_kind(SegmentKind::Log) {
-            self.read_log(record, &mut listed)?;
+        for description in catalog.of_kind(SegmentKind::Log) {
+            self.read_log(description, &mut listed)?;
         }
         if listed.active.is_none() {
             self.end_without_active_segment(&mut listed.state)?;
@@ -76,45 +76,49 @@ impl ListedReader<'_> {
     /// Returns the segment with the length of its file, or `None` if the policy skips it.
     fn open(
         &mut self,
-        record: &SegmentRecord,
+        description: &SegmentDescription,
         covered: Option<&Coverage>,
     ) -> Result<Option<(Arc<Segment>, u64)>> {
-        open_segment(self.files, record, covered, self.policy)
+        open_segment(self.files, description, covered, self.policy)
     }
 
     /// Adds the stream and linked segments. They only hold values, so there is nothing to replay.
     fn add_value_segments(&mut self, segments: &mut Vec<Arc<Segment>>) -> Result<()> {
         let Files { disk, dir, .. } = *self.files;
-        for record in self.catalog.of_kind(SegmentKind::Stream) {
+        for description in self.catalog.of_kind(SegmentKind::Stream) {
             // A normal open does not look at the file, because a stream is mapped only when it is read.
             if self.policy.skips() {
-                let is_missing = report_if_stream_is_missing(disk, dir, record, self.policy)?;
+                let is_missing = report_if_stream_is_missing(disk, dir, description, self.policy)?;
                 if is_missing {
                     continue;
                 }
             }
             // A lease protects a stream for a commit that is still under way, and there is none.
             let no_lease = Weak::new();
-            segments.push(Arc::new(Segment::stream(dir, record, Arc::clone(disk), no_lease)));
+            segments.push(Arc::new(Segment::stream(dir, description, Arc::clone(disk), no_lease)));
         }
-        for record in self.catalog.of_kind(SegmentKind::Linked) {
-            if let Some((segment, _)) = self.open(record, None)? {
+        for description in self.catalog.of_kind(SegmentKind::Linked) {
+            if let Some((segment, _)) = self.open(description, None)? {
                 segments.push(segment);
             }
         }
         Ok(())
     }
 
-    fn read_compacted(&mut self, record: &SegmentRecord, listed: &mut ListedSegments) -> Result<()> {
-        let Some((segment, _)) = self.open(record, self.covered)? else { return Ok(()) };
+    fn read_compacted(
+        &mut self,
+        description: &SegmentDescription,
+        listed: &mut ListedSegments,
+    ) -> Result<()> {
+        let Some((segment, _)) = self.open(description, self.covered)? else { return Ok(()) };
         // A checkpoint is used only if it covers all compacted segments.
         if self.covered.is_none() {
             // A compacted segment numbers its frames independently of the log.
-            let mut own_state = state_before(record);
+            let mut own_state = state_before(description);
             let start = segment_header::LENGTH;
             replay_sealed(
                 &segment,
-                record,
+                description,
                 start,
                 self.files.identity,
                 &mut own_state,
@@ -127,11 +131,11 @@ impl ListedReader<'_> {
         Ok(())
     }
 
-    fn read_log(&mut self, record: &SegmentRecord, listed: &mut ListedSegments) -> Result<()> {
+    fn read_log(&mut self, description: &SegmentDescription, listed: &mut ListedSegments) -> Result<()> {
         let ListedSegments { segments, active, state } = listed;
-        let Some((segment, length)) = self.open(record, self.covered)? else {
-            // The record of a sealed segment in the catalog is valid even without the file.
-            if let Some(sealed) = record.sealed {
+        let Some((segment, length)) = self.open(description, self.covered)? else {
+            // The description of a sealed segment in the catalog is valid even without the file.
+            if let Some(sealed) = description.sealed {
                 state.last_frame = sealed.last_frame;
                 state.last_sequence = sealed.last_sequence;
                 self.highest_watermark = self.highest_watermark.max(sealed.last_frame);
@@ -140,30 +144,30 @@ impl ListedReader<'_> {
         };
         // Compaction removes the beginning of the log, so the first segment may begin with any frame.
         let is_first_segment = state.last_frame == FrameNumber(0);
-        if !is_first_segment && record.first_frame != state.last_frame.next() {
-            report_hole_before(&segment, record.first_frame, state, self.policy)?;
+        if !is_first_segment && description.first_frame != state.last_frame.next() {
+            report_hole_before(&segment, description.first_frame, state, self.policy)?;
         }
 
         // Skip the frames that the checkpoint covers: the whole segment, its beginning, or none.
         let mut start = segment_header::LENGTH;
         let mut epoch = 0;
-        match (self.covered, record.sealed) {
-            (Some(covered), Some(sealed)) if record.id < covered.end_segment() => {
+        match (self.covered, description.sealed) {
+            (Some(covered), Some(sealed)) if description.id < covered.end_segment() => {
                 state.last_frame = sealed.last_frame;
                 segments.push(segment);
                 return Ok(());
             }
-            (Some(covered), _) if record.id == covered.end_segment() => {
+            (Some(covered), _) if description.id == covered.end_segment() => {
                 *state = covered.state(*state);
                 start = covered.end_offset();
                 epoch = covered.epoch;
             }
-            _ => state.last_frame = state_before(record).last_frame,
+            _ => state.last_frame = state_before(description).last_frame,
         }
 
         let identity = self.files.identity;
-        if record.sealed.is_some() {
-            replay_sealed(&segment, record, start, identity, state, self.policy, self.replay)?;
+        if description.sealed.is_some() {
+            replay_sealed(&segment, description, start, identity, state, self.policy, self.replay)?;
             self.highest_watermark = self.highest_watermark.max(state.last_frame);
             segments.push(segment);
         } else {

@@ -33,7 +33,7 @@ use super::{ActiveTail, LogState, Recovered, Replay};
 use crate::env::{Access, StoreMap, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::{Catalog, Sealed};
-use crate::format::entry::{EntryHead, Layout, Place};
+use crate::format::entry::{EntryHeader, Layout, Place};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::identity::LogKind;
 use crate::format::names;
@@ -188,15 +188,15 @@ fn record_epoch(context: &LogContext, epoch: u32) -> Result<()> {
         catalog.closed = false;
         catalog.active_end = 0;
     };
-    let record = || context.reserve.run_with_reserve(|_| context.catalog.update(new_epoch));
-    match record() {
+    let write = || context.reserve.run_with_reserve(|_| context.catalog.update(new_epoch));
+    match write() {
         Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => {
             // The leftovers of a compaction can have the last blocks. They may be removed only once the
             // catalog that omits them is durable, so the directory is synced first.
             uninterrupted(|| context.environment.disk.sync_dir(&context.dir))
                 .map_err(|e| Error::io("sync the directory", &context.dir, &e))?;
             remove_orphans(context)?;
-            record().map_err(WriteFailure::into_error)
+            write().map_err(WriteFailure::into_error)
         }
         recorded => recorded.map_err(WriteFailure::into_error),
     }
@@ -242,7 +242,7 @@ fn log_end(context: &LogContext) -> LogOffset {
     let catalog = context.catalog.current();
     let ends = catalog
         .of_kind(SegmentKind::Log)
-        .map(|record| record.base.0 + record.sealed.map_or(0, |sealed| sealed.length));
+        .map(|description| description.base.0 + description.sealed.map_or(0, |sealed| sealed.length));
     LogOffset(ends.max().unwrap_or(0))
 }
 
@@ -337,7 +337,7 @@ fn rewrite(
     epoch: u32,
     state: &mut LogState,
 ) -> Result<u64> {
-    let path = context.dir.join(names::segment(new.record.id, new.record.kind));
+    let path = context.dir.join(names::segment(new.description.id, new.description.kind));
     let alignment = context.identity.alignment.bytes();
     let map = tail.segment.map()?;
     let mut frames = FrameReader::up_to(&tail.segment, &map, alignment, tail.end);
@@ -348,15 +348,15 @@ fn rewrite(
     for (offset, header) in &tail.undecided {
         let mut owned_entries = Vec::new();
         if header.kind.has_entries() {
-            let mut collect = |head: &EntryHead<'_>, layout: &Layout| {
-                owned_entries.push(owned_entry_of(head, layout, &map))
+            let mut collect = |entry_header: &EntryHeader<'_>, layout: &Layout| {
+                owned_entries.push(owned_entry_of(entry_header, layout, &map))
             };
             frames.entries(*offset, header, &mut collect).map_err(read_error)?;
         }
         entries_by_frame.push(owned_entries);
     }
 
-    let mut writer = FrameWriter::new(new.record.nonce, alignment, segment_header::LENGTH);
+    let mut writer = FrameWriter::new(new.description.nonce, alignment, segment_header::LENGTH);
     for ((offset, header), owned_entries) in tail.undecided.iter().zip(&entries_by_frame) {
         let new_header = FrameHeader {
             epoch,
@@ -391,17 +391,23 @@ fn rewrite(
 }
 
 /// Converts an entry in a map to its owned form, so that it can be written again.
-pub(crate) fn owned_entry_of(head: &EntryHead<'_>, layout: &Layout, map: &StoreMap) -> OwnedEntry {
-    let subject = OwnedSubject::from(head.subject);
+pub(crate) fn owned_entry_of(entry_header: &EntryHeader<'_>, layout: &Layout, map: &StoreMap) -> OwnedEntry {
+    let subject = OwnedSubject::from(entry_header.subject);
     let stored = |length| PayloadBytes::Mapped(Value::new(map, layout.payload, length));
-    let value = match head.place {
+    let value = match entry_header.place {
         Place::None => OwnedValue::Tombstone,
         Place::Inline { length, .. } => OwnedValue::Inline(stored(length)),
         Place::Compressed { length, .. } => OwnedValue::Compressed(stored(length)),
         Place::External { segment, length, checksum } => OwnedValue::External { segment, length, checksum },
         Place::Linked(place) => OwnedValue::Linked(place),
     };
-    OwnedEntry { subject, value, deadline: head.deadline, moved: head.moved, revision: head.revision }
+    OwnedEntry {
+        subject,
+        value,
+        deadline: entry_header.deadline,
+        moved: entry_header.moved,
+        revision: entry_header.revision,
+    }
 }
 
 /// Creates the next log segment, with space for `bytes` after its header. Uses the disk reserve if necessary,
@@ -429,8 +435,8 @@ fn add_to_catalog(
     epoch: u32,
     tail: Option<&ActiveTail>,
 ) -> Result<LogWriter> {
-    let record = new.record.clone();
-    let path = context.dir.join(names::segment(record.id, record.kind));
+    let description = new.description.clone();
+    let path = context.dir.join(names::segment(description.id, description.kind));
     let change = |catalog: &mut Catalog| {
         if let Some(tail) = tail {
             seal_or_drop(catalog, tail);
@@ -445,7 +451,7 @@ fn add_to_catalog(
         if catalog.history == Sequence(0) {
             catalog.history = state.last_sequence.next();
         }
-        catalog.add(record.clone());
+        catalog.add(description.clone());
     };
     let updated = context.reserve.run_with_reserve(|_| context.catalog.update(change));
     if let Err(failure) = updated {
@@ -470,9 +476,9 @@ fn add_to_catalog(
 /// frame.
 fn seal_or_drop(catalog: &mut Catalog, tail: &ActiveTail) {
     if !has_durable_frames(tail) {
-        catalog.segments.retain(|record| record.id != tail.segment.id);
-    } else if let Some(record) = catalog.record_mut(tail.segment.id) {
-        record.sealed = Some(Sealed {
+        catalog.segments.retain(|description| description.id != tail.segment.id);
+    } else if let Some(description) = catalog.segment_mut(tail.segment.id) {
+        description.sealed = Some(Sealed {
             length: tail.durable_end,
             last_frame: tail.durable.last_frame,
             last_sequence: tail.durable.last_sequence,
@@ -501,7 +507,7 @@ fn replay_rewritten(writer: &LogWriter, replay: &mut dyn Replay) -> Result<()> {
             replay.number(segment, header.kind, frames.number(offset).map_err(io)?);
         }
         frames
-            .entries(offset, &header, &mut |head, layout| replay.entry(segment, head, layout))
+            .entries(offset, &header, &mut |entry_header, layout| replay.entry(segment, entry_header, layout))
             .map_err(io)?;
         segment.raise_last_sequence(header.sequence.0);
         offset += header.frame_length();

@@ -26,7 +26,7 @@ use super::{ActiveTail, Recovered, Replay, open_segment, replay_undecided};
 use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, Result};
 use crate::format::bytes::trailing_zeros;
-use crate::format::catalog::{Sealed, SegmentRecord};
+use crate::format::catalog::{Sealed, SegmentDescription};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{CHUNK_BYTES, CHUNK_SIZE, names};
 use crate::log::sealing::unlisted::Unlisted;
@@ -55,34 +55,35 @@ pub(super) fn follow(
     replay: &mut dyn Replay,
 ) -> Result<()> {
     let Files { disk, dir, identity, .. } = *files;
-    let path_of = |record: &SegmentRecord| dir.join(names::segment(record.id, record.kind));
-    let records_with_frames =
-        unlisted.iter().filter(|segment| segment.first_frame.is_some()).map(|segment| &segment.record);
+    let path_of =
+        |description: &SegmentDescription| dir.join(names::segment(description.id, description.kind));
+    let with_frames =
+        unlisted.iter().filter(|segment| segment.first_frame.is_some()).map(|segment| &segment.description);
     let Recovered { catalog, segments, active: Some(tail), state, unsynced } = recovered else {
         let what = "continues a segment that cannot be read, so its commits are left out";
-        for record in records_with_frames {
-            policy.report(Skipped::at(path_of(record), 0, what))?;
+        for description in with_frames {
+            policy.report(Skipped::at(path_of(description), 0, what))?;
         }
         return Ok(());
     };
     let mut dropped_bytes = 0;
-    for record in records_with_frames {
+    for description in with_frames {
         let last_frame = tail.last_valid_frame(state);
         // `base` is the offset in the whole log at which a segment begins.
-        let continues =
-            record.base == tail.segment.log_offset(tail.end) && record.first_frame == last_frame.next();
+        let continues = description.base == tail.segment.log_offset(tail.end)
+            && description.first_frame == last_frame.next();
         if !continues || planted(NewerBug::UnlistedSegmentIgnored) {
-            let path = path_of(record);
+            let path = path_of(description);
             dropped_bytes += written_bytes(&**disk, &path).map_err(|e| Error::io("read", &path, &e))?;
             continue;
         }
         // No checkpoint covers an unlisted segment.
-        let Some((segment, length)) = open_segment(files, record, None, policy)? else { continue };
+        let Some((segment, length)) = open_segment(files, description, None, policy)? else { continue };
 
         // Seal the predecessor, including its undecided frames.
         replay_undecided(tail, identity, state, policy, replay)?;
         let last_sequence = Sequence(tail.segment.last_sequence());
-        catalog.seal_log(Sealed { length: tail.end, last_frame, last_sequence }, record.clone());
+        catalog.seal_log(Sealed { length: tail.end, last_frame, last_sequence }, description.clone());
         catalog.last_frame = last_frame;
         catalog.last_sequence = state.last_sequence;
         unsynced.push(Unsynced { segment: Arc::clone(&tail.segment), undecided: tail.durable_end..tail.end });
@@ -132,8 +133,8 @@ fn written_bytes(disk: &dyn Disk, path: &Path) -> io::Result<u64> {
 /// unlisted successor. That header does not give the sequence.
 pub(super) fn add_last_sequences(recovered: &mut Recovered) {
     for log in recovered.segments.iter().filter(|segment| segment.kind == SegmentKind::Log) {
-        let Some(record) = recovered.catalog.record_mut(log.id) else { continue };
-        if let Some(sealed) = &mut record.sealed
+        let Some(description) = recovered.catalog.segment_mut(log.id) else { continue };
+        if let Some(sealed) = &mut description.sealed
             && sealed.last_sequence == Sequence(0)
         {
             sealed.last_sequence = Sequence(log.last_sequence());

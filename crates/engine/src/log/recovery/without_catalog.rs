@@ -28,8 +28,8 @@ use super::{
 };
 use crate::env::{Access, Disk};
 use crate::error::{Error, Result};
-use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
-use crate::format::entry::{EntryHead, Layout, Place};
+use crate::format::catalog::{Catalog, Sealed, SegmentDescription};
+use crate::format::entry::{EntryHeader, Layout, Place};
 use crate::format::frame::FrameHeader;
 use crate::format::identity::Identity;
 use crate::format::names;
@@ -52,7 +52,7 @@ pub(super) fn recover(
 ) -> Result<Recovered> {
     let files = Files { disk, dir, identity, map_bytes: 0 };
     let mut collector = StreamCollector { inner: replay, streams: BTreeMap::new() };
-    let records = find_records(&**disk, dir, identity, policy)?;
+    let descriptions = find_descriptions(&**disk, dir, identity, policy)?;
     let mut recovered = Recovered {
         catalog: empty_catalog(identity),
         segments: Vec::new(),
@@ -61,16 +61,16 @@ pub(super) fn recover(
         unsynced: Vec::new(),
     };
 
-    for record in of_kind(&records, SegmentKind::Linked) {
-        if let Some((segment, _)) = open_segment(&files, &record, NO_CHECKPOINT, policy)? {
+    for description in of_kind(&descriptions, SegmentKind::Linked) {
+        if let Some((segment, _)) = open_segment(&files, &description, NO_CHECKPOINT, policy)? {
             recovered.segments.push(segment);
         }
-        recovered.catalog.add(record);
+        recovered.catalog.add(description);
     }
-    replay_compacted(&files, &records, &mut recovered, policy, &mut collector)?;
-    let logs = open_logs(&files, &records, policy)?;
+    replay_compacted(&files, &descriptions, &mut recovered, policy, &mut collector)?;
+    let logs = open_logs(&files, &descriptions, policy)?;
     replay_logs(&logs, identity, &mut recovered, policy, &mut collector)?;
-    add_streams(&files, &records, &collector.streams, &mut recovered, policy)?;
+    add_streams(&files, &descriptions, &collector.streams, &mut recovered, policy)?;
 
     recovered.state.durable_watermark = recovered.state.last_frame;
     recovered.catalog.last_frame = recovered.state.last_frame;
@@ -81,29 +81,39 @@ pub(super) fn recover(
 /// Replays the compacted segments. Each counts as sealed after its last valid header.
 fn replay_compacted(
     files: &Files<'_>,
-    records: &[SegmentRecord],
+    descriptions: &[SegmentDescription],
     recovered: &mut Recovered,
     policy: &mut RecoveryPolicy,
     replay: &mut dyn Replay,
 ) -> Result<()> {
     let identity = files.identity;
-    for mut record in of_kind(records, SegmentKind::Compacted) {
-        let Some((segment, length)) = open_segment(files, &record, NO_CHECKPOINT, policy)? else { continue };
+    for mut description in of_kind(descriptions, SegmentKind::Compacted) {
+        let Some((segment, length)) = open_segment(files, &description, NO_CHECKPOINT, policy)? else {
+            continue;
+        };
         let Some((end, last_frame)) = find_last_frame(&segment, length, identity)? else { continue };
-        record.sealed = Some(Sealed { length: end, last_frame, last_sequence: Sequence(0) });
+        description.sealed = Some(Sealed { length: end, last_frame, last_sequence: Sequence(0) });
         segment.set_end(end);
         // A compacted segment numbers its frames independently of the log.
-        let mut own_state = state_before(&record);
-        replay_sealed(&segment, &record, segment_header::LENGTH, identity, &mut own_state, policy, replay)?;
+        let mut own_state = state_before(&description);
+        replay_sealed(
+            &segment,
+            &description,
+            segment_header::LENGTH,
+            identity,
+            &mut own_state,
+            policy,
+            replay,
+        )?;
         recovered.segments.push(segment);
-        recovered.catalog.add(record);
+        recovered.catalog.add(description);
     }
     Ok(())
 }
 
 /// A log segment with at least one frame.
 struct LogFile {
-    record: SegmentRecord,
+    description: SegmentDescription,
     segment: Arc<Segment>,
     /// The length of the file.
     length: u64,
@@ -113,14 +123,16 @@ struct LogFile {
 /// frames of an earlier segment void.
 fn open_logs(
     files: &Files<'_>,
-    records: &[SegmentRecord],
+    descriptions: &[SegmentDescription],
     policy: &mut RecoveryPolicy,
 ) -> Result<Vec<LogFile>> {
     let mut logs = Vec::new();
-    for record in of_kind(records, SegmentKind::Log) {
-        let Some((segment, length)) = open_segment(files, &record, NO_CHECKPOINT, policy)? else { continue };
+    for description in of_kind(descriptions, SegmentKind::Log) {
+        let Some((segment, length)) = open_segment(files, &description, NO_CHECKPOINT, policy)? else {
+            continue;
+        };
         if find_last_frame(&segment, length, files.identity)?.is_some() {
-            logs.push(LogFile { record, segment, length });
+            logs.push(LogFile { description, segment, length });
         }
     }
     Ok(logs)
@@ -135,15 +147,15 @@ fn replay_logs(
     replay: &mut dyn Replay,
 ) -> Result<()> {
     let Recovered { catalog, segments, state, .. } = recovered;
-    for (index, LogFile { record, segment, length }) in logs.iter().enumerate() {
+    for (index, LogFile { description, segment, length }) in logs.iter().enumerate() {
         let is_first_segment = state.last_frame == FrameNumber(0);
         // Segments may overlap here, so only a jump forward shows a hole.
-        if !is_first_segment && record.first_frame > state.last_frame.next() {
-            report_hole_before(segment, record.first_frame, state, policy)?;
+        if !is_first_segment && description.first_frame > state.last_frame.next() {
+            report_hole_before(segment, description.first_frame, state, policy)?;
         }
         // The frames here are void from the first frame of any later segment on.
-        let later_first_frame = logs[index + 1..].iter().map(|later| later.record.first_frame).min();
-        state.last_frame = state_before(record).last_frame;
+        let later_first_frame = logs[index + 1..].iter().map(|later| later.description.first_frame).min();
+        state.last_frame = state_before(description).last_frame;
         // Only the durable watermarks in this segment prove that frames after a hole in it were acknowledged.
         state.durable_watermark = FrameNumber(0);
         let scan = ActiveScan {
@@ -157,7 +169,7 @@ fn replay_logs(
         let tail = read_active(Arc::clone(segment), &scan, state, policy, replay)?;
         replay_undecided(&tail, identity, state, policy, replay)?;
         segments.push(Arc::clone(segment));
-        catalog.add(record.clone());
+        catalog.add(description.clone());
     }
     Ok(())
 }
@@ -165,27 +177,27 @@ fn replay_logs(
 /// Adds the stream segments to which entries refer, and reports those that are missing.
 fn add_streams(
     files: &Files<'_>,
-    records: &[SegmentRecord],
+    descriptions: &[SegmentDescription],
     referred_streams: &BTreeMap<SegmentId, StreamValue>,
     recovered: &mut Recovered,
     policy: &mut RecoveryPolicy,
 ) -> Result<()> {
     let Files { disk, dir, .. } = *files;
-    for mut record in of_kind(records, SegmentKind::Stream) {
-        let Some(value) = referred_streams.get(&record.id) else { continue };
-        record.sealed = Some(Sealed { length: stream_file_length(value.length), ..Sealed::default() });
-        record.payload_length = value.length;
-        record.payload_checksum = value.checksum;
-        if report_if_stream_is_missing(disk, dir, &record, policy)? {
+    for mut description in of_kind(descriptions, SegmentKind::Stream) {
+        let Some(value) = referred_streams.get(&description.id) else { continue };
+        description.sealed = Some(Sealed { length: stream_file_length(value.length), ..Sealed::default() });
+        description.payload_length = value.length;
+        description.payload_checksum = value.checksum;
+        if report_if_stream_is_missing(disk, dir, &description, policy)? {
             continue;
         }
         let no_lease = Weak::new();
-        recovered.segments.push(Arc::new(Segment::stream(dir, &record, Arc::clone(disk), no_lease)));
-        recovered.catalog.add(record);
+        recovered.segments.push(Arc::new(Segment::stream(dir, &description, Arc::clone(disk), no_lease)));
+        recovered.catalog.add(description);
     }
     for &id in referred_streams.keys() {
-        let has_record = records.iter().any(|record| record.id == id);
-        if !has_record {
+        let is_found = descriptions.iter().any(|description| description.id == id);
+        if !is_found {
             let path = dir.join(names::segment(id, SegmentKind::Stream));
             policy.report(Skipped::at(path, 0, "a stream that entries refer to is missing or unreadable"))?;
         }
@@ -211,23 +223,26 @@ fn empty_catalog(identity: &Identity) -> Catalog {
     }
 }
 
-fn of_kind(records: &[SegmentRecord], kind: SegmentKind) -> impl Iterator<Item = SegmentRecord> {
-    records.iter().filter(move |record| record.kind == kind).cloned()
+fn of_kind(
+    descriptions: &[SegmentDescription],
+    kind: SegmentKind,
+) -> impl Iterator<Item = SegmentDescription> {
+    descriptions.iter().filter(move |description| description.kind == kind).cloned()
 }
 
-/// Builds a catalog record from the header of each segment file, ascending by id. A header has no length, so
-/// these records have none either. Reports the files that do not have the right header.
-fn find_records(
+/// Builds a description from the header of each segment file, ascending by id. A header has no length, so
+/// these descriptions have none either. Reports the files that do not have the right header.
+fn find_descriptions(
     disk: &dyn Disk,
     dir: &Path,
     identity: &Identity,
     policy: &mut RecoveryPolicy,
-) -> Result<Vec<SegmentRecord>> {
+) -> Result<Vec<SegmentDescription>> {
     let file_names = disk.list(dir).map_err(|e| Error::io("list", dir, &e))?;
     let mut ids: Vec<_> =
         file_names.iter().filter_map(|name| names::parse_segment(&name.to_string_lossy())).collect();
     ids.sort_by_key(|(id, kind)| (*id, kind.code()));
-    let mut records: Vec<SegmentRecord> = Vec::new();
+    let mut descriptions: Vec<SegmentDescription> = Vec::new();
     for (id, kind) in ids {
         let path = dir.join(names::segment(id, kind));
         let file = disk.open(&path, Access::Read).map_err(|e| Error::io("open", &path, &e))?;
@@ -238,20 +253,20 @@ fn find_records(
             // harm, because the entries have the checksums of the values there.
             header if kind == SegmentKind::Linked => {
                 let nonce = header.map(|header| header.nonce).unwrap_or_default();
-                records.push(SegmentRecord::linked(id, nonce));
+                descriptions.push(SegmentDescription::linked(id, nonce));
                 continue;
             }
             Some(header) if header.store_id != identity.store_id => "the file belongs to another store",
             Some(header) if (header.id, header.kind) != (id, kind) => "the file belongs to another segment",
             Some(header) => {
-                records.push(SegmentRecord::active(&header));
+                descriptions.push(SegmentDescription::active(&header));
                 continue;
             }
             None => "the segment's header fails its checksum, and no catalog has a copy of it",
         };
         policy.report(Skipped::at(path, 0, what))?;
     }
-    Ok(records)
+    Ok(descriptions)
 }
 
 /// The end and the number of the last frame with a valid header; `None` if there is none.
@@ -291,10 +306,10 @@ impl Replay for StreamCollector<'_> {
         self.inner.frame(segment, offset, header);
     }
 
-    fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
-        if let Place::External { segment: stream, length, checksum } = head.place {
+    fn entry(&mut self, segment: &Arc<Segment>, entry_header: &EntryHeader<'_>, layout: &Layout) {
+        if let Place::External { segment: stream, length, checksum } = entry_header.place {
             self.streams.insert(stream, StreamValue { length, checksum });
         }
-        self.inner.entry(segment, head, layout);
+        self.inner.entry(segment, entry_header, layout);
     }
 }

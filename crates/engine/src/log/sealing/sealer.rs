@@ -29,7 +29,7 @@ use super::throttle::Throttle;
 use crate::env::lock::RwLock;
 use crate::env::{File, Trigger, memory_limit, uninterrupted};
 use crate::error::Error;
-use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
+use crate::format::catalog::{Catalog, Sealed, SegmentDescription};
 use crate::format::names;
 use crate::log::recovery::LogState;
 use crate::log::segment::Segment;
@@ -58,8 +58,8 @@ pub(in crate::log) struct FullSegment {
     pub(in crate::log) sealed: Sealed,
     /// The state of the log after its last frame.
     pub(in crate::log) state: LogState,
-    /// The catalog record of the segment in which the writer has gone on.
-    pub(in crate::log) successor: SegmentRecord,
+    /// The description of the segment in which the writer has gone on.
+    pub(in crate::log) successor: SegmentDescription,
     pub(in crate::log) successor_file: Arc<dyn File>,
 }
 

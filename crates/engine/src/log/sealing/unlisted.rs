@@ -17,7 +17,7 @@ use std::path::Path;
 
 use crate::env::{Access, Disk};
 use crate::error::{Error, Result, is_full};
-use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
+use crate::format::catalog::{Catalog, Sealed, SegmentDescription};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::identity::Identity;
 use crate::format::names;
@@ -28,8 +28,8 @@ use crate::numbers::{FrameNumber, SegmentId, Sequence};
 /// A log segment after the active one of the catalog.
 #[derive(Debug)]
 pub(crate) struct Unlisted {
-    /// The record that would list it as the active segment.
-    pub(crate) record: SegmentRecord,
+    /// The description that would list it as the active segment.
+    pub(crate) description: SegmentDescription,
     /// The header of its first frame. `None` if it has no valid one, like the leftover of a failed attempt to
     /// begin a segment.
     pub(crate) first_frame: Option<FrameHeader>,
@@ -46,7 +46,7 @@ pub(crate) fn find(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> Result<Vec
     let mut found = Vec::new();
     for name in disk.list(dir).map_err(|e| Error::io("list", dir, &e))? {
         let Some((id, SegmentKind::Log)) = name.to_str().and_then(names::parse_segment) else { continue };
-        if id <= active.id || catalog.record(id).is_some() {
+        if id <= active.id || catalog.segment(id).is_some() {
             continue;
         }
         let path = dir.join(name);
@@ -58,7 +58,7 @@ pub(crate) fn find(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> Result<Vec
             Err(e) => return Err(Error::io("read", &path, &e)),
         }
     }
-    found.sort_unstable_by_key(|unlisted| unlisted.record.id);
+    found.sort_unstable_by_key(|unlisted| unlisted.description.id);
     Ok(found)
 }
 
@@ -74,15 +74,15 @@ fn read_headers(
     disk.open(path, Access::Read)?.read_full_at(&mut bytes, 0)?;
     let (header_bytes, frame_bytes) = bytes.split_at(segment_header::BYTES);
     let Some(header) = SegmentHeader::decode(header_bytes) else { return Ok(None) };
-    let record = SegmentRecord::active(&header);
+    let description = SegmentDescription::active(&header);
     let is_this_segment = header.id == id && header.store_id == store_id && header.kind == SegmentKind::Log;
-    if !is_this_segment || !record.is_valid() {
+    if !is_this_segment || !description.is_valid() {
         return Ok(None);
     }
     let first_frame = FrameHeader::decode(frame_bytes, header.nonce, segment_header::LENGTH)
         .map(|(first, _)| first)
         .filter(|first| first.number == header.first_frame);
-    Ok(Some(Unlisted { record, first_frame }))
+    Ok(Some(Unlisted { description, first_frame }))
 }
 
 /// Reads the catalog beside a running writer, and adds the unlisted segments up to `newest`, the active
@@ -103,10 +103,10 @@ pub(crate) fn load_catalog(disk: &dyn Disk, dir: &Path, newest: SegmentId) -> Re
         if !is_unchanged {
             continue;
         }
-        for Unlisted { record, first_frame } in found {
+        for Unlisted { description, first_frame } in found {
             // The newest segment may have no frame yet. An older one without a frame is a leftover.
-            if record.id == newest || (record.id < newest && first_frame.is_some()) {
-                add_successor(&mut catalog, record);
+            if description.id == newest || (description.id < newest && first_frame.is_some()) {
+                add_successor(&mut catalog, description);
             }
         }
         return Ok(Some(catalog));
@@ -125,11 +125,11 @@ pub(crate) fn first_unsealed(disk: &dyn Disk, dir: &Path) -> Result<SegmentId> {
 pub(crate) fn renew_names(disk: &dyn Disk, dir: &Path) -> Result<()> {
     let Some(catalog) = catalog_file::load(disk, dir)?.catalog else { return Ok(()) };
     let temporary = dir.join(names::SEGMENT_NEW);
-    for Unlisted { record, first_frame } in find(disk, dir, &catalog)? {
+    for Unlisted { description, first_frame } in find(disk, dir, &catalog)? {
         if first_frame.is_none() {
             continue;
         }
-        let path = dir.join(names::segment(record.id, record.kind));
+        let path = dir.join(names::segment(description.id, description.kind));
         let replaced = copy(disk, &path, &temporary).and_then(|()| disk.rename(&temporary, &path));
         if let Err(e) = replaced {
             // If this removal fails too, the next open repeats it.
@@ -166,7 +166,7 @@ fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
 
 /// Seals the active segment of `catalog` where `successor` begins, and lists `successor` as the active one.
 /// Does nothing if the sealed segment would have no frame.
-fn add_successor(catalog: &mut Catalog, successor: SegmentRecord) {
+fn add_successor(catalog: &mut Catalog, successor: SegmentDescription) {
     let Some(active) = catalog.active() else { return };
     // `base` is the offset of a segment in the whole log.
     let length = successor.base.0.saturating_sub(active.base.0);

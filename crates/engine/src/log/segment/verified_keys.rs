@@ -1,16 +1,16 @@
 //! Verifies keys at their first read, in a segment that the open took from a checkpoint.
 //!
-//! An open does not read the frames that a checkpoint covers. So a reader must verify the *head* of an entry,
-//! the part before the value that includes the key, before it trusts the head:
+//! An open does not read the frames that a checkpoint covers. So a reader must verify the *header* of an
+//! entry, the part before the value that includes the key, before it trusts the header:
 //!
-//! 1. A head after the covered part is valid. The open has read its frame, or the frame was written since.
-//! 2. A head is valid if a bitmap says that its pages were verified before.
+//! 1. A header after the covered part is valid. The open has read its frame, or the frame was written since.
+//! 2. A header is valid if a bitmap says that its pages were verified before.
 //! 3. Otherwise the reader compares these pages with their checksums in the checkpoint.
 //! 4. If a page has no checksum or a different one, the reader verifies the frames that overlap the first
-//!    page of the head. The head is valid if its own frame is.
+//!    page of the header. The header is valid if its own frame is.
 //!
-//! `Segment::verify_key` runs all steps. A caller that decodes the head itself calls
-//! `Segment::verified_end` before it reads the head, and `Segment::verify_head` afterwards.
+//! `Segment::verify_key` runs all steps. A caller that decodes the header itself calls
+//! `Segment::verified_end` before it reads the header, and `Segment::verify_header` afterwards.
 //!
 //! A caller that relies on a whole frame calls `Segment::verify_frame`, which runs only step 4. It has a
 //! bitmap of its own, because the checksum of a page proves nothing about the parts of a frame on other
@@ -20,14 +20,14 @@
 //! that it could have been. Runs whose order depends on that key are no longer merged, and a page of the hash
 //! index that depends on its hash is not split.
 //!
-//! Invariant: the head and the key of an entry are used only after their pages or their frame were verified.
-//! A damaged frame fails again at every read.
+//! Invariant: the header and the key of an entry are used only after their pages or their frame were
+//! verified. A damaged frame fails again at every read.
 
 use std::ops::Range;
 
 use super::Segment;
 use super::verified_values::Bitmap;
-use crate::format::entry::{EntryHead, Plain};
+use crate::format::entry::{EntryHeader, Plain};
 use crate::format::{UNIT, checksum};
 use crate::log::checkpoint::page_sums::{PAGE, page_start};
 use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
@@ -43,8 +43,8 @@ const LONG_FRAME_BYTES: u64 = 4 * PAGE;
 pub(crate) struct VerifiedKeys {
     /// The end of the part that the checkpoint covers. Everything after it was read at open.
     pub(super) end: u64,
-    /// The pages whose heads and keys are valid.
-    heads: Bitmap,
+    /// The pages whose headers and keys are valid.
+    headers: Bitmap,
     /// The pages into which only valid frames reach.
     frames: Bitmap,
 }
@@ -52,7 +52,7 @@ pub(crate) struct VerifiedKeys {
 impl VerifiedKeys {
     /// Nothing before `end` is verified yet.
     pub(in crate::log) fn new(end: u64) -> Self {
-        Self { end, heads: Bitmap::new(end, PAGE), frames: Bitmap::new(end, PAGE) }
+        Self { end, headers: Bitmap::new(end, PAGE), frames: Bitmap::new(end, PAGE) }
     }
 
     /// Notes that all frames from `start` to `end` are valid, and marks the pages that lie wholly between
@@ -62,60 +62,60 @@ impl VerifiedKeys {
         // verification.
         let end_page = if end >= self.end { self.end.div_ceil(PAGE) } else { end / PAGE };
         for page in start.div_ceil(PAGE)..end_page {
-            self.heads.insert(page * PAGE);
+            self.headers.insert(page * PAGE);
             self.frames.insert(page * PAGE);
         }
     }
 }
 
 impl Segment {
-    /// Whether the head and the key of the entry at `offset` are valid.
+    /// Whether the header and the key of the entry at `offset` are valid.
     #[inline]
     pub(crate) fn verify_key(&self, offset: u64, alignment: u64) -> bool {
         if self.verified_keys().is_none_or(|verified_keys| offset >= verified_keys.end) {
             return true;
         }
         let verified_end = self.verified_end(offset);
-        // The fixed part of a head gives the length of the whole head. If the fixed part does not decode,
+        // The fixed part of a header gives the length of the whole header. If the fixed part does not decode,
         // only its own pages are verified.
         let fixed_part = self.kept_map().and_then(|map| map.slice(offset, Plain::BYTES));
-        let head_length = fixed_part.and_then(|bytes| EntryHead::head_length_of(bytes).ok());
-        let head_end = offset + head_length.unwrap_or(Plain::BYTES);
-        self.verify_head(offset..head_end, verified_end, alignment)
+        let header_length = fixed_part.and_then(|bytes| EntryHeader::header_length_of(bytes).ok());
+        let header_end = offset + header_length.unwrap_or(Plain::BYTES);
+        self.verify_header(offset..header_end, verified_end, alignment)
     }
 
-    /// The offset up to which heads are known to be valid, from `offset` on. Returns `offset` itself if its
+    /// The offset up to which headers are known to be valid, from `offset` on. Returns `offset` itself if its
     /// page is not verified yet.
     ///
-    /// Call this before reading the head at `offset`, because it reports a first read to the preload.
+    /// Call this before reading the header at `offset`, because it reports a first read to the preload.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn verified_end(&self, offset: u64) -> u64 {
         let Some(verified_keys) = self.verified_keys() else { return u64::MAX };
         if offset >= verified_keys.end {
             return u64::MAX;
         }
-        if verified_keys.heads.contains(offset) {
+        if verified_keys.headers.contains(offset) {
             return (offset / PAGE + 1) * PAGE;
         }
         self.before_first_read(offset);
         offset
     }
 
-    /// Whether the head that lies at the offsets `head` is valid. `verified_end` is the result of
+    /// Whether the header that lies at the offsets `entry_header` is valid. `verified_end` is the result of
     /// [`Self::verified_end`].
     ///
-    /// The caller has read the length of the head from unverified bytes. That is safe, because these bytes
-    /// are at the start of the head, and this call verifies them too.
+    /// The caller has read the length of the header from unverified bytes. That is safe, because these bytes
+    /// are at the start of the header, and this call verifies them too.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn verify_head(&self, head: Range<u64>, verified_end: u64, alignment: u64) -> bool {
-        if head.end <= verified_end {
+    pub(crate) fn verify_header(&self, entry_header: Range<u64>, verified_end: u64, alignment: u64) -> bool {
+        if entry_header.end <= verified_end {
             return true;
         }
         let Some(verified_keys) = self.verified_keys() else { return true };
-        self.verify_head_pages(verified_keys, head, alignment)
+        self.verify_header_pages(verified_keys, entry_header, alignment)
     }
 
-    /// Whether all heads and keys in the frame around `offset` are valid.
+    /// Whether all headers and keys in the frame around `offset` are valid.
     pub(crate) fn verify_frame(&self, offset: u64, alignment: u64) -> bool {
         let Some(verified_keys) = self.verified_keys() else { return true };
         if offset >= verified_keys.end || verified_keys.frames.contains(offset) {
@@ -129,21 +129,26 @@ impl Segment {
     pub(crate) fn verify_pages(&self, bytes: Range<u64>) {
         let Some(verified_keys) = self.verified_keys() else { return };
         for page in bytes.start / PAGE..bytes.end / PAGE {
-            if !verified_keys.heads.contains(page * PAGE) {
+            if !verified_keys.headers.contains(page * PAGE) {
                 self.verify_page(verified_keys, page);
             }
         }
     }
 
-    /// Verifies a head by the checksums of its pages, or by its frame if one of the pages fails.
+    /// Verifies a header by the checksums of its pages, or by its frame if one of the pages fails.
     #[cold]
-    fn verify_head_pages(&self, verified_keys: &VerifiedKeys, head: Range<u64>, alignment: u64) -> bool {
-        for page in head.start / PAGE..head.end.div_ceil(PAGE) {
-            if verified_keys.heads.contains(page * PAGE) {
+    fn verify_header_pages(
+        &self,
+        verified_keys: &VerifiedKeys,
+        entry_header: Range<u64>,
+        alignment: u64,
+    ) -> bool {
+        for page in entry_header.start / PAGE..entry_header.end.div_ceil(PAGE) {
+            if verified_keys.headers.contains(page * PAGE) {
                 continue;
             }
             if !self.verify_page(verified_keys, page) {
-                return self.verify_frame(head.start, alignment);
+                return self.verify_frame(entry_header.start, alignment);
             }
         }
         true
@@ -161,7 +166,7 @@ impl Segment {
         let bytes = self.kept_map().and_then(|map| map.slice(start, end - start));
         let is_valid = bytes.map(checksum::plain) == Some(sum);
         if is_valid {
-            verified_keys.heads.insert(page * PAGE);
+            verified_keys.headers.insert(page * PAGE);
         }
         is_valid
     }

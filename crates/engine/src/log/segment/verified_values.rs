@@ -38,7 +38,7 @@ pub(crate) struct VerifiedValues {
 }
 
 impl VerifiedValues {
-    /// An empty record for a segment of `length` bytes. Its parts must start at least `granule` bytes apart,
+    /// An empty set for a segment of `length` bytes. Its parts must start at least `granule` bytes apart,
     /// and `granule` must be a power of two.
     pub(crate) fn new(length: u64, granule: u64) -> Self {
         Self {

@@ -8,14 +8,14 @@ use std::sync::{Arc, Weak};
 use super::{SegmentTable, Table};
 use crate::env::Environment;
 use crate::format::address::SLOTS;
-use crate::format::catalog::SegmentRecord;
+use crate::format::catalog::SegmentDescription;
 use crate::format::segment_header::SegmentKind;
 use crate::log::segment::Segment;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId};
 
 /// A segment without a file. A stream segment serves for that, because only a read would map it.
 fn segment(environment: &Environment, id: u64) -> Arc<Segment> {
-    let record = SegmentRecord {
+    let description = SegmentDescription {
         id: SegmentId(id),
         kind: SegmentKind::Stream,
         nonce: Default::default(),
@@ -25,7 +25,7 @@ fn segment(environment: &Environment, id: u64) -> Arc<Segment> {
         payload_checksum: 0,
         payload_length: 0,
     };
-    Arc::new(Segment::stream(Path::new(""), &record, Arc::clone(&environment.disk), Weak::new()))
+    Arc::new(Segment::stream(Path::new(""), &description, Arc::clone(&environment.disk), Weak::new()))
 }
 
 #[test]

@@ -19,7 +19,7 @@ use super::source::{Provenance, Source, Sources, note_damage};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::checksum;
-use crate::format::entry::{EntryHead, Place, Subject};
+use crate::format::entry::{EntryHeader, Place, Subject};
 use crate::format::segment_header::SegmentKind;
 use crate::log::frame_entry::{OwnedEntry, OwnedSubject, OwnedValue, PayloadBytes};
 use crate::log::payload::{Encoding, LONG_BYTES};
@@ -30,8 +30,8 @@ use crate::options::VerifyReads;
 /// A verified entry for the output.
 #[derive(Debug)]
 pub(super) enum EntryCopy<'s> {
-    /// The head of the entry with its provenance, and a short value as it is stored, so perhaps compressed.
-    Short(EntryHead<'s>, &'s [u8]),
+    /// The header of the entry with its provenance, and a short value as it is stored, so perhaps compressed.
+    Short(EntryHeader<'s>, &'s [u8]),
     /// Any other entry.
     Owned(OwnedEntry),
 }
@@ -58,10 +58,10 @@ impl Maintenance {
     ) -> Result<EntryCopy<'s>> {
         let source = inputs.of(address).ok_or_else(|| unreadable(&self.state.dir, address))?;
         if !as_tombstone
-            && let Some((head, value)) = short_copy(source, address)
-            && expected.is_none_or(|subject| subject == head.subject)
+            && let Some((header, value)) = short_copy(source, address)
+            && expected.is_none_or(|subject| subject == header.subject)
         {
-            return Ok(EntryCopy::Short(head, value));
+            return Ok(EntryCopy::Short(header, value));
         }
         match self.owned_copy(source, address, as_tombstone, expected) {
             Ok(owned) => Ok(EntryCopy::Owned(owned)),
@@ -81,16 +81,16 @@ impl Maintenance {
         expected: Option<Subject<'_>>,
     ) -> Result<OwnedEntry> {
         let damage = || unreadable(&source.segment.path, address);
-        let (head, _) = source.head_at(address).ok_or_else(damage)?;
-        if expected.is_some_and(|subject| subject != head.subject) {
+        let (header, _) = source.header_at(address).ok_or_else(damage)?;
+        if expected.is_some_and(|subject| subject != header.subject) {
             return Err(damage());
         }
         let Provenance { moved, revision } =
-            source.provenance_of(address.offset(), &head).ok_or_else(damage)?;
-        if as_tombstone || head.is_tombstone() {
-            return Ok(OwnedEntry::moved_tombstone(head.subject.into(), moved));
+            source.provenance_of(address.offset(), &header).ok_or_else(damage)?;
+        if as_tombstone || header.is_tombstone() {
+            return Ok(OwnedEntry::moved_tombstone(header.subject.into(), moved));
         }
-        let subject = OwnedSubject::from(head.subject);
+        let subject = OwnedSubject::from(header.subject);
         let mut payload = self.state.stored_in(&source.segment, address.offset(), &subject)?;
         let value = if payload.segment.kind == SegmentKind::Stream {
             // The value has a file of its own, which stays. The copy only refers to that file.
@@ -107,7 +107,7 @@ impl Maintenance {
         Ok(OwnedEntry {
             subject,
             value,
-            deadline: head.deadline,
+            deadline: header.deadline,
             moved: Some(moved),
             revision: Some(revision),
         })
@@ -118,12 +118,12 @@ fn unreadable(path: &Path, address: Address) -> Error {
     Error::damaged(path, address.offset(), "the frame of an entry cannot be read any more")
 }
 
-/// The fast path: the head of the entry with its provenance, and the stored value. `None` unless the value
+/// The fast path: the header of the entry with its provenance, and the stored value. `None` unless the value
 /// lies in the entry, is short, and matches its checksum.
 #[inline]
-pub(super) fn short_copy(source: &Source, address: Address) -> Option<(EntryHead<'_>, &[u8])> {
-    let (mut head, layout) = source.head_at(address)?;
-    let (Place::Inline { length, checksum } | Place::Compressed { length, checksum }) = head.place else {
+pub(super) fn short_copy(source: &Source, address: Address) -> Option<(EntryHeader<'_>, &[u8])> {
+    let (mut header, layout) = source.header_at(address)?;
+    let (Place::Inline { length, checksum } | Place::Compressed { length, checksum }) = header.place else {
         return None;
     };
     let map = source.segment.kept_map()?;
@@ -134,8 +134,8 @@ pub(super) fn short_copy(source: &Source, address: Address) -> Option<(EntryHead
     if checksum::plain(value) != checksum {
         return None;
     }
-    let Provenance { moved, revision } = source.provenance_of(address.offset(), &head)?;
-    head.moved = Some(moved);
-    head.revision = Some(revision);
-    Some((head, value))
+    let Provenance { moved, revision } = source.provenance_of(address.offset(), &header)?;
+    header.moved = Some(moved);
+    header.revision = Some(revision);
+    Some((header, value))
 }

@@ -27,7 +27,7 @@ use super::key_range::KeyRange;
 use super::output::{Origin, Output};
 use super::source::{Source, Sources, frames_of, note_damage, verified_header};
 use crate::error::{Error, Result};
-use crate::format::entry::{EntryHead, Layout, Moved};
+use crate::format::entry::{EntryHeader, Layout, Moved};
 use crate::format::keyspace::Bounds;
 use crate::format::segment_header;
 use crate::format::space::Space;
@@ -257,12 +257,12 @@ impl Maintenance {
         let mut offset = segment_header::LENGTH;
         while offset < segment.end() {
             let header = verified_header(&mut frames, segment, offset, |_start| {})?;
-            let mut note_entry = |head: &EntryHead<'_>, _: &Layout| {
+            let mut note_entry = |entry_header: &EntryHeader<'_>, _: &Layout| {
                 let mut key_buffer = KeyBuffer::default();
-                let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
+                let IndexKey { space, key, hash } = IndexKey::of(entry_header.subject, &mut key_buffer);
                 // An entry that no compaction has moved belongs to the commit of its frame.
-                let moved = head.moved.unwrap_or(Moved {
-                    sequence: header.rank_of(head.subject),
+                let moved = entry_header.moved.unwrap_or(Moved {
+                    sequence: header.rank_of(entry_header.subject),
                     time: Some(header.time),
                     ordinal: 0,
                 });

@@ -7,7 +7,7 @@
 //! ends:
 //!
 //! 1. `KeyRange::fill` takes the next keys and their versions from the index. It copies the value and the
-//!    *head* of each version, which is the rest of its entry.
+//!    *header* of each version, which is the rest of its entry.
 //! 2. `KeyRange::copies` hands these copies out in the same order.
 //! 3. `KeyRange::clear` empties the buffer.
 //!
@@ -16,7 +16,7 @@
 
 use super::copy::{EntryCopy, short_copy};
 use super::source::Sources;
-use crate::format::entry::{EntryHead, Subject};
+use crate::format::entry::{EntryHeader, Subject};
 use crate::format::keyspace::Bounds;
 use crate::format::space::Space;
 use crate::index::{Version, VersionsPage, View};
@@ -34,23 +34,23 @@ pub(super) struct KeyRange {
     /// The buffered keys with the addresses of their versions, and the position in the range.
     pub(super) page: VersionsPage,
     /// One element for each version of the page; `None` if the buffer has no copy of that version.
-    heads: Vec<Option<BufferedHead>>,
+    headers: Vec<Option<BufferedHeader>>,
     /// The values of the copied versions, end to end.
     values: Vec<u8>,
 }
 
-/// The head of a copied version, and the length of its value in `KeyRange::values`.
+/// The header of a copied version, and the length of its value in `KeyRange::values`.
 #[derive(Clone, Copy, Debug)]
-struct BufferedHead {
-    /// The key in this head, its `subject`, is empty, because the page has the key.
-    head: EntryHead<'static>,
+struct BufferedHeader {
+    /// The key in this header, its `subject`, is empty, because the page has the key.
+    header: EntryHeader<'static>,
     value_bytes: usize,
 }
 
 impl KeyRange {
     /// Goes to the start of another range. The buffer must be empty.
     pub(super) fn seek(&mut self, range: Bounds) {
-        debug_assert!(self.heads.is_empty(), "the last range was written");
+        debug_assert!(self.headers.is_empty(), "the last range was written");
         self.page.seek(range);
     }
 
@@ -63,8 +63,8 @@ impl KeyRange {
         inputs: &Sources,
         oldest_snapshot: View,
     ) -> bool {
-        let Self { page, heads, values } = self;
-        if !heads.is_empty() {
+        let Self { page, headers, values } = self;
+        if !headers.is_empty() {
             return true;
         }
         let mut bytes = 0;
@@ -76,45 +76,45 @@ impl KeyRange {
                 break;
             }
             // Prefetch the tables that give the commits of the new versions.
-            let new_versions = &page.versions()[heads.len()..];
+            let new_versions = &page.versions()[headers.len()..];
             inputs.load_provenance(new_versions.iter().map(|version| version.address));
             for (key, versions) in page.keys().skip(keys_done) {
                 keys_done += 1;
-                heads.reserve(versions.len());
+                headers.reserve(versions.len());
                 for version in versions {
-                    bytes += version.bytes + size_of::<EntryHead<'_>>() as u64;
+                    bytes += version.bytes + size_of::<EntryHeader<'_>>() as u64;
                     // A single key may have any number of versions, so the buffer needs a hard limit too.
                     let fits = bytes < 2 * BUFFER_BYTES;
-                    let head =
+                    let header =
                         if fits { buffer_copy(inputs, version, space.subject(key), values) } else { None };
-                    heads.push(head);
+                    headers.push(header);
                 }
             }
         }
-        !heads.is_empty()
+        !headers.is_empty()
     }
 
     /// Returns a function to call once for each version of the page, in order, with the key of that version.
     /// The function gives the copy of the version, or `None` if the buffer has no copy of it.
     pub(super) fn copies<'r>(&'r self) -> impl FnMut(Subject<'r>) -> Option<EntryCopy<'r>> {
-        let mut heads = self.heads.iter();
+        let mut headers = self.headers.iter();
         let mut values = &self.values[..];
         move |subject| {
-            let Some(&Some(BufferedHead { head, value_bytes })) = heads.next() else { return None };
+            let Some(&Some(BufferedHeader { header, value_bytes })) = headers.next() else { return None };
             let value = values.split_off(..value_bytes)?;
-            Some(EntryCopy::Short(EntryHead { subject, ..head }, value))
+            Some(EntryCopy::Short(EntryHeader { subject, ..header }, value))
         }
     }
 
     /// Empties the buffer, and keeps the position in the range.
     pub(super) fn clear(&mut self) {
         self.page.clear();
-        self.heads.clear();
+        self.headers.clear();
         self.values.clear();
     }
 }
 
-/// Appends the value of a version to `values`, and returns its head. Returns `None` unless the version is a
+/// Appends the value of a version to `values`, and returns its header. Returns `None` unless the version is a
 /// short, intact entry of `subject` in the inputs.
 #[inline]
 fn buffer_copy(
@@ -122,15 +122,15 @@ fn buffer_copy(
     version: &Version,
     subject: Subject<'_>,
     values: &mut Vec<u8>,
-) -> Option<BufferedHead> {
+) -> Option<BufferedHeader> {
     let source = inputs.of(version.address)?;
-    let (head, value) = short_copy(source, version.address)?;
-    if !version.is_readable() || head.subject != subject {
+    let (header, value) = short_copy(source, version.address)?;
+    if !version.is_readable() || header.subject != subject {
         return None;
     }
     values.extend_from_slice(value);
-    // Without its key, the head no longer borrows from the segment.
-    let EntryHead { place, deadline, moved, revision, .. } = head;
-    let keyless_head = EntryHead { subject: Subject::Key(b""), place, deadline, moved, revision };
-    Some(BufferedHead { head: keyless_head, value_bytes: value.len() })
+    // Without its key, the header no longer borrows from the segment.
+    let EntryHeader { place, deadline, moved, revision, .. } = header;
+    let keyless_header = EntryHeader { subject: Subject::Key(b""), place, deadline, moved, revision };
+    Some(BufferedHeader { header: keyless_header, value_bytes: value.len() })
 }

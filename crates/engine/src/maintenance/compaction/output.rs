@@ -32,8 +32,8 @@ use crate::compression::{Compression, DICTIONARY_LENGTHS, Encoder};
 use crate::env::SpillVec;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
-use crate::format::catalog::SegmentRecord;
-use crate::format::entry::{EntryHead, Place, Subject};
+use crate::format::catalog::SegmentDescription;
+use crate::format::entry::{EntryHeader, Place, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::{UNIT, dictionary, frame, names, segment_header};
 use crate::log::aligned_writer::AlignedWriter;
@@ -122,9 +122,9 @@ pub(super) struct Output<'a> {
     segment_bytes: u64,
     /// Whether the store fits into memory, so that the output should stay there.
     stays_in_memory: bool,
-    /// Whether the heads of entries may use their short form, which the format calls "packed". That form
+    /// Whether the headers of entries may use their short form, which the format calls "packed". That form
     /// omits the time of the commit.
-    uses_short_heads: bool,
+    uses_short_headers: bool,
     /// Whether the values of [short streams](super::short_streams) are copied from their files into the
     /// entries.
     pub(super) packs_streams: bool,
@@ -134,7 +134,7 @@ pub(super) struct Output<'a> {
     /// temporary runs of a sort, which keep each value as it is stored in its input.
     pub(super) dictionaries: Option<Dictionaries<'a>>,
     /// The finished segments.
-    pub(super) segments: Vec<(SegmentRecord, Arc<Segment>)>,
+    pub(super) segments: Vec<(SegmentDescription, Arc<Segment>)>,
     /// The copied entries and their new addresses.
     pub(super) moved: SpillVec<MovedEntry>,
     /// The number of entries that the report of the compaction counts. It omits the tombstones with the
@@ -146,7 +146,7 @@ pub(super) struct Output<'a> {
     current: Option<OpenSegment>,
     /// The entries of the next frame.
     pending: Vec<Pending>,
-    /// The encoded heads of the pending entries, each followed by its value. The padding is added later,
+    /// The encoded headers of the pending entries, each followed by its value. The padding is added later,
     /// because it depends on the position of the frame.
     encoded: Vec<u8>,
     /// The most bytes that the pending entries can take in their frame.
@@ -162,7 +162,7 @@ pub(super) struct Output<'a> {
 /// An entry of the next frame, with the lengths of its two parts in `Output::encoded`.
 #[derive(Debug)]
 struct Pending {
-    head_bytes: usize,
+    header_bytes: usize,
     value_bytes: usize,
     origin: Origin,
 }
@@ -170,7 +170,7 @@ struct Pending {
 /// The segment being written.
 #[derive(Debug)]
 struct OpenSegment {
-    /// The file, its map, and its record for the catalog.
+    /// The file, its map, and its description for the catalog.
     new: NewSegment,
     /// Writes the file in aligned steps, so that the system can cache it in huge pages. `None` unless the
     /// output will stay in memory.
@@ -195,7 +195,7 @@ impl<'a> Output<'a> {
     pub(super) fn new(committer: &'a Committer, base: LogOffset, bytes: u64) -> Result<Self> {
         let state = &committer.state;
         let context = committer.context.as_ref().ok_or_else(|| state.lifecycle.closed_error())?;
-        let uses_short_heads = if state.log.feature_flags.is_enabled(Feature::PackedEntries) {
+        let uses_short_headers = if state.log.feature_flags.is_enabled(Feature::PackedEntries) {
             true
         } else if bytes == 0 {
             // An output without live entries is no reason to change the format of the store.
@@ -223,7 +223,7 @@ impl<'a> Output<'a> {
             epoch: state.log.catalog.current().epoch,
             base,
             stays_in_memory: state.log.segments.now().fits_in_memory(),
-            uses_short_heads,
+            uses_short_headers,
             packs_streams: false,
             compresses,
             dictionaries: None,
@@ -275,34 +275,37 @@ impl<'a> Output<'a> {
         origin: Origin,
         limiter: &RateLimiter<'_>,
     ) -> Result<()> {
-        let (mut head, mut value) = match &copy {
-            EntryCopy::Short(head, value) => (*head, *value),
-            EntryCopy::Owned(owned) => (owned.entry().head(), owned.entry().inline_value()),
+        let (mut entry_header, mut value) = match &copy {
+            EntryCopy::Short(entry_header, value) => (*entry_header, *value),
+            EntryCopy::Owned(owned) => (owned.entry().header(), owned.entry().inline_value()),
         };
 
         // The value of a short stream moves into the entry.
-        let packed_stream =
-            if self.packs_streams { short_streams::packed(&self.committer.state, &head) } else { None };
+        let packed_stream = if self.packs_streams {
+            short_streams::packed(&self.committer.state, &entry_header)
+        } else {
+            None
+        };
         if let Some((place, stream_value)) = &packed_stream {
-            head.place = *place;
+            entry_header.place = *place;
             value = stream_value;
         }
 
-        // `EntryHead::encode` chooses the short form only for a head without a time.
-        if let Some(moved) = &mut head.moved {
-            moved.time = if self.uses_short_heads { None } else { Some(moved.time.unwrap_or_default()) };
+        // `EntryHeader::encode` chooses the short form only for a header without a time.
+        if let Some(moved) = &mut entry_header.moved {
+            moved.time = if self.uses_short_headers { None } else { Some(moved.time.unwrap_or_default()) };
         }
         if self.dictionaries.is_some() {
-            self.prepare_segment(head.subject, value)?;
+            self.prepare_segment(entry_header.subject, value)?;
         }
         // A system entry records the number of its frame in place of a commit sequence.
-        let is_user_entry = !matches!(head.subject, Subject::System(_));
-        if is_user_entry && let Some(moved) = head.moved {
+        let is_user_entry = !matches!(entry_header.subject, Subject::System(_));
+        if is_user_entry && let Some(moved) = entry_header.moved {
             self.pending_sequence = self.pending_sequence.max(moved.sequence);
         }
 
         // A compressed value may need the dictionary of its new segment, and a plain value may be compressed.
-        let recoded = match (head.place, origin, &mut self.dictionaries) {
+        let recoded = match (entry_header.place, origin, &mut self.dictionaries) {
             (Place::Compressed { .. }, Origin::Indexed(from), Some(dictionaries)) => {
                 dictionaries.recode(value, from)?
             }
@@ -310,11 +313,11 @@ impl<'a> Output<'a> {
             _ => None,
         };
         if let Some((place, stored)) = &recoded {
-            head.place = *place;
+            entry_header.place = *place;
             value = stored;
         }
 
-        let entry_bytes = self.push(&head, value, origin)?;
+        let entry_bytes = self.push(&entry_header, value, origin)?;
         limiter.step(entry_bytes)
     }
 
@@ -363,22 +366,22 @@ impl<'a> Output<'a> {
     /// Adds an entry to the next frame, and writes that frame if it is full. Returns the most bytes that the
     /// entry can take.
     #[inline]
-    fn push(&mut self, head: &EntryHead<'_>, value: &[u8], origin: Origin) -> Result<u64> {
-        if let Place::External { segment, .. } = head.place {
+    fn push(&mut self, entry_header: &EntryHeader<'_>, value: &[u8], origin: Origin) -> Result<u64> {
+        if let Place::External { segment, .. } = entry_header.place {
             self.pending_streams.push(segment);
         }
-        let is_unlisted = matches!(head.subject, Subject::System(key) if is_unlisted(key));
+        let is_unlisted = matches!(entry_header.subject, Subject::System(key) if is_unlisted(key));
         if origin != Origin::Untracked && !is_unlisted {
             self.reported_entries += 1;
         }
         let start = self.encoded.len();
-        head.encode(&mut self.encoded);
+        entry_header.encode(&mut self.encoded);
         self.pending.push(Pending {
-            head_bytes: self.encoded.len() - start,
+            header_bytes: self.encoded.len() - start,
             value_bytes: value.len(),
             origin,
         });
-        let bytes = self.entry_bytes_max(head.subject, value);
+        let bytes = self.entry_bytes_max(entry_header.subject, value);
         self.pending_bytes += bytes;
         if self.pending_bytes >= FRAME_BYTES {
             // The value is written from where it lies, so a long value is never copied into `encoded`.
@@ -415,15 +418,15 @@ impl<'a> Output<'a> {
     pub(super) fn discard(&self) {
         let disk = &self.committer.state.environment.disk;
         if let Some(current) = &self.current {
-            discard(disk, &self.path(&current.new.record));
+            discard(disk, &self.path(&current.new.description));
         }
         for (_, segment) in &self.segments {
             discard(disk, &segment.path);
         }
     }
 
-    fn path(&self, record: &SegmentRecord) -> std::path::PathBuf {
-        self.committer.state.dir.join(names::segment(record.id, record.kind))
+    fn path(&self, description: &SegmentDescription) -> std::path::PathBuf {
+        self.committer.state.dir.join(names::segment(description.id, description.kind))
     }
 
     /// Makes sure that the current segment has space for the pending frame, and begins a segment if
@@ -449,7 +452,8 @@ impl<'a> Output<'a> {
         let mut current = self.current.take().expect("a segment has begun");
         let alignment = self.committer.state.log.identity.alignment.bytes();
         let buffers = std::mem::take(&mut self.buffers);
-        let mut frames = FrameWriter::with_buffers(buffers, current.new.record.nonce, alignment, current.end);
+        let mut frames =
+            FrameWriter::with_buffers(buffers, current.new.description.nonce, alignment, current.end);
 
         // Add the facts about the new frame to the segment.
         current.frame = current.frame.next();
@@ -461,14 +465,14 @@ impl<'a> Output<'a> {
         current.streams.extend(self.pending_streams.drain(..));
         current.last_sequence = current.last_sequence.max(std::mem::take(&mut self.pending_sequence));
 
-        // Cut `encoded` into the head and the value of each entry, and build the frame from these pieces.
+        // Cut `encoded` into the header and the value of each entry, and build the frame from these pieces.
         let mut positions = Vec::with_capacity(self.pending.len());
         let mut unread = &self.encoded[..];
         let entries = self.pending.iter().map(|entry| {
-            let head = unread.split_off(..entry.head_bytes).expect("every head is encoded");
+            let entry_header = unread.split_off(..entry.header_bytes).expect("every header is encoded");
             // `encoded` ends too early only if `push` has left out the value of the last entry.
             let value = unread.split_off(..entry.value_bytes).unwrap_or(last_value);
-            (head, value)
+            (entry_header, value)
         });
         frames.frame_of_encoded(header, entries, |position| positions.push(position));
         frames.sum_pages(&mut current.page_sums);
@@ -485,7 +489,7 @@ impl<'a> Output<'a> {
         self.buffers = frames.into_buffers();
         self.pending.clear();
         self.encoded.clear();
-        let result = written.map_err(|e| Error::io("write to", &self.path(&current.new.record), &e));
+        let result = written.map_err(|e| Error::io("write to", &self.path(&current.new.description), &e));
         self.current = Some(current);
         result
     }

@@ -424,7 +424,12 @@ impl Maintenance {
         let retention_watermark = state.batches.oldest_or_next();
         let sealed: BTreeSet<SegmentId> = {
             let catalog = state.log.catalog.current();
-            catalog.segments.iter().filter(|record| record.sealed.is_some()).map(|record| record.id).collect()
+            catalog
+                .segments
+                .iter()
+                .filter(|description| description.sealed.is_some())
+                .map(|description| description.id)
+                .collect()
         };
         let mut is_in_prefix = true;
         let mut inputs = state.log.segments.all();

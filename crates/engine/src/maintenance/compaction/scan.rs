@@ -25,7 +25,7 @@ use super::source::{Source, Sources, Visitor, note_damage};
 use crate::error::Result;
 use crate::format::address::Address;
 use crate::format::bytes::{put_varint, take_varint};
-use crate::format::entry::{EntryHead, Layout};
+use crate::format::entry::{EntryHeader, Layout};
 use crate::format::space::Space;
 use crate::index::{CommitPosition, IndexKey, Item, KeyBuffer, Sorter, View};
 use crate::log::segment::Segment;
@@ -150,22 +150,22 @@ impl Scanner<'_> {
     #[inline]
     fn must_hide_older(
         &self,
-        head: &EntryHead<'_>,
+        header: &EntryHeader<'_>,
         offset: u64,
         space: Space,
         key: &[u8],
         hash: u64,
     ) -> bool {
         // The time is read now: the entry may have expired and left the index since the scan began.
-        let is_deleted =
-            head.is_tombstone() || head.deadline.is_some_and(|deadline| deadline <= self.state.time.now());
+        let is_deleted = header.is_tombstone()
+            || header.deadline.is_some_and(|deadline| deadline <= self.state.time.now());
         if !is_deleted {
             return false;
         }
 
         // An entry that is newer than the oldest snapshot always stays. The scan may have kept an older
         // version for a view that has ended since then.
-        let commit_position = match head.moved {
+        let commit_position = match header.moved {
             Some(moved) => CommitPosition::Sequence(moved.sequence),
             None => CommitPosition::Offset(self.segment.log_offset(offset)),
         };
@@ -187,20 +187,20 @@ impl Scanner<'_> {
 }
 
 impl Visitor for Scanner<'_> {
-    fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout) {
+    fn entry(&mut self, header: &EntryHeader<'_>, layout: &Layout) {
         let mut key_buffer = KeyBuffer::default();
-        let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
+        let IndexKey { space, key, hash } = IndexKey::of(header.subject, &mut key_buffer);
         let address = self.segment.address(layout.start);
         let entry = KeptEntry { is_same_key: false, address, as_tombstone: false };
         // An entry that may hide older ones is kept at once if it is the newest version of its key. Values
         // without a deadline hide nothing, so they all wait for the lookup in a batch.
-        let may_hide = head.is_tombstone() || head.deadline.is_some();
+        let may_hide = header.is_tombstone() || header.deadline.is_some();
         if may_hide && self.state.index.is_newest(space, key, hash, address) {
             self.kept.entry(space).or_default().push(entry);
             return;
         }
-        let as_tombstone =
-            self.must_hide_older(head, layout.start, space, key, hash) && !planted(Bug::PartLosesTombstones);
+        let as_tombstone = self.must_hide_older(header, layout.start, space, key, hash)
+            && !planted(Bug::PartLosesTombstones);
         self.pending.push((space, KeptEntry { as_tombstone, ..entry }));
         self.pending_addresses.push((hash, address));
         if self.pending.len() == LOOKUP_BATCH {
@@ -274,8 +274,8 @@ impl Scan {
     /// The position of an entry in commit order: its commit, and its ordinal in that commit.
     fn commit_order(&self, address: Address) -> Option<(Sequence, u32)> {
         let source = self.sources.of(address)?;
-        let (head, _) = source.head_at(address)?;
-        let provenance = source.provenance_of(address.offset(), &head)?;
+        let (header, _) = source.header_at(address)?;
+        let provenance = source.provenance_of(address.offset(), &header)?;
         Some((provenance.moved.sequence, provenance.moved.ordinal))
     }
 }

@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::format::entry::{EntryHead, Place};
+use crate::format::entry::{EntryHeader, Place};
 use crate::format::segment_header::SegmentKind;
 use crate::log::frame_entry::OwnedSubject;
 use crate::log::payload::PayloadRef;
@@ -72,12 +72,12 @@ impl Maintenance {
 /// For an entry that refers to a short stream: the verified value, and the `Place` that stores it in the
 /// entry. `None` for any other entry, and if the file cannot be read. The entry then keeps that file, so that
 /// reads and `verify` report the damage.
-pub(super) fn packed(state: &StoreState, head: &EntryHead<'_>) -> Option<(Place, Value)> {
-    let Place::External { segment, length, checksum } = head.place else { return None };
+pub(super) fn packed(state: &StoreState, header: &EntryHeader<'_>) -> Option<(Place, Value)> {
+    let Place::External { segment, length, checksum } = header.place else { return None };
     if length > state.options.short_stream_bytes() {
         return None;
     }
-    let subject = OwnedSubject::from(head.subject);
+    let subject = OwnedSubject::from(header.subject);
     let sequence = None;
     let read = match state.external_payload(segment, length, checksum, sequence, &subject) {
         Ok(Some(payload)) => PayloadRef { policy: VerifyReads::Always, ..payload }.value(),

@@ -17,7 +17,7 @@ use super::output::{MovedEntry, Origin, Output};
 use super::source::frames_of;
 use crate::env::{StoreMap, will_read_now};
 use crate::error::{Error, Result};
-use crate::format::entry::{EntryHead, HEAD_BYTES_MAX, Layout};
+use crate::format::entry::{EntryHeader, HEADER_BYTES_MAX, Layout};
 use crate::format::frame;
 use crate::format::space::Space;
 use crate::index::{IndexKey, KeyBuffer};
@@ -80,11 +80,11 @@ impl<'a> SortedRun<'a> {
         let (segment, offset) = entry.new_position(self.run);
 
         let alignment = self.state.log.identity.alignment.bytes();
-        let head_bytes = bytes.slice(offset - *base, HEAD_BYTES_MAX.min(*end - offset));
-        let decoded = head_bytes.and_then(|encoded| EntryHead::decode(encoded, offset, alignment).ok());
-        let (head, layout) = decoded.ok_or_else(|| damaged(segment, offset))?;
+        let header_bytes = bytes.slice(offset - *base, HEADER_BYTES_MAX.min(*end - offset));
+        let decoded = header_bytes.and_then(|encoded| EntryHeader::decode(encoded, offset, alignment).ok());
+        let (entry_header, layout) = decoded.ok_or_else(|| damaged(segment, offset))?;
         let mut key_buffer = KeyBuffer::default();
-        let (space, index_key) = IndexKey::encode(head.subject, &mut key_buffer);
+        let (space, index_key) = IndexKey::encode(entry_header.subject, &mut key_buffer);
         index_key.clone_into(key);
 
         let origin = if entry.as_tombstone() {
@@ -94,7 +94,7 @@ impl<'a> SortedRun<'a> {
         };
         // The layout has offsets in the segment, but the value is read from `bytes`.
         let layout_in_bytes = Layout { payload: layout.payload - *base, ..layout };
-        self.current = Some((owned_entry_of(&head, &layout_in_bytes, bytes), origin));
+        self.current = Some((owned_entry_of(&entry_header, &layout_in_bytes, bytes), origin));
         Ok(Some(space))
     }
 

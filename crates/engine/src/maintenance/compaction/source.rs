@@ -4,7 +4,7 @@
 //! entry into another frame, so the copy must record the commit itself. This module supplies that
 //! *provenance*:
 //!
-//! 1. `Source::read` walks one input, verifies the heads and keys of its frames, and builds a table of its
+//! 1. `Source::read` walks one input, verifies the headers and keys of its frames, and builds a table of its
 //!    entries and commits. `Sources` collects all inputs.
 //! 2. The compaction then copies the entries in key order, and calls [`Source::provenance_of`] for each.
 //!
@@ -29,14 +29,14 @@ use std::sync::Arc;
 use crate::env::StoreMap;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
-use crate::format::entry::{EntryHead, KeyRevision, Layout, Moved, Subject};
+use crate::format::entry::{EntryHeader, KeyRevision, Layout, Moved, Subject};
 use crate::format::frame::{FrameHeader, FrameKind, rank_in};
 use crate::format::{UNIT, segment_header};
 use crate::log::frame_reader::{FrameReader, FrameStatus, MapSource};
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
-use crate::state::log_entries::any_head;
+use crate::state::log_entries::any_header;
 use crate::state::store_state::StoreState;
 
 /// A walk through an input asks the disk for this many bytes at a time.
@@ -56,7 +56,7 @@ pub(super) fn note_damage(error: &Error, segment: SegmentId, damaged: &mut BTree
     }
 }
 
-/// Verifies the entry heads and keys of the frame at `offset`, and returns its header. Calls `note_start`
+/// Verifies the entry headers and keys of the frame at `offset`, and returns its header. Calls `note_start`
 /// with the offset of each entry. These offsets can be trusted only if the call succeeds.
 pub(super) fn verified_header(
     frames: &mut FrameReader<MapSource<'_>>,
@@ -86,7 +86,7 @@ pub(super) fn frames_of<'a>(
 
 /// An observer that sees the entries of an input while compaction reads it.
 pub(super) trait Visitor {
-    fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout);
+    fn entry(&mut self, entry_header: &EntryHeader<'_>, layout: &Layout);
 }
 
 /// The inputs of a compaction.
@@ -244,7 +244,7 @@ impl Source {
             })?;
             if let Some(visitor) = &mut visitor {
                 frames
-                    .entries(offset, &header, &mut |head, layout| visitor.entry(head, layout))
+                    .entries(offset, &header, &mut |entry_header, layout| visitor.entry(entry_header, layout))
                     .map_err(io)?;
             }
             if header.kind == FrameKind::Moved {
@@ -275,16 +275,19 @@ impl Source {
         self.buckets.get(number..)?.first_chunk()
     }
 
-    /// The head of the entry at `address`; `None` if it is damaged.
-    pub(super) fn head_at(&self, address: Address) -> Option<(EntryHead<'_>, Layout)> {
-        any_head(&self.segment, address, self.alignment)
+    /// The header of the entry at `address`; `None` if it is damaged.
+    pub(super) fn header_at(&self, address: Address) -> Option<(EntryHeader<'_>, Layout)> {
+        any_header(&self.segment, address, self.alignment)
             .filter(|(_, layout)| layout.end <= self.segment.end())
     }
 
     /// The commit and the key revision of the entry at `offset`; `None` if no entry starts there.
-    pub(super) fn provenance_of(&self, offset: u64, head: &EntryHead<'_>) -> Option<Provenance> {
-        if let Some(moved) = head.moved {
-            return Some(Provenance { moved, revision: head.revision.unwrap_or(KeyRevision::UNKNOWN) });
+    pub(super) fn provenance_of(&self, offset: u64, entry_header: &EntryHeader<'_>) -> Option<Provenance> {
+        if let Some(moved) = entry_header.moved {
+            return Some(Provenance {
+                moved,
+                revision: entry_header.revision.unwrap_or(KeyRevision::UNKNOWN),
+            });
         }
 
         // Find the position of the entry in `starts`.
@@ -299,14 +302,15 @@ impl Source {
         let commit = self.commits.get(begun_commits.checked_sub(1)?)?;
 
         // A system entry takes the number of its frame as its sequence, because that frame may have none.
-        let sequence = rank_in(commit.number, commit.sequence, head.subject);
+        let sequence = rank_in(commit.number, commit.sequence, entry_header.subject);
         let moved = Moved { sequence, time: Some(commit.time), ordinal: position - commit.first };
-        let is_user_value = !head.is_tombstone() && !matches!(head.subject, Subject::System(_));
+        let is_user_value =
+            !entry_header.is_tombstone() && !matches!(entry_header.subject, Subject::System(_));
         let implied = if commit.records_revisions && is_user_value {
             KeyRevision::first(commit.sequence)
         } else {
             KeyRevision::UNKNOWN
         };
-        Some(Provenance { moved, revision: head.revision.unwrap_or(implied) })
+        Some(Provenance { moved, revision: entry_header.revision.unwrap_or(implied) })
     }
 }

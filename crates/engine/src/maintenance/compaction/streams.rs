@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use crate::error::{Error, Result};
-use crate::format::entry::{EntryHead, Layout, Place};
+use crate::format::entry::{EntryHeader, Layout, Place};
 use crate::format::segment_header;
 use crate::index::{CommitPosition, IndexKey, KeyBuffer, View};
 use crate::log::frame_reader::FrameReader;
@@ -29,7 +29,7 @@ use crate::log::segment::Segment;
 use crate::log::segment_table::STREAM_BYTES_MIN;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::{SegmentId, Sequence};
-use crate::state::log_entries::any_head;
+use crate::state::log_entries::any_header;
 use crate::state::store_state::StoreState;
 
 /// While there is a watch, a replaced stream stays for this long. One stream can exceed every limit, and the
@@ -95,16 +95,16 @@ impl OldStream<'_> {
 fn is_needed_from(state: &StoreState, segment: &Segment, entry: &StreamEntry, view: View) -> bool {
     let address = segment.address(entry.offset);
     let mut buffer = KeyBuffer::default();
-    let Some((head, _)) = any_head(segment, address, state.log.identity.alignment.bytes()) else {
+    let Some((entry_header, _)) = any_header(segment, address, state.log.identity.alignment.bytes()) else {
         // The entry is unreadable, so nothing proves that it is dead.
         return true;
     };
-    let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut buffer);
+    let IndexKey { space, key, hash } = IndexKey::of(entry_header.subject, &mut buffer);
     if !space.is_versioned() {
         // All views see only the newest version of a system entry.
         return state.index.is_newest(space, key, hash, address);
     }
-    let commit = head.moved.map_or(entry.commit, |moved| moved.sequence);
+    let commit = entry_header.moved.map_or(entry.commit, |moved| moved.sequence);
     if !view.includes(CommitPosition::Sequence(commit)) {
         // The entry is newer than the view, so a later view may see it.
         return true;
@@ -129,8 +129,8 @@ impl Listing {
             let mut found = Vec::new();
             if header.kind.has_entries() {
                 let commit = header.sequence;
-                let mut note_stream = |head: &EntryHead<'_>, layout: &Layout| {
-                    if let Place::External { segment: stream, .. } = head.place {
+                let mut note_stream = |entry_header: &EntryHeader<'_>, layout: &Layout| {
+                    if let Place::External { segment: stream, .. } = entry_header.place {
                         found.push(StreamEntry { offset: layout.start, stream, commit, replaced_ns: None });
                     }
                 };

@@ -88,9 +88,9 @@ impl Maintenance {
         state.replayed.forget_before(history_begin);
         let change = |catalog: &mut Catalog| {
             catalog.time = catalog.time.max(time);
-            catalog.segments.retain(|record| removed_ids.binary_search(&record.id).is_err());
-            for (record, _) in &output.segments {
-                catalog.add(record.clone());
+            catalog.segments.retain(|description| removed_ids.binary_search(&description.id).is_err());
+            for (description, _) in &output.segments {
+                catalog.add(description.clone());
             }
             catalog.retention_watermark = catalog.retention_watermark.max(retention_watermark);
             catalog.history = catalog.history.max(history_begin);
@@ -182,7 +182,7 @@ impl Maintenance {
     /// and counts as *obsolete* until the next checkpoint.
     fn discard_replaced(&self, replaced: Vec<Arc<Segment>>) {
         let catalog = &self.state.log.catalog;
-        let obsolete: BTreeSet<_> = catalog.obsolete().iter().map(|record| record.id).collect();
+        let obsolete: BTreeSet<_> = catalog.obsolete().iter().map(|description| description.id).collect();
         for segment in replaced {
             if obsolete.contains(&segment.id) && !planted(NewerBug::ObsoleteRemovedEarly) {
                 self.obsolete_bytes.fetch_add(segment.end(), Ordering::Relaxed);

@@ -1,7 +1,7 @@
 //! The checks that a compaction makes after it has copied the entries, and before it removes its inputs.
 //!
 //! - `verify_inputs` finds damage that arrived during the copy. A value has a checksum of its own, which the
-//!   copy verifies. But the heads and keys of entries share the checksum of their frame. So a compaction
+//!   copy verifies. But the headers and keys of entries share the checksum of their frame. So a compaction
 //!   verifies all frames before the copy, and again here.
 //! - `verify_omissions` finds errors in the ordered index, which tells a full compaction what to copy. It
 //!   runs if the copied bytes differ from the live bytes of the inputs. It looks each omitted entry up in the
@@ -27,7 +27,7 @@ use crate::numbers::SegmentId;
 use crate::state::store_state::StoreState;
 
 impl Maintenance {
-    /// Verifies the heads and keys of the inputs again. Adds an input that fails to `damaged`.
+    /// Verifies the headers and keys of the inputs again. Adds an input that fails to `damaged`.
     pub(super) fn verify_inputs(
         &self,
         inputs: &Sources,
@@ -103,7 +103,7 @@ impl Maintenance {
     }
 }
 
-/// Verifies the heads and keys in all frames of a segment. Reads ahead on the disk and in memory.
+/// Verifies the headers and keys in all frames of a segment. Reads ahead on the disk and in memory.
 fn verify_frames(state: &StoreState, segment: &Segment, limiter: &RateLimiter<'_>) -> Result<()> {
     let map = segment.map()?;
     let mut frames = frames_of(state, segment, &map);

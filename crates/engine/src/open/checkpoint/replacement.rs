@@ -72,7 +72,7 @@ impl Replacement {
         // The expired entries that the index still had, each as its deadline, its hash and its keyspace.
         let deadlines = file.tuples::<3>(SectionKind::Deadlines).ok_or_else(mismatch)?;
         let expired_in_index: BTreeSet<_> =
-            deadlines.into_iter().filter(|[deadline, ..]| *deadline <= file.head.time.0).collect();
+            deadlines.into_iter().filter(|[deadline, ..]| *deadline <= file.header.time.0).collect();
 
         // The closure gets the newest value of each key, and returns whether that value enters the run. It
         // fills the groups on the way.
@@ -88,7 +88,7 @@ impl Replacement {
             let hash = space.hash(key);
             let keyspace = space.keyspace(key).number();
             let was_collected = match entry.kind {
-                VersionKind::Value { deadline: Some(deadline) } if deadline <= file.head.time => {
+                VersionKind::Value { deadline: Some(deadline) } if deadline <= file.header.time => {
                     !expired_in_index.contains(&[deadline.0, hash, keyspace.into()])
                 }
                 _ => false,

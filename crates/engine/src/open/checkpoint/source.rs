@@ -51,14 +51,14 @@ pub(in crate::open) struct IndexSource {
 }
 
 impl IndexSource {
-    /// Returns `None` if the file's table of sections contradicts itself or the head of the file.
+    /// Returns `None` if the file's table of sections contradicts itself or the header of the file.
     pub(super) fn new(
         file: Arc<CheckpointFile>,
         secret: u64,
         entries: LogEntries,
         helpers: Helpers,
     ) -> Option<Self> {
-        let (state, len) = file.head.slots;
+        let (state, len) = file.header.slots;
         let header = TableHeader { state, len };
         let hash_section = file.of_kind(SectionKind::Slots).next()?;
         let sections = &file.table.sections;

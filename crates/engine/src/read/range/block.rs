@@ -3,7 +3,7 @@
 //!
 //! The index supplies the address of the newest version of each key. For each address, one loop:
 //!
-//! 1. decodes the head of the entry;
+//! 1. decodes the header of the entry;
 //! 2. decides whether the view sees it, and skips a *dead* key, which is deleted or expired;
 //! 3. verifies the value;
 //! 4. adds the location of the row to the block.
@@ -31,11 +31,11 @@ use crate::log::segment::Segment;
 use crate::log::segment_table::Table;
 use crate::options::VerifyReads;
 use crate::read::snapshot::PinnedView;
-use crate::state::log_entries::{any_head, fetch_in, plain_head};
+use crate::state::log_entries::{any_header, fetch_in, plain_header};
 use crate::value::Value;
 
-/// After this many dead keys in a row the general path continues, because it records such a *gap* without
-/// live keys, which later ranges can then skip.
+/// After this many dead keys in a row the general path continues, because it records such an *empty span*
+/// without live keys, which later ranges can then skip.
 const DEAD_KEYS_MAX: usize = 4;
 const BLOCK_ROWS_MAX: usize = 25;
 /// A longer value has a block of its own, because the caller may stop before it.
@@ -103,7 +103,7 @@ pub(super) fn lost_row() -> ! {
     unreachable!("a row stays in the map in which it was found")
 }
 
-/// Whether the view sees the entry at `offset` of `segment`, whose head is `plain`.
+/// Whether the view sees the entry at `offset` of `segment`, whose header is `plain`.
 #[cfg_attr(optimized, inline(always))]
 fn visibility(view: &View, plain: &Plain, segment: &Segment, offset: u64) -> Visibility {
     // The fast path starts only if no range tombstone of the view touches the range.
@@ -216,7 +216,7 @@ impl Blocks {
             let slot = address.segment_slot();
             let offset = address.offset();
             let segment = likely_ok!(table.in_slot(slot).ok_or(Stop::Undecided));
-            let (plain, value) = likely_ok!(plain_head(segment, offset, alignment).ok_or(Stop::Undecided));
+            let (plain, value) = likely_ok!(plain_header(segment, offset, alignment).ok_or(Stop::Undecided));
             match visibility(&view, &plain, segment, offset) {
                 Visibility::Live => dead_keys = 0,
                 Visibility::Dead if dead_keys + 1 < DEAD_KEYS_MAX => {
@@ -295,8 +295,8 @@ impl Blocks {
     ) -> Option<()> {
         let is_entry_inside = |address: &Address| {
             let segment = table.in_slot(address.segment_slot())?;
-            let (head, ..) = any_head(segment, *address, alignment)?;
-            match head.subject {
+            let (header, ..) = any_header(segment, *address, alignment)?;
+            match header.subject {
                 Subject::Key(key) | Subject::Named(key) => Some(is_inside(key)),
                 _ => None,
             }

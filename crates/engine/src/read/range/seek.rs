@@ -6,7 +6,7 @@
 //!
 //! - [`Range::restart`] sets new bounds. It keeps the fast path if the new first key is among the prepared
 //!   rows.
-//! - `skip_gap` moves one end past an interval. It keeps the fetched rows beyond that interval.
+//! - `skip_span` moves one end past an interval. It keeps the fetched rows beyond that interval.
 //!
 //! Invariant: a range keeps its view, wherever its ends move.
 
@@ -92,9 +92,9 @@ impl Range {
         fast.skip_to(is_inside, &log.segments.now(), log.identity.alignment.bytes())
     }
 
-    /// Moves one end past the gap `lower..upper`, which that end has reached. An `upper` of `None` means no
+    /// Moves one end past the span `lower..upper`, which that end has reached. An `upper` of `None` means no
     /// limit. Costs at most one seek.
-    pub(crate) fn skip_gap(&mut self, (lower, upper): (&[u8], Option<&[u8]>), direction: Direction) {
+    pub(crate) fn skip_span(&mut self, (lower, upper): (&[u8], Option<&[u8]>), direction: Direction) {
         let keyspace = self.pinned.keyspace;
         let is_skipped = |row: &mut Row| {
             let key = keyspace.strip(&row.key);
@@ -111,12 +111,12 @@ impl Range {
         if !own_rows.is_empty() {
             return;
         }
-        // The gap may reach into the rows that the other end has fetched.
+        // The span may reach into the rows that the other end has fetched.
         while opposite_rows.pop_back_if(is_skipped).is_some() {}
         self.fast = None;
         self.page = PAGE_FIRST;
         match (direction, upper) {
-            // A gap without an upper limit leaves no rows ahead.
+            // A span without an upper limit leaves no rows ahead.
             (Direction::Forward, None) => self.exhausted = true,
             (Direction::Forward, Some(upper)) => {
                 self.rest.set(Bound::Included(keyspace.full(upper).into()), direction)

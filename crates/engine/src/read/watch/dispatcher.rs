@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::task::{Wake, Waker};
 
-use super::record::PositionHint;
+use super::changes::PositionHint;
 use crate::format::entry::Subject;
 use crate::format::keyspace::Keyspace;
 use crate::format::range::DeletedKeys;
@@ -169,10 +169,11 @@ impl StoreState {
             FrameReader::up_to(&segment, &map, self.log.identity.alignment.bytes(), segment.end());
         let mut lists = DeletedKeyLists::default();
         let mut drops_namespace = false;
-        let read = frames.entries(location.offset, &location.header, &mut |head, layout| {
-            lists.note(head, layout);
-            drops_namespace |= matches!(head.subject, Subject::System(key) if key.starts_with(DROPPED));
-            visit_subject(head.subject, visit);
+        let read = frames.entries(location.offset, &location.header, &mut |entry_header, layout| {
+            lists.note(entry_header, layout);
+            drops_namespace |=
+                matches!(entry_header.subject, Subject::System(key) if key.starts_with(DROPPED));
+            visit_subject(entry_header.subject, visit);
         });
         read.ok()?;
         // The keys that range tombstones deleted have no entries. The frame records them in lists.

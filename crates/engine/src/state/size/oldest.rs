@@ -29,7 +29,7 @@ use crate::format::segment_header::SegmentKind;
 use crate::index::{CommitPosition, Entries as _, IndexKey, KeyBuffer, View};
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence};
-use crate::state::log_entries::any_head;
+use crate::state::log_entries::any_header;
 use crate::state::store_state::StoreState;
 
 /// One search returns at most this many entries, and stops after this many bytes of keys.
@@ -191,12 +191,12 @@ impl StoreState {
         let bytes_max = if segment.kind == SegmentKind::Log { STEP_BYTES } else { u64::MAX };
         let mut candidates = Vec::new();
         listing.end =
-            self.each_head("evicting", segment, listing.end, bytes_max, &mut |frame, head, layout| {
-                if head.is_tombstone() || matches!(head.subject, Subject::System(_)) {
+            self.each_header("evicting", segment, listing.end, bytes_max, &mut |frame, header, layout| {
+                if header.is_tombstone() || matches!(header.subject, Subject::System(_)) {
                     return;
                 }
                 let offset = layout.start;
-                candidates.push(match head.moved {
+                candidates.push(match header.moved {
                     Some(moved) => Candidate { sequence: moved.sequence, ordinal: moved.ordinal, offset },
                     None => Candidate { sequence: frame.sequence, ordinal: 0, offset },
                 });
@@ -208,9 +208,9 @@ impl StoreState {
     /// The entry of a candidate, if it is the live version of its key, is not protected, and has no lease.
     fn evictable(&self, segment: &Segment, candidate: Candidate, view: View) -> Option<OldEntry> {
         let address = segment.address(candidate.offset);
-        let (head, _) = any_head(segment, address, self.log.identity.alignment.bytes())?;
+        let (header, _) = any_header(segment, address, self.log.identity.alignment.bytes())?;
         let mut buffer = KeyBuffer::default();
-        let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut buffer);
+        let IndexKey { space, key, hash } = IndexKey::of(header.subject, &mut buffer);
         let keyspace = space.keyspace(key);
         let version = self.index.find(space, key, hash, view)?;
 
@@ -230,13 +230,13 @@ impl StoreState {
             return None;
         }
         // Only a key of the store's own keyspace can have a lease.
-        if matches!(head.subject, Subject::Key(key) if self.has_lease(key, candidate.sequence, view)) {
+        if matches!(header.subject, Subject::Key(key) if self.has_lease(key, candidate.sequence, view)) {
             return None;
         }
         Some(OldEntry {
             keyspace,
             namespace: self.namespaces.name_of(keyspace).unwrap_or_default(),
-            key: head.subject.key_in(keyspace).map(Bytes::copy_from_slice),
+            key: header.subject.key_in(keyspace).map(Bytes::copy_from_slice),
             // `mixed` converts between the hash of a key and the hash in the index, in both directions.
             key_hash: keyspace.mixed(hash),
             sequence: candidate.sequence,

@@ -94,13 +94,14 @@ impl StoreState {
         let has_streams = |segment: &Segment| segment.kind.has_frames() && !segment.streams().is_empty();
         for segment in table.all().filter(|segment| has_streams(segment)) {
             let from = former_ends.get(&segment.id).copied().unwrap_or(0);
-            let end = self.each_head("measuring the streams", segment, from, u64::MAX, &mut |_, head, _| {
-                if let Place::External { .. } = head.place {
-                    let mut buffer = KeyBuffer::default();
-                    let (space, key) = IndexKey::encode(head.subject, &mut buffer);
-                    keys.insert((space, key.to_vec()));
-                }
-            });
+            let end =
+                self.each_header("measuring the streams", segment, from, u64::MAX, &mut |_, header, _| {
+                    if let Place::External { .. } = header.place {
+                        let mut buffer = KeyBuffer::default();
+                        let (space, key) = IndexKey::encode(header.subject, &mut buffer);
+                        keys.insert((space, key.to_vec()));
+                    }
+                });
             ends.insert(segment.id, end);
         }
     }

@@ -303,7 +303,7 @@ impl<'g> Evaluation<'g> {
     fn read_external(&self, segment: SegmentId, length: u64, checksum: u32, key: &[u8]) -> Result<Value> {
         self.count_read(length)?;
         // The group adds the files in `self.streams`, so the segment table may not have them yet.
-        if let Some(file) = self.streams.iter().find(|file| file.record.id == segment) {
+        if let Some(file) = self.streams.iter().find(|file| file.description.id == segment) {
             return if file.is_moved_value { file.value() } else { Err(own_stream_error()) };
         }
         let subject = self.keyspace.keys().owned_subject(&self.keyspace.full(key));

@@ -136,9 +136,9 @@ impl<'g> Evaluation<'g> {
     fn refer_to(&mut self, file: Arc<StreamFile>) -> Result<ItemValue<'g>> {
         file.make_durable()?;
         let value = ItemValue::External {
-            segment: file.record.id,
+            segment: file.description.id,
             length: file.length(),
-            checksum: file.record.payload_checksum,
+            checksum: file.description.payload_checksum,
         };
         self.streams.push(file);
         Ok(value)

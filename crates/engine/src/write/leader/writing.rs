@@ -28,10 +28,10 @@ impl Committer {
         buffers: &mut GroupBuffers,
     ) -> Result<(), WriteFailure> {
         let Group { steps, time, needs_sync, bytes, entries, .. } = *group;
-        // The *fence* check fails if another process has taken the store over. Even a group without a frame
+        // The check fails if another process has taken the store over. Even a group without a frame
         // needs it, because it gives answers and updates the head file, which other processes read.
-        let fenced = writer.active.file.check_fence();
-        likely_ok!(fenced.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.state.dir, &e))));
+        let ownership = writer.active.file.check_ownership();
+        likely_ok!(ownership.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.state.dir, &e))));
         let encoded = &mut buffers.encoded;
         encoded.clear();
         let mut changes = std::mem::take(&mut buffers.changes);
@@ -147,7 +147,7 @@ impl Committer {
         let mut seen_ids = BTreeSet::new();
         let mut unlisted: Vec<_> = streams.iter().filter(|stream| !stream.is_listed()).collect();
         // The group may put the same stream more than once.
-        unlisted.retain(|stream| seen_ids.insert(stream.record.id));
+        unlisted.retain(|stream| seen_ids.insert(stream.description.id));
         if unlisted.is_empty() {
             return Ok(());
         }
@@ -157,7 +157,7 @@ impl Committer {
         let update = state.log.catalog.update(|catalog| {
             writer.record_state(catalog);
             for stream in &unlisted {
-                catalog.add(stream.record.clone());
+                catalog.add(stream.description.clone());
             }
         });
         // Even after a fatal failure, one copy of the catalog may list the files, so they must stay.
@@ -165,7 +165,7 @@ impl Committer {
         if may_be_listed {
             // Refer to the streams before the index does, so that compaction never considers them unused.
             for stream in &unlisted {
-                writer.active.segment.refer(stream.record.id);
+                writer.active.segment.refer(stream.description.id);
             }
             for stream in &unlisted {
                 stream.set_listed();
@@ -174,7 +174,7 @@ impl Committer {
         update?;
         let segments = unlisted.iter().map(|stream| {
             let disk = Arc::clone(&state.environment.disk);
-            Arc::new(Segment::stream(&state.dir, &stream.record, disk, stream.lease()))
+            Arc::new(Segment::stream(&state.dir, &stream.description, disk, stream.lease()))
         });
         state.log.segments.change(segments, &[]);
         Ok(())

@@ -86,7 +86,7 @@ impl StoreState {
         let disk = &*self.environment.disk;
         for (_, path) in reader::list(disk, &self.dir)? {
             if let Some(file) = CheckpointFile::open(disk, &path, self.log.identity.store_id)? {
-                return Ok(Some(file.head.version));
+                return Ok(Some(file.header.version));
             }
         }
         Ok(None)

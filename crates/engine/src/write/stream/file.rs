@@ -27,7 +27,7 @@ use std::sync::{Arc, Weak};
 
 use crate::env::{Access, Disk, File, uninterrupted};
 use crate::error::{Error, Result};
-use crate::format::catalog::{Sealed, SegmentRecord};
+use crate::format::catalog::{Sealed, SegmentDescription};
 use crate::format::checksum::{self, Nonce};
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentHeader, SegmentKind, stream_file_length};
@@ -262,7 +262,7 @@ impl FileWriter {
                 is_durable = true;
             }
         }
-        let record = SegmentRecord {
+        let description = SegmentDescription {
             id: self.id,
             kind: SegmentKind::Stream,
             nonce: self.nonce,
@@ -273,7 +273,7 @@ impl FileWriter {
             payload_length: self.written,
         };
         Ok(StreamFile {
-            record,
+            description,
             envelope_checksum: self.envelope_hasher.finalize(),
             is_moved_value: false,
             spool: self.owner.is_none().then_some(self.file),
@@ -288,8 +288,8 @@ impl FileWriter {
 /// The complete file of a stream.
 #[derive(Debug)]
 pub(crate) struct StreamFile {
-    /// The record with which the catalog would list the file.
-    pub(crate) record: SegmentRecord,
+    /// The description with which the catalog would list the file.
+    pub(crate) description: SegmentDescription,
     /// The checksum of the bytes around the value.
     envelope_checksum: u32,
     /// Whether a commit has made the file for a value that it renames, or gives a new deadline. Later
@@ -310,7 +310,7 @@ pub(crate) struct StreamFile {
 impl StreamFile {
     /// The length of the value.
     pub(crate) fn length(&self) -> u64 {
-        self.record.payload_length
+        self.description.payload_length
     }
 
     /// Whether the file was written to the open store with this catalog. After a close, the next open of that
@@ -371,7 +371,7 @@ impl StreamFile {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let value = Value::new(&file.map_for_store(value_end)?, segment_header::LENGTH, self.length());
-        verify_checksum(checksum::plain(&value), self.record.payload_checksum)?;
+        verify_checksum(checksum::plain(&value), self.description.payload_checksum)?;
         Ok(value)
     }
 
@@ -390,7 +390,7 @@ impl StreamFile {
             hasher.update(piece);
             visit(piece)?;
         }
-        verify_checksum(hasher.finalize(), self.record.payload_checksum)
+        verify_checksum(hasher.finalize(), self.description.payload_checksum)
     }
 
     /// A handle that upgrades as long as a commit may still refer to the value.

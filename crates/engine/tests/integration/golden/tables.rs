@@ -84,11 +84,11 @@ fn magic(page: &str, tag: &str) -> Vec<u8> {
 pub(crate) fn show(page: &str, image: &BTreeMap<PathBuf, Vec<u8>>) -> String {
     let identity = table(page, "## 2. Identity: 128 bytes");
     let catalog = table(page, "## 3. Catalog");
-    let record = table(page, "Segment record:");
+    let description = table(page, "Segment description:");
     let segment = table(page, "## 4. Segments");
     contiguous("identity", &identity, 128);
     contiguous("catalog", &catalog, 256);
-    contiguous("segment record", &record, 96);
+    contiguous("segment description", &description, 96);
     contiguous("segment header", &segment, 128);
     let mut out = String::new();
     for (path, bytes) in image {
@@ -106,7 +106,7 @@ pub(crate) fn show(page: &str, image: &BTreeMap<PathBuf, Vec<u8>>) -> String {
             }
             "catalog.0" | "catalog.1" => {
                 assert_eq!(bytes[..16], magic(page, "CATL"));
-                let count = size(get(&catalog, bytes, "number of segment records"));
+                let count = size(get(&catalog, bytes, "number of segment descriptions"));
                 assert_eq!(bytes.len(), 264 + 96 * count);
                 assert_eq!(get(&catalog, bytes, "length of this file"), bytes.len() as u64);
                 let (covered, sum) = bytes.split_at(bytes.len() - 4);
@@ -114,7 +114,12 @@ pub(crate) fn show(page: &str, image: &BTreeMap<PathBuf, Vec<u8>>) -> String {
                 assert_eq!(&bytes[40..168], image[&path.with_file_name("identity")], "the identity's copy");
                 print(&mut out, name, &catalog, bytes);
                 for index in 0..count {
-                    print(&mut out, &format!("{name} record {index}"), &record, &bytes[256 + 96 * index..]);
+                    print(
+                        &mut out,
+                        &format!("{name} segment {index}"),
+                        &description,
+                        &bytes[256 + 96 * index..],
+                    );
                 }
             }
             _ => {

@@ -1,7 +1,7 @@
 //! Stores a run in a checkpoint, and maps it back.
 //!
 //! The entry pointers, the offsets of the blocks and the coded keys follow each other as they are in memory.
-//! The loader computes the fences.
+//! The loader computes the separators.
 //!
 //! Invariant: the loader maps nothing outside the run.
 

@@ -4,8 +4,8 @@
 //! A *seek* finds the first record after a [`Target`], in three steps:
 //!
 //! 1. `approach` compares the target with the first and the last key of the run.
-//! 2. `descend` goes down the *fences*, a small search tree, to a *block* of 16 records. Each call takes one
-//!    level.
+//! 2. `descend` goes down the *separators*, a small search tree, to a *block* of 16 records. Each call takes
+//!    one level.
 //! 3. `seek_in_block` passes over the keys of that block. They are front-coded: each key has the number of
 //!    bytes that it shares with the previous key, and its suffix.
 //!
@@ -16,9 +16,9 @@
 
 use std::ops::{Bound, Range};
 
-use super::fences::Descent;
 use super::front_coding::{BLOCK, is_long, shared, stored};
 use super::long_keys::Keys;
+use super::separators::Descent;
 use super::sorted_run::Run;
 use crate::env::prefetch_all;
 use crate::format::address::Address;
@@ -76,7 +76,7 @@ impl<'k> Target<'k> {
 pub(crate) enum Approach {
     /// The target lies before the first record.
     Start,
-    /// The target lies below this node of the fences or in this block, which is being prefetched.
+    /// The target lies below this node of the separators or in this block, which is being prefetched.
     Within(Descent),
     /// The target lies after the last record.
     End,
@@ -113,10 +113,10 @@ impl Run {
         if !target.follows(first) {
             return Approach::Start;
         }
-        Approach::Within(self.fences.root())
+        Approach::Within(self.separators.root())
     }
 
-    /// Goes down one level of the fences. Returns whether further levels are left.
+    /// Goes down one level of the separators. Returns whether further levels are left.
     #[inline]
     pub(crate) fn descend(&self, approach: &mut Approach, target: Target<'_>) -> bool {
         let Approach::Within(descent) = approach else { return false };
@@ -125,7 +125,7 @@ impl Run {
         }
         let prefetch = |block| self.prefetch(block);
         let is_before = |block| target.follows(self.keys.first_key(block));
-        *descent = self.fences.descend(*descent, target.key, &self.keys.starts, prefetch, is_before);
+        *descent = self.separators.descend(*descent, target.key, &self.keys.starts, prefetch, is_before);
         descent.height > 0
     }
 

@@ -19,9 +19,9 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::fences::Fences;
 use super::front_coding::CodedKeys;
 use super::pointer::{EntryPointer, versions};
+use super::separators::Separators;
 use super::stretches::{RECORDS_MIN, Stretches};
 use crate::env::Slab;
 use crate::format::address::Address;
@@ -33,7 +33,7 @@ use crate::planted::{NewerBug, planted};
 pub(crate) struct Run {
     pub(super) keys: CodedKeys,
     /// The search tree over the keys.
-    pub(super) fences: Fences,
+    pub(super) separators: Separators,
     /// The entry pointer of each record. It is atomic, because relocations run beside readers.
     pub(crate) pointers: Slab<AtomicU64>,
     /// The cutoff view of a history run: no view at or after it sees its versions. `None` for a current run.
@@ -47,7 +47,7 @@ pub(crate) struct Run {
 impl Run {
     pub(super) fn new(keys: CodedKeys, pointers: Slab<AtomicU64>) -> Self {
         Self {
-            fences: Fences::new(&keys, pointers.len()),
+            separators: Separators::new(&keys, pointers.len()),
             keys,
             pointers,
             cutoff_view: None,
@@ -133,7 +133,7 @@ impl Run {
     /// The stored parts of the first and the last key.
     #[inline]
     pub(crate) fn outer_keys(&self) -> [&[u8]; 2] {
-        [self.keys.first_key(0), &self.fences.last_key]
+        [self.keys.first_key(0), &self.separators.last_key]
     }
 
     /// Calls `read` with the address of a record, and returns its answer. `read` returns `None` if the
@@ -168,6 +168,6 @@ impl Run {
             + self.keys.words.heap_bytes()
             + self.keys.starts.heap_bytes()
             + self.pointers.heap_bytes()
-            + self.fences.bytes()
+            + self.separators.bytes()
     }
 }

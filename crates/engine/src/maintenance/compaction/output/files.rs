@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use super::{OpenSegment, Output};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::catalog::{Sealed, SegmentRecord};
+use crate::format::catalog::{Sealed, SegmentDescription};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{dictionary, names, segment_header};
 use crate::log::aligned_writer::AlignedWriter;
@@ -29,9 +29,10 @@ impl Output<'_> {
     /// Does nothing without a dictionary, or without a current segment.
     pub(super) fn write_dictionary(&mut self) -> Result<()> {
         let (Some(encoder), Some(current)) = (self.encoder(), &self.current) else { return Ok(()) };
-        let path = self.path(&current.new.record);
+        let path = self.path(&current.new.description);
         let header = self.header(current.frame.next());
-        let frame = dictionary::encode(header, encoder.dictionary(), current.new.record.nonce, current.end);
+        let frame =
+            dictionary::encode(header, encoder.dictionary(), current.new.description.nonce, current.end);
 
         let current = self.current.as_mut().expect("a segment has begun");
         let written = match &mut current.aligned {
@@ -39,7 +40,7 @@ impl Output<'_> {
             None => current.new.file.write_all_at(&frame, current.end),
         };
         // This value tells readers that the segment has a copy of its dictionary at each end.
-        current.new.record.payload_length = dictionary::RECORDED_LENGTH;
+        current.new.description.payload_length = dictionary::RECORDED_LENGTH;
         current.frame = header.number;
         current.frame_starts.push(current.end);
         current.page_sums.append(current.end, &frame);
@@ -60,7 +61,7 @@ impl Output<'_> {
         if end > segment.map.length() {
             return Ok(false);
         }
-        let path = self.context.dir.join(names::segment(segment.record.id, segment.record.kind));
+        let path = self.context.dir.join(names::segment(segment.description.id, segment.description.kind));
         let extend_file = || {
             let grown = grow(&*segment.file, segment.capacity, end, segment.map.length());
             grown.map_err(|e| WriteFailure::Refused(Error::io("reserve space in", &path, &e)))
@@ -120,8 +121,11 @@ impl Output<'_> {
     pub(super) fn seal(&mut self) -> Result<()> {
         self.write_dictionary()?;
         let Some(current) = &mut self.current else { return Ok(()) };
-        let path =
-            self.committer.state.dir.join(names::segment(current.new.record.id, current.new.record.kind));
+        let path = self
+            .committer
+            .state
+            .dir
+            .join(names::segment(current.new.description.id, current.new.description.kind));
         if let Some(aligned) = &mut current.aligned {
             aligned.flush(&*current.new.file).map_err(|e| Error::io("write to", &path, &e))?;
         }
@@ -140,8 +144,8 @@ impl Output<'_> {
     fn add_finished(&mut self, current: OpenSegment) {
         let sealed =
             Sealed { length: current.end, last_frame: current.frame, last_sequence: current.last_sequence };
-        let record = SegmentRecord { sealed: Some(sealed), ..current.new.record };
-        let segment = Segment::mapped(&self.committer.state.dir, &record, current.new.map);
+        let description = SegmentDescription { sealed: Some(sealed), ..current.new.description };
+        let segment = Segment::mapped(&self.committer.state.dir, &description, current.new.map);
         for &stream in &current.streams {
             segment.refer(stream);
         }
@@ -157,7 +161,7 @@ impl Output<'_> {
         }
         self.base = segment.log_offset(current.end);
         self.streams.extend(current.streams);
-        self.segments.push((record, Arc::new(segment)));
+        self.segments.push((description, Arc::new(segment)));
     }
 }
 

@@ -167,15 +167,16 @@ impl ChangeReader<'_> {
         let alignment = state.log.identity.alignment.bytes();
         let mut frames = FrameReader::up_to(segment, &map, alignment, segment.end());
         let mut scan = FrameScan::default();
-        let walked = frames.entries(location.offset, &location.header, &mut |head, layout| {
-            let entry_number = scan.lists.note(head, layout);
-            let Some(key) = head.subject.key_in(keys.keyspace).filter(|key| keys.contains(key)) else {
+        let walked = frames.entries(location.offset, &location.header, &mut |entry_header, layout| {
+            let entry_number = scan.lists.note(entry_header, layout);
+            let Some(key) = entry_header.subject.key_in(keys.keyspace).filter(|key| keys.contains(key))
+            else {
                 return;
             };
             if is_kept(scan.watched_entries, key) {
                 let key = Bytes::copy_from_slice(key);
-                let entry_offset = (!head.is_tombstone()).then_some(layout.start);
-                scan.changes.push(UnreadChange { key, entry_offset, deadline: head.deadline });
+                let entry_offset = (!entry_header.is_tombstone()).then_some(layout.start);
+                scan.changes.push(UnreadChange { key, entry_offset, deadline: entry_header.deadline });
                 scan.entry_numbers.push(entry_number);
             }
             scan.watched_entries += 1;

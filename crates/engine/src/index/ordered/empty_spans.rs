@@ -1,4 +1,4 @@
-//! Gaps: cached key ranges without a live key. Scans record them, and later scans jump over them.
+//! Empty spans: cached key ranges without a live key. Scans record them, and later scans jump over them.
 //!
 //! A deleted or expired key is *dead*, but its records stay in the ordered index until a merge removes them.
 //! A consumer that repeatedly takes and deletes the first job of a queue would walk over all jobs deleted
@@ -6,27 +6,29 @@
 //! record would cost a seek with every delete, and would not cover expired keys.
 //!
 //! A scan reads at a *view*: a commit and a time. Its *position* lies between keys, and is named by the key
-//! just after it. There are two kinds of gap.
+//! just after it. There are two kinds of span.
 //!
-//! **A shared gap** serves the view that found it and all later views. It also covers keys under a range
+//! **A shared span** serves the view that found it and all later views. It also covers keys under a range
 //! tombstone. Its invariants:
 //!
 //! - Each key in it was dead at the view that added that key, and was not written after that view.
-//! - A write into a gap splits the gap before the write is published.
-//! - A gap is recorded under the lock, and only if no record entered its range since the scan read the runs.
+//! - A write into a span splits the span before the write is published.
+//! - A span is recorded under the lock, and only if no record entered its range since the scan read the runs.
 //!
-//! Gaps that touch are joined, so a queue keeps one gap in any order of its ids. That gap grows all the time,
-//! and a transaction is often older than its newest part. So the last 256 *additions* to the shared gaps are
-//! remembered. An older view uses the gap without the later additions, if all of them are still remembered.
-//! For example, a scan at commit 10 finds `a..f` dead, and one at commit 20 adds `f..k`. A scan from `a` then
-//! jumps to `k` at commit 20, but only to `f` at commit 15, where the keys from `f` on may still be live.
+//! Spans that touch are joined, so a queue keeps one span in any order of its ids. That span grows all the
+//! time, and a transaction is often older than its newest part. So the last 256 *additions* to the shared
+//! spans are remembered. An older view uses the span without the later additions, if all of them are still
+//! remembered. For example, a scan at commit 10 finds `a..f` dead, and one at commit 20 adds `f..k`. A scan
+//! from `a` then jumps to `k` at commit 20, but only to `f` at commit 15, where the keys from `f` on may
+//! still be live.
 //!
-//! **A private gap** serves only the view that found it. It also covers keys that were written after that
+//! **A private span** serves only the view that found it. It also covers keys that were written after that
 //! view. No write splits it, because the rows of a view never change. The validation of a transaction looks
-//! for those later writes, so it uses no private gap.
+//! for those later writes, so it uses no private span.
 //!
-//! Gaps are only a cache, so they may be forgotten at any time. The index keeps the longest 1,024 shared
-//! gaps, and as many private gaps for each open view. Dead keys outside these gaps cost a scan one step each.
+//! Spans are only a cache, so they may be forgotten at any time. The index keeps the longest 1,024 shared
+//! spans, and as many private spans for each open view. Dead keys outside these spans cost a scan one step
+//! each.
 
 #[cfg(all(test, loom))]
 mod loom_tests;
@@ -37,7 +39,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use self::map::GapMap;
+use self::map::SpanMap;
 use super::merge::Direction;
 use crate::env::sync::atomic::{AtomicBool, Ordering};
 use crate::env::sync::{Mutex, MutexGuard};
@@ -45,15 +47,15 @@ use crate::index::version::{View, Watermark};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::planted::{NewerBug, planted};
 
-/// A scan records a long shared gap in pieces of this many keys, so that a concurrent write spoils only one
+/// A scan records a long shared span in pieces of this many keys, so that a concurrent write spoils only one
 /// piece.
 pub(super) const PIECE_KEYS: usize = 256;
 /// The number of remembered additions. Tests reach a small limit.
 const ADDITIONS_MAX: usize = if cfg!(test) { 32 } else { 256 };
-/// A *sweep* forgets the private gaps of closed views. A commit sweeps when the number of views with private
-/// gaps exceeds twice the number after the last sweep, plus this number.
+/// A *sweep* forgets the private spans of closed views. A commit sweeps when the number of views with private
+/// spans exceeds twice the number after the last sweep, plus this number.
 const SWEEP_VIEWS_MIN: usize = 16;
-/// The largest number of views with private gaps. Without commits, only this limit applies.
+/// The largest number of views with private spans. Without commits, only this limit applies.
 const VIEWS_MAX: usize = 1 << 16;
 
 /// The keys that a scan must not miss.
@@ -62,41 +64,41 @@ pub(crate) enum Sought {
     /// The keys that are live at its view.
     Rows,
     /// The live keys, and also the keys that were written after the scan's view. Such a scan cannot use
-    /// private gaps.
+    /// private spans.
     Changes,
 }
 
-/// The known gaps of one ordered index.
+/// The known spans of one ordered index.
 #[derive(Debug, Default)]
-pub(crate) struct Gaps {
+pub(crate) struct EmptySpans {
     state: Mutex<State>,
     // `has_shared` and `latest_private` let readers skip the lock. A stale value is harmless: the reader only
-    // walks over a gap.
+    // walks over a span.
     has_shared: AtomicBool,
-    /// The latest view that has recorded a private gap. No later view has private gaps.
+    /// The latest view that has recorded a private span. No later view has private spans.
     latest_private: Watermark,
     is_sweep_due: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    shared: SharedGaps,
-    /// The private gaps of each view. The key is the three fields of the view.
-    private: BTreeMap<(Sequence, LogOffset, Timestamp), GapMap>,
+    shared: SharedSpans,
+    /// The private spans of each view. The key is the three fields of the view.
+    private: BTreeMap<(Sequence, LogOffset, Timestamp), SpanMap>,
     /// The number of views that the last sweep has left.
     open_views: usize,
 }
 
 #[derive(Debug, Default)]
-struct SharedGaps {
-    map: GapMap,
+struct SharedSpans {
+    map: SpanMap,
     /// The last ranges that entered the map, oldest first.
     additions: VecDeque<Addition>,
     /// The latest view among the additions that have left `additions`.
     forgotten: View,
 }
 
-/// A range of keys that entered the shared gaps.
+/// A range of keys that entered the shared spans.
 #[derive(Debug)]
 struct Addition {
     keys: Range<Vec<u8>>,
@@ -109,14 +111,14 @@ pub(super) fn successor(key: &[u8]) -> Vec<u8> {
     [key, b"\0"].concat()
 }
 
-impl Gaps {
-    /// Whether [`Self::skip`] may find a gap. Takes no lock.
+impl EmptySpans {
+    /// Whether [`Self::skip`] may find a span. Takes no lock.
     #[inline]
     pub(super) fn may_serve(&self, view: &View) -> bool {
         self.has_shared.load(Ordering::Relaxed) || self.latest_private.get().is_at_or_above(view)
     }
 
-    /// If a known gap lies directly ahead of a scan at `position`, returns the position at which the scan
+    /// If a known span lies directly ahead of a scan at `position`, returns the position at which the scan
     /// continues.
     pub(super) fn skip(
         &self,
@@ -146,7 +148,7 @@ impl Gaps {
         is_unchanged: impl FnOnce(&Range<Vec<u8>>) -> bool,
     ) {
         let mut state = self.state();
-        let SharedGaps { map, additions, forgotten } = &mut state.shared;
+        let SharedSpans { map, additions, forgotten } = &mut state.shared;
         if !map.accepts(&keys, dead_keys) || !is_unchanged(&keys) {
             return;
         }
@@ -171,29 +173,29 @@ impl Gaps {
         if let Some(map) = state.private_of(&view)
             && map.accepts(&keys, absent_keys)
         {
-            // No older view uses a private gap, so its additions need not be remembered.
+            // No older view uses a private span, so its additions need not be remembered.
             map.insert(keys, absent_keys, view, |_added| ());
         }
     }
 
-    /// Gives a view an empty set of private gaps. At the limit, the oldest view loses its gaps.
+    /// Gives a view an empty set of private spans. At the limit, the oldest view loses its spans.
     fn add_view(&self, state: &mut State, view: View) {
         if state.private.len() == VIEWS_MAX {
             state.private.pop_first();
         }
-        state.private.insert((view.sequence, view.tail, view.time), GapMap::default());
+        state.private.insert((view.sequence, view.tail, view.time), SpanMap::default());
         if state.private.len() > SWEEP_VIEWS_MIN + 2 * state.open_views {
             self.is_sweep_due.store(true, Ordering::Relaxed);
         }
         self.latest_private.raise(view);
     }
 
-    /// Splits the shared gaps at written keys. Call this after the runs have the keys, and before they are
+    /// Splits the shared spans at written keys. Call this after the runs have the keys, and before they are
     /// published.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn cut<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         let map = &mut self.state().shared.map;
-        if map.len() == 0 || planted(NewerBug::GapOutlivesPut) {
+        if map.len() == 0 || planted(NewerBug::SpanOutlivesPut) {
             return;
         }
         for key in keys {
@@ -202,17 +204,17 @@ impl Gaps {
         self.has_shared.store(map.len() > 0, Ordering::Relaxed);
     }
 
-    /// Forgets the shared gaps, and the private gaps of the views before the oldest snapshot.
+    /// Forgets the shared spans, and the private spans of the views before the oldest snapshot.
     pub(crate) fn forget(&self, oldest_snapshot: &View) {
         let mut state = self.state();
-        state.shared = SharedGaps::default();
+        state.shared = SharedSpans::default();
         state.private.retain(|&(sequence, tail, time), _| {
             View { sequence, tail, time }.is_at_or_above(oldest_snapshot)
         });
         self.has_shared.store(false, Ordering::Relaxed);
     }
 
-    /// Forgets the private gaps of closed views, if a sweep is due. `is_pinned` says whether an open view
+    /// Forgets the private spans of closed views, if a sweep is due. `is_pinned` says whether an open view
     /// reads at a commit.
     #[inline]
     pub(super) fn sweep_if_due(&self, is_pinned: impl Fn(Sequence) -> bool) {
@@ -225,30 +227,30 @@ impl Gaps {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no thread panicked while changing the gaps")
+        self.state.lock().expect("no thread panicked while changing the spans")
     }
 }
 
 impl State {
-    /// The private gaps of a view.
-    fn private_of(&mut self, view: &View) -> Option<&mut GapMap> {
+    /// The private spans of a view.
+    fn private_of(&mut self, view: &View) -> Option<&mut SpanMap> {
         self.private.get_mut(&(view.sequence, view.tail, view.time))
     }
 }
 
-impl SharedGaps {
-    /// The position up to which a scan at `view` may jump, if a gap lies directly ahead.
+impl SharedSpans {
+    /// The position up to which a scan at `view` may jump, if a span lies directly ahead.
     fn skip(&self, position: &[u8], direction: Direction, view: &View) -> Option<&[u8]> {
         let (mut end, since) = self.map.ahead(position, direction)?;
-        if view.is_at_or_above(&since) || planted(NewerBug::GapHidesOlder) {
+        if view.is_at_or_above(&since) || planted(NewerBug::SpanHidesOlder) {
             return Some(end);
         }
-        // Some part of the gap was found after this view. If an addition after the view was forgotten, that
+        // Some part of the span was found after this view. If an addition after the view was forgotten, that
         // part cannot be identified.
         if !view.is_at_or_above(&self.forgotten) {
             return None;
         }
-        // For this view, the gap ends at the nearest later addition.
+        // For this view, the span ends at the nearest later addition.
         let later_additions = self.additions.iter().filter(|added| !view.is_at_or_above(&added.since));
         for Addition { keys, .. } in later_additions {
             match direction {

@@ -1,39 +1,39 @@
-//! Follows a walk over the ordered index: records the gaps that the walk passes, and notices when the walk
-//! has entered a known gap.
+//! Follows a walk over the ordered index: records the spans that the walk passes, and notices when the walk
+//! has entered a known span.
 //!
-//! A *gap* is a cached range of keys that scans can jump over. There are two kinds:
+//! A *span* is a cached range of keys that scans can jump over. There are two kinds:
 //!
-//! - A *shared* gap has only *dead* keys: they are deleted or expired at the view, and have no later version.
-//!   Later views can use this gap too.
-//! - A *private* gap has only *absent* keys: the view does not see them, though later commits may have
-//!   written them. Only this view can use the gap.
+//! - A *shared* span has only *dead* keys: they are deleted or expired at the view, and have no later
+//!   version. Later views can use this span too.
+//! - A *private* span has only *absent* keys: the view does not see them, though later commits may have
+//!   written them. Only this view can use the span.
 //!
 //! The walk reports its rows with `pass_live`, `pass_dead` and `pass_too_new`. The finder keeps two
 //! *stretches* that reach up to the current row, one of dead keys and one of absent keys. A live row ends
 //! both stretches, and a row that is too new ends the dead stretch. A stretch that is long enough becomes a
-//! gap.
+//! span.
 //!
 //! A *position* is a point between keys. It lies just before the key that names it, so the position after a
 //! key is named by `successor(key)`, the next possible key.
 //!
-//! Invariant: a shared gap covers only keys that one cursor has passed. That cursor can therefore confirm
+//! Invariant: a shared span covers only keys that one cursor has passed. That cursor can therefore confirm
 //! that no write has entered the range since.
 
 use std::borrow::Cow;
 use std::ops::{Bound, Range};
 
 use crate::index::ordered::cursor::{Cursor, Row};
-use crate::index::ordered::gaps::{PIECE_KEYS, Sought, successor};
+use crate::index::ordered::empty_spans::{PIECE_KEYS, Sought, successor};
 use crate::index::ordered::merge::Direction;
 use crate::index::ordered::ordered_index::OrderedIndex;
 use crate::index::ordered::run::{Bounds, Keys};
 use crate::index::version::View;
 
-/// This many dead keys in a row are recorded as a shared gap.
+/// This many dead keys in a row are recorded as a shared span.
 const SHARED_KEYS_MIN: usize = 4;
-/// This many absent keys in a row are recorded as a private gap.
+/// This many absent keys in a row are recorded as a private span.
 const PRIVATE_KEYS_MIN: usize = 32;
-/// A jump over a gap costs about as much as passing this many keys.
+/// A jump over a span costs about as much as passing this many keys.
 const JUMP_KEYS: usize = 8;
 
 /// The position at which a scan starts. `None` is the end of all keys.
@@ -51,7 +51,7 @@ pub(super) fn start_position((lower, upper): Bounds<'_>, direction: Direction) -
 }
 
 /// An end of a stretch. "Before" and "after" follow the direction of the walk. Most stretches are too short
-/// for a gap, so an edge refers to a row, and decodes its key only on demand.
+/// for a span, so an edge refers to a row, and decodes its key only on demand.
 #[derive(Clone, Debug, Default)]
 enum Edge {
     /// The bound at which the walk begins.
@@ -64,7 +64,7 @@ enum Edge {
     After(Row),
     /// An explicit position, which stays valid when the walk opens a new cursor.
     Position(Vec<u8>),
-    /// No position is known, so no gap can begin here.
+    /// No position is known, so no span can begin here.
     #[default]
     Unknown,
 }
@@ -92,19 +92,19 @@ impl Stretch {
     }
 }
 
-/// The gap bookkeeping of one walk.
-pub(super) struct GapFinder<'a> {
+/// The span bookkeeping of one walk.
+pub(super) struct SpanFinder<'a> {
     index: &'a OrderedIndex,
     /// Reads long keys from the log.
     keys: &'a dyn Keys,
     view: View,
     bounds: Bounds<'a>,
     direction: Direction,
-    /// Only a walk that seeks live rows may use or record private gaps.
+    /// Only a walk that seeks live rows may use or record private spans.
     sought: Sought,
-    /// The stretch of dead keys without a later version, which becomes a shared gap.
+    /// The stretch of dead keys without a later version, which becomes a shared span.
     dead: Stretch,
-    /// The stretch of keys that the view does not see, which becomes a private gap.
+    /// The stretch of keys that the view does not see, which becomes a private span.
     absent: Stretch,
     /// The last row of the current cursor.
     last_row: Option<Row>,
@@ -112,7 +112,7 @@ pub(super) struct GapFinder<'a> {
     rows_since_live: usize,
 }
 
-impl<'a> GapFinder<'a> {
+impl<'a> SpanFinder<'a> {
     #[inline]
     pub(super) fn new(
         index: &'a OrderedIndex,
@@ -142,8 +142,8 @@ impl<'a> GapFinder<'a> {
         }
     }
 
-    /// Notes that the walk has jumped over a gap, and opens a new cursor at `position`. The dead stretch
-    /// begins anew, because a shared gap must come from one cursor. The absent stretch continues.
+    /// Notes that the walk has jumped over a span, and opens a new cursor at `position`. The dead stretch
+    /// begins anew, because a shared span must come from one cursor. The absent stretch continues.
     pub(super) fn resume_at(&mut self, position: &[u8]) {
         self.dead = Stretch::at(Edge::Position(position.to_vec()));
         self.last_row = None;
@@ -160,7 +160,7 @@ impl<'a> GapFinder<'a> {
         self.rows_since_live = 0;
     }
 
-    /// The walk has met a key that no gap may cover. That key ends both stretches. This only notes the row,
+    /// The walk has met a key that no span may cover. That key ends both stretches. This only notes the row,
     /// so that live rows stay cheap. `count_absent` starts the new stretches when a row needs them.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn pass_live(&mut self, row: Row, cursor: &Cursor) {
@@ -174,7 +174,7 @@ impl<'a> GapFinder<'a> {
         self.last_row = Some(row);
     }
 
-    /// The walk has met a dead key. Returns the position to jump to, if that key lies in a known gap.
+    /// The walk has met a dead key. Returns the position to jump to, if that key lies in a known span.
     pub(super) fn pass_dead(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
         if cursor.is_beside_damage() {
             self.reset();
@@ -182,21 +182,21 @@ impl<'a> GapFinder<'a> {
         }
         self.count_absent(row);
         self.dead.add(row);
-        // A long gap is recorded in pieces, so that a concurrent write spoils only one piece.
+        // A long span is recorded in pieces, so that a concurrent write spoils only one piece.
         if self.dead.key_count == PIECE_KEYS {
             self.record_shared(&Edge::After(row), cursor);
             self.dead = Stretch::at(Edge::After(row));
-            // A search for a gap around this row would find only the piece that was just recorded.
+            // A search for a span around this row would find only the piece that was just recorded.
             return None;
         }
         self.find_jump(row, cursor)
     }
 
     /// The walk has met a version that is too new, so an older version of its key may still be live. Returns
-    /// the position to jump to, if that key lies in a known gap.
+    /// the position to jump to, if that key lies in a known span.
     ///
     /// The key counts as absent at once. If an older version is live after all, `pass_live` ends the stretch
-    /// before the key, so no gap covers it.
+    /// before the key, so no span covers it.
     pub(super) fn pass_too_new(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
         if cursor.is_beside_damage() {
             self.reset();
@@ -232,25 +232,25 @@ impl<'a> GapFinder<'a> {
         self.absent.add(row);
     }
 
-    /// Whether to search for a known gap at the current row. A search takes a lock, so it happens only at the
-    /// rows 2, 4, 8, ... after a live row, and once in every `PIECE_KEYS` rows.
+    /// Whether to search for a known span at the current row. A search takes a lock, so it happens only at
+    /// the rows 2, 4, 8, ... after a live row, and once in every `PIECE_KEYS` rows.
     #[inline]
-    fn is_gap_search_due(&self) -> bool {
+    fn is_span_search_due(&self) -> bool {
         let rows = self.rows_since_live;
         rows > 1 && (rows.is_power_of_two() || rows % PIECE_KEYS == 2)
     }
 
-    /// Returns the far end of a known gap around the key of `row`, if a search is due and finds such a gap.
+    /// Returns the far end of a known span around the key of `row`, if a search is due and finds such a span.
     fn find_jump(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
-        if !self.is_gap_search_due() || !self.index.gaps.may_serve(&self.view) {
+        if !self.is_span_search_due() || !self.index.empty_spans.may_serve(&self.view) {
             return None;
         }
         let here = self.position(&Edge::Before(row), cursor)?;
-        let end = self.index.gaps.skip(&here, self.direction, &self.view, self.sought)?;
-        // The dead stretch joins the gap, however short it is. Otherwise a queue that deletes its jobs one by
-        // one would leave a dead key outside the gap for each job.
+        let end = self.index.empty_spans.skip(&here, self.direction, &self.view, self.sought)?;
+        // The dead stretch joins the span, however short it is. Otherwise a queue that deletes its jobs one
+        // by one would leave a dead key outside the span for each job.
         self.record_shared(&Edge::Position(here), cursor);
-        // The absent stretch continues over the gap. The jump counts as the keys that would cost as much to
+        // The absent stretch continues over the span. The jump counts as the keys that would cost as much to
         // pass.
         self.absent.key_count += JUMP_KEYS;
         if self.absent.key_count >= PRIVATE_KEYS_MIN {
@@ -261,7 +261,7 @@ impl<'a> GapFinder<'a> {
         Some(end)
     }
 
-    /// Records each stretch that is long enough as a gap that reaches to `end`.
+    /// Records each stretch that is long enough as a span that reaches to `end`.
     #[inline(never)]
     fn record_long_stretches(&mut self, end: &Edge, cursor: &Cursor) {
         if self.dead.key_count >= SHARED_KEYS_MIN {
@@ -272,21 +272,21 @@ impl<'a> GapFinder<'a> {
         }
     }
 
-    /// Records the dead stretch up to `end` as a shared gap, unless a write has entered it meanwhile.
+    /// Records the dead stretch up to `end` as a shared span, unless a write has entered it meanwhile.
     fn record_shared(&self, end: &Edge, cursor: &Cursor) {
         let Some(range) = self.between(&self.dead.start, end, cursor) else { return };
-        self.index.gaps.record_shared(range, self.dead.key_count, self.view, |range| {
+        self.index.empty_spans.record_shared(range, self.dead.key_count, self.view, |range| {
             cursor.has_all_records_between(&self.index.runs, &self.view, self.keys, &range.start, &range.end)
         });
     }
 
-    /// Records the absent stretch up to `end` as a private gap, and restarts the count of its keys.
+    /// Records the absent stretch up to `end` as a private span, and restarts the count of its keys.
     fn record_private(&mut self, end: &Edge, cursor: &Cursor) {
         let key_count = std::mem::take(&mut self.absent.key_count);
         if self.sought == Sought::Rows
             && let Some(range) = self.between(&self.absent.start, end, cursor)
         {
-            self.index.gaps.record_private(range, key_count, self.view);
+            self.index.empty_spans.record_private(range, key_count, self.view);
         }
     }
 

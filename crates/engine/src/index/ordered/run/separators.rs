@@ -1,4 +1,4 @@
-//! The fences of a run: a static B-tree that leads a seek to the right *block* of 16 records. It is built
+//! The separators of a run: a static B-tree that leads a seek to the right *block* of 16 records. It is built
 //! from the first key of each block, and lives only in memory.
 //!
 //! A node has up to 16 children, which are nodes or, on the lowest level, blocks. It stores no keys. For each
@@ -25,7 +25,7 @@ const FAN_OUT: usize = 16;
 const WORD_BYTES: usize = 8;
 
 #[derive(Debug, Default)]
-pub(super) struct Fences {
+pub(super) struct Separators {
     /// The lowest level comes first.
     levels: Vec<Level>,
     /// The stored part of the last key of the run.
@@ -74,8 +74,8 @@ impl Level {
     }
 }
 
-impl Fences {
-    /// Builds the fences of a run with these keys and this number of records. A run of one block needs no
+impl Separators {
+    /// Builds the separators of a run with these keys and this number of records. A run of one block needs no
     /// level.
     pub(super) fn new(keys: &CodedKeys, records: usize) -> Self {
         let mut last = KeyDecoder::default();
@@ -151,7 +151,7 @@ impl Fences {
         Descent { height, number }
     }
 
-    /// The size of the fences in memory.
+    /// The size of the separators in memory.
     pub(super) fn bytes(&self) -> usize {
         let bytes_of = |level: &Level| size_of_val(&*level.nodes) + size_of_val(&*level.next_words);
         self.levels.iter().map(bytes_of).sum::<usize>() + self.last_key.len()

@@ -1,11 +1,12 @@
 //! Stops the writes of a process once another process has taken its store over. That can happen where file
 //! locks do not work, as in a folder that a host shares with a container.
 //!
-//! 1. The open of a store creates a [`Fence`], and its disk wraps each writable file in a [`FencedFile`].
-//! 2. A writer *arms* the fence with a check: a function that fails if this process no longer owns the store.
-//!    `log/directory/ownership.rs` supplies the check. An unarmed fence lets everything pass.
+//! 1. The open of a store creates a [`TakeoverGuard`], and its disk wraps each writable file in a
+//!    [`GuardedFile`].
+//! 2. A writer *arms* the guard with a check: a function that fails if this process no longer owns the store.
+//!    `log/directory/ownership.rs` supplies the check. An unarmed guard lets everything pass.
 //! 3. Each change of a file runs the check. A failure *poisons* the store, which then refuses all writes.
-//! 4. The close releases the fence.
+//! 4. The close releases the guard.
 //!
 //! Invariant: a write succeeds only if the process owns the store both before and after it, and a sync only
 //! if the process still owns the store after it. So the next owner finds every acknowledged commit.
@@ -25,40 +26,40 @@ use crate::error::Error;
 type Check = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
 
 /// The check of ownership that all writable files of one store share.
-pub(crate) struct Fence {
+pub(crate) struct TakeoverGuard {
     /// The directory of the store, for the error message.
     dir: PathBuf,
-    /// Empty while the fence is not armed.
+    /// Empty while the guard is not armed.
     check: ArcSwapOption<Check>,
     /// Why the store accepts no more writes; unset while it accepts them. The first cause stays. The cell is
     /// shared, because other failures, such as a failed sync of a directory, poison the store too.
     pub(crate) poisoned: Arc<OnceLock<Error>>,
 }
 
-impl fmt::Debug for Fence {
+impl fmt::Debug for TakeoverGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Fence").finish_non_exhaustive()
+        f.debug_struct("TakeoverGuard").finish_non_exhaustive()
     }
 }
 
-impl Fence {
-    /// A fence for the store in `dir`, which lets everything pass until it is armed.
+impl TakeoverGuard {
+    /// A guard for the store in `dir`, which lets everything pass until it is armed.
     pub(crate) fn new(dir: impl Into<PathBuf>) -> Arc<Self> {
         Arc::new(Self { dir: dir.into(), check: ArcSwapOption::empty(), poisoned: Arc::default() })
     }
 
-    /// Arms the fence with `check`, unless it is armed already.
+    /// Arms the guard with `check`, unless it is armed already.
     pub(crate) fn arm(&self, check: impl Fn() -> io::Result<()> + Send + Sync + 'static) {
         if !self.is_armed() {
             self.check.store(Some(Arc::new(Box::new(check))));
         }
     }
 
-    /// Runs the check a last time at the close, and drops it, so that the fence no longer keeps the file or
-    /// the map that the check reads. After a success the fence is unarmed. After a failure it keeps failing
+    /// Runs the check a last time at the close, and drops it, so that the guard no longer keeps the file or
+    /// the map that the check reads. After a success the guard is unarmed. After a failure it keeps failing
     /// with that error.
     ///
-    /// A `FencedFile` that has copied the check keeps its copy, and runs it, until that file is dropped.
+    /// A `GuardedFile` that has copied the check keeps its copy, and runs it, until that file is dropped.
     pub(crate) fn release(&self) {
         match self.check() {
             Ok(()) => self.check.store(None),
@@ -74,7 +75,7 @@ impl Fence {
         self.check.load().is_some()
     }
 
-    /// Runs the check of ownership, if the fence is armed. A failure poisons the store.
+    /// Runs the check of ownership, if the guard is armed. A failure poisons the store.
     pub(crate) fn check(&self) -> io::Result<()> {
         self.check.load().as_ref().map_or(Ok(()), |check| self.run(check))
     }
@@ -90,39 +91,39 @@ impl Fence {
     }
 }
 
-/// A writable file behind a fence.
-pub(super) struct FencedFile {
+/// A writable file behind a guard.
+pub(super) struct GuardedFile {
     file: Box<dyn File>,
-    fence: Arc<Fence>,
-    /// A copy of the fence's check, taken at the first use after the fence was armed. A write reaches this
-    /// copy with plain loads, which are cheaper than a load of the fence's `ArcSwapOption`.
+    guard: Arc<TakeoverGuard>,
+    /// A copy of the guard's check, taken at the first use after the guard was armed. A write reaches this
+    /// copy with plain loads, which are cheaper than a load of the guard's `ArcSwapOption`.
     cached_check: OnceLock<Arc<Check>>,
 }
 
-impl fmt::Debug for FencedFile {
+impl fmt::Debug for GuardedFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.file.fmt(f)
     }
 }
 
-impl FencedFile {
-    pub(super) fn new(file: Box<dyn File>, fence: Arc<Fence>) -> Self {
-        Self { file, fence, cached_check: OnceLock::new() }
+impl GuardedFile {
+    pub(super) fn new(file: Box<dyn File>, guard: Arc<TakeoverGuard>) -> Self {
+        Self { file, guard, cached_check: OnceLock::new() }
     }
 
     #[cfg_attr(optimized, inline(always))]
     fn check(&self) -> io::Result<()> {
         match self.cached_check.get() {
-            Some(check) => self.fence.run(check),
+            Some(check) => self.guard.run(check),
             None => self.cache_and_check(),
         }
     }
 
-    /// Copies the fence's check and runs it. Succeeds without a copy while the fence is not armed.
+    /// Copies the guard's check and runs it. Succeeds without a copy while the guard is not armed.
     #[cold]
     fn cache_and_check(&self) -> io::Result<()> {
-        let Some(check) = self.fence.check.load_full() else { return Ok(()) };
-        self.fence.run(self.cached_check.get_or_init(|| check))
+        let Some(check) = self.guard.check.load_full() else { return Ok(()) };
+        self.guard.run(self.cached_check.get_or_init(|| check))
     }
 }
 
@@ -131,7 +132,7 @@ impl FencedFile {
 // - A write has both checks.
 // - A sync writes no new bytes, so it has only the check after it.
 // - A change of the reserved space acknowledges no commit, so it has only the check before it.
-impl File for FencedFile {
+impl File for GuardedFile {
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
         self.check()?;
         let count = self.file.write_at(buffer, offset)?;
@@ -178,7 +179,7 @@ impl File for FencedFile {
         self.file.begin_sync();
     }
 
-    fn check_fence(&self) -> io::Result<()> {
+    fn check_ownership(&self) -> io::Result<()> {
         self.check()
     }
 

@@ -1,25 +1,26 @@
-//! Reads the heads of entries, and none of their values.
+//! Reads the headers of entries, and none of their values.
 
 use crate::error::{Error, Result};
 use crate::format::address::Address;
-use crate::format::entry::{EntryHead, Layout, Place};
+use crate::format::entry::{EntryHeader, Layout, Place};
 use crate::format::frame::FrameHeader;
 use crate::format::segment_header;
 use crate::log::frame_reader::FrameReader;
 use crate::log::segment::Segment;
-use crate::state::log_entries::any_head;
+use crate::state::log_entries::any_header;
 use crate::state::store_state::StoreState;
 
 impl StoreState {
-    /// Visits the entries of the frames from the offset `from` on, until it has passed `bytes_max`. Returns the offset
-    /// of the next frame. The keys are not verified. Skips the rest of a damaged segment, and reports that as `work`.
-    pub(super) fn each_head(
+    /// Visits the entries of the frames from the offset `from` on, until it has passed `bytes_max`. Returns
+    /// the offset of the next frame. The keys are not verified. Skips the rest of a damaged segment, and
+    /// reports that as `work`.
+    pub(super) fn each_header(
         &self,
         work: &'static str,
         segment: &Segment,
         from: u64,
         bytes_max: u64,
-        visit: &mut dyn FnMut(&FrameHeader, &EntryHead<'_>, &Layout),
+        visit: &mut dyn FnMut(&FrameHeader, &EntryHeader<'_>, &Layout),
     ) -> u64 {
         let end = segment.end();
         let mut read = || -> Result<u64> {
@@ -33,7 +34,9 @@ impl StoreState {
                 let (header, _) = frames.header(offset).map_err(io)?.ok_or_else(damaged)?;
                 if header.kind.has_entries() {
                     frames
-                        .entries(offset, &header, &mut |head, layout| visit(&header, head, layout))
+                        .entries(offset, &header, &mut |entry_header, layout| {
+                            visit(&header, entry_header, layout)
+                        })
                         .map_err(io)?;
                 }
                 offset += header.frame_length();
@@ -50,6 +53,7 @@ impl StoreState {
     pub(crate) fn place_at(&self, address: Address) -> Option<Place> {
         let table = self.log.segments.now();
         let segment = table.in_slot(address.segment_slot())?;
-        any_head(segment, address, self.log.identity.alignment.bytes()).map(|(head, _)| head.place)
+        any_header(segment, address, self.log.identity.alignment.bytes())
+            .map(|(entry_header, _)| entry_header.place)
     }
 }
