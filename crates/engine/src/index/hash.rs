@@ -14,7 +14,8 @@
 //! - The lowest six bits choose the *home line*, a cache line of eight slots in the page. If it is full, the
 //!   entry goes into one of the next lines, wrapping around.
 //!
-//! Pages come in blocks that never move ([`directory`]).
+//! Sixteen pages form a *group*. The table allocates whole groups, which never move ([`directory`]), and a
+//! checkpoint stores and verifies whole groups.
 //!
 //! **Growth.** The table [`split`]s one page at a time, in order. That takes a few microseconds about every
 //! sixty insertions, so growth causes no pause. A split takes the deciding bit from the fingerprint. It reads

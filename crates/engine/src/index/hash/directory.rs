@@ -1,24 +1,24 @@
 //! The directory of the hash index: finds a page by its number.
 //!
-//! It has two levels. The root points to *leaves*, a leaf points to *blocks*, and a block holds 16 pages.
-//! Leaves and blocks are allocated at their first use. Every lookup reads the directory, and blocks keep it
-//! small: at ten million keys it takes 30 KB, and stays in the cache.
+//! It has two levels. The root points to *leaves*, and a leaf points to groups of pages. Both are allocated
+//! at their first use. Every lookup reads the directory, and groups keep it small: at ten million keys it
+//! takes 30 KB, and stays in the cache.
 //!
-//! After an open, the pages are only in the mapped checkpoint, the *source*. The pages of one block form a
-//! *group* there. A lookup can read a group in place. The group is copied into its block:
+//! After an open, the pages are only in the mapped checkpoint, the *source*. A lookup can read a group there
+//! in place. The group is copied into memory:
 //!
 //! - before the first change to one of its pages;
 //! - by a lookup, once `copy_on_lookup` was called;
 //! - together with all other groups, before a large batch of changes or by the background *preload*.
 //!
-//! Four methods find a page. They differ only for a page whose block is not in memory:
+//! Four methods find a page. They differ only for a page whose group is not in memory:
 //!
 //! | method | a page in the checkpoint | any other page |
 //! | --- | --- | --- |
 //! | `in_memory` | returns `None` | returns `None` |
 //! | `with_page` | reads it in place, or copies its group | panics |
 //! | `page` | copies its group | panics |
-//! | `make` | copies its group | allocates its block |
+//! | `make` | copies its group | allocates its group |
 //!
 //! Invariant: a page never moves. So the directory grows without a copy, and readers need no lock.
 
@@ -27,10 +27,10 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 
-use super::chunks::{Block, Chunks};
-use super::encoding::{decode, pages_of};
-use super::mapped::{AnyPage, Groups, MappedPages};
-use super::page::Page;
+use super::chunks::{Chunks, Group};
+use super::encoding::{EncodedPage, pages_of};
+use super::mapped::{Groups, MappedPage, MappedPages};
+use super::page::{GROUP_PAGES, Lines, Page, Words};
 use crate::env::lock::OnceLock;
 use crate::env::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::env::{Helpers, Slab, Trigger};
@@ -39,22 +39,18 @@ use crate::likely::likely_some;
 
 #[cfg(not(loom))]
 mod size {
-    /// 64 KiB of pages.
-    pub(in crate::index::hash) const BLOCK_PAGES: usize = 16;
-    pub(super) const LEAF_BLOCKS: usize = 1024;
+    pub(super) const LEAF_GROUPS: usize = 1024;
     pub(super) const LEAVES: usize = 1024;
 }
 #[cfg(loom)]
 mod size {
-    pub(in crate::index::hash) const BLOCK_PAGES: usize = 2;
-    pub(super) const LEAF_BLOCKS: usize = 2;
+    pub(super) const LEAF_GROUPS: usize = 2;
     pub(super) const LEAVES: usize = 2;
 }
-pub(super) use size::BLOCK_PAGES;
-use size::{LEAF_BLOCKS, LEAVES};
+use size::{LEAF_GROUPS, LEAVES};
 
 /// The largest number of pages: at the default size more than 8 * 10^9 slots, 64 GiB.
-pub(super) const PAGES_MAX: u64 = (BLOCK_PAGES * LEAF_BLOCKS * LEAVES) as u64;
+pub(super) const PAGES_MAX: u64 = (GROUP_PAGES * LEAF_GROUPS * LEAVES) as u64;
 
 /// The preload starts when one in this many groups of the checkpoint has been copied. So a short-lived
 /// process does not load the whole table.
@@ -64,8 +60,25 @@ const GROUPS_AHEAD: u64 = 16;
 /// A helper thread copies this many groups at a time, about 2 MiB.
 const GROUPS_AT_ONCE: usize = 32;
 
-/// The second level of the directory: the blocks of consecutive pages. Each slab holds exactly one block.
-type Leaf = [OnceLock<Slab<Block>>; LEAF_BLOCKS];
+/// The second level of the directory: the groups of consecutive pages. Each slab holds exactly one group.
+type Leaf = [OnceLock<Slab<Group>>; LEAF_GROUPS];
+
+/// A page for a lookup: in memory, or still in the checkpoint.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum AnyPage<'p> {
+    InMemory(&'p Page),
+    Mapped(MappedPage<'p>),
+}
+
+impl Lines for AnyPage<'_> {
+    #[cfg_attr(optimized, inline(always))]
+    fn line(&self, line: usize) -> Words {
+        match self {
+            Self::InMemory(page) => page.line(line),
+            Self::Mapped(page) => page.line(line),
+        }
+    }
+}
 
 /// Maps page numbers to pages.
 #[derive(Debug)]
@@ -74,7 +87,7 @@ pub(super) struct Directory {
     leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]>,
     // Relaxed: the count protects no other memory.
     memory_bytes: AtomicU64,
-    /// Allocates the blocks.
+    /// Allocates the groups.
     chunks: Chunks,
     /// The pages of the checkpoint, until the store is closed.
     source: ArcSwapOption<MappedPages>,
@@ -123,9 +136,9 @@ impl Directory {
     /// A page, unless it is only in the checkpoint.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn in_memory(&self, number: u64) -> Option<&Page> {
-        let PagePath { leaf, block, page } = PagePath::of(number);
+        let PagePath { leaf, group, page } = PagePath::of(number);
         let leaf = likely_some!(self.leaves[leaf].get());
-        let slab = likely_some!(leaf[block].get());
+        let slab = likely_some!(leaf[group].get());
         Some(&slab[0].pages[page])
     }
 
@@ -160,14 +173,14 @@ impl Directory {
         self.make(number)
     }
 
-    /// Returns a page. If its block does not exist yet, allocates it and fills it from the checkpoint.
+    /// Returns a page. If its group is not in memory yet, allocates it and fills it from the checkpoint.
     pub(super) fn make(&self, number: u64) -> &Page {
-        let PagePath { leaf, block, page } = PagePath::of(number);
+        let PagePath { leaf, group, page } = PagePath::of(number);
         let leaf = self.leaves[leaf].get_or_init(|| {
             self.account(size_of::<Leaf>());
             boxed(OnceLock::new)
         });
-        let slab = leaf[block].get_or_init(|| self.new_block(number / BLOCK_PAGES as u64));
+        let slab = leaf[group].get_or_init(|| self.allocate_group(number / GROUP_PAGES as u64));
         &slab[0].pages[page]
     }
 
@@ -188,7 +201,7 @@ impl Directory {
 
     /// Copies a group of the checkpoint into memory, unless it is there already.
     fn copy_group(&self, group: u64) {
-        self.make(group * BLOCK_PAGES as u64);
+        self.make(group * GROUP_PAGES as u64);
     }
 
     /// The preload is due when this many groups have been copied.
@@ -198,12 +211,12 @@ impl Directory {
 
     /// The number of groups in the checkpoint.
     fn source_groups(&self) -> u64 {
-        self.source_pages.div_ceil(BLOCK_PAGES as u64)
+        self.source_pages.div_ceil(GROUP_PAGES as u64)
     }
 
     /// The memory that all pages of the checkpoint take once they are copied.
     pub(super) fn source_bytes(&self) -> u64 {
-        self.source_groups() * length_u64(size_of::<Block>())
+        self.source_groups() * length_u64(size_of::<Group>())
     }
 
     /// Copies the rest of the checkpoint, if lookups have needed enough of it. Returns early when `continues`
@@ -214,29 +227,28 @@ impl Directory {
             return;
         }
         for group in (0..self.source_groups()).take_while(|_| continues()) {
-            source.groups.will_read(group + GROUPS_AHEAD);
+            source.checkpoint.will_read(group + GROUPS_AHEAD);
             self.copy_group(group);
         }
     }
 
-    /// Allocates the block of a group, and fills it from the checkpoint if that has the group.
-    fn new_block(&self, group: u64) -> Slab<Block> {
-        let (block, allocated_bytes) = self.chunks.block();
+    /// Allocates a group, and fills it from the checkpoint if that has the group.
+    fn allocate_group(&self, number: u64) -> Slab<Group> {
+        let (group, allocated_bytes) = self.chunks.group();
         self.account(allocated_bytes);
-        let Some(bytes) = self.source_group(group) else { return block };
+        let Some(bytes) = self.source_group(number) else { return group };
         let copied_groups = self.copied_groups.fetch_add(1, Ordering::Relaxed) + 1;
         if copied_groups == self.preload_threshold() {
             self.in_demand.fire();
         }
 
-        // The last group may have fewer pages than a block.
+        // The last group of a checkpoint may be short.
         let mut undecoded = &bytes[..];
-        for page in &block[0].pages {
-            let Some((words, rest)) = decode(undecoded) else { break };
-            page.fill(&words);
-            undecoded = rest;
+        for page in &group[0].pages {
+            let Some(encoded) = EncodedPage::split_off(&mut undecoded) else { break };
+            page.fill(&encoded.decode());
         }
-        block
+        group
     }
 
     /// The verified bytes of a group; `None` if the checkpoint lacks it, has lost it, or was released. A lost
@@ -245,7 +257,7 @@ impl Directory {
         if group >= self.source_groups() {
             return None;
         }
-        self.source.load_full()?.groups.group(group)
+        self.source.load_full()?.checkpoint.group(group)
     }
 
     /// The bytes of a group in the old checkpoint, if a new checkpoint of `pages` pages can reuse them. The
@@ -253,7 +265,7 @@ impl Directory {
     /// checkpoints.
     pub(super) fn uncopied_group(&self, group: u64, pages: u64) -> Option<Bytes> {
         let has_same_pages = pages_of(group, pages) == pages_of(group, self.source_pages);
-        if !has_same_pages || self.in_memory(group * BLOCK_PAGES as u64).is_some() {
+        if !has_same_pages || self.in_memory(group * GROUP_PAGES as u64).is_some() {
             return None;
         }
         self.source_group(group)
@@ -262,7 +274,7 @@ impl Directory {
     /// Verifies all groups of the checkpoint now. The runs of the checkpoint must be loaded.
     pub(super) fn verify(&self) {
         if let Some(source) = self.source.load_full() {
-            source.groups.verify();
+            source.checkpoint.verify();
         }
     }
 
@@ -286,9 +298,9 @@ impl Directory {
 /// The way from the root of the directory to a page.
 struct PagePath {
     leaf: usize,
-    /// The position of the block in its leaf.
-    block: usize,
-    /// The position of the page in its block.
+    /// The position of the group in its leaf.
+    group: usize,
+    /// The position of the page in its group.
     page: usize,
 }
 
@@ -296,8 +308,8 @@ impl PagePath {
     #[inline]
     fn of(number: u64) -> Self {
         let number = usize::try_from(number).expect("a page number fits the address space");
-        let block = number / BLOCK_PAGES;
-        Self { leaf: block / LEAF_BLOCKS, block: block % LEAF_BLOCKS, page: number % BLOCK_PAGES }
+        let group = number / GROUP_PAGES;
+        Self { leaf: group / LEAF_GROUPS, group: group % LEAF_GROUPS, page: number % GROUP_PAGES }
     }
 }
 

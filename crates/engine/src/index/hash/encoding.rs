@@ -1,29 +1,24 @@
 //! Encodes the pages of the hash index for a checkpoint, without their empty slots, and decodes them.
 //!
-//! A page has 64 *lines* of 8 slots. A slot holds an entry or is empty. The last slot of a line may also be
-//! marked as *deleted*, so that lookups continue past the line. An encoded page has three parts
-//! (`docs/format.md` §13):
+//! An encoded page has three parts (`docs/format.md` §13):
 //!
 //! 1. `occupied`: a byte for each line, with a bit for each slot that holds an entry.
 //! 2. `deleted`: a bit for each line whose last slot is marked as deleted.
 //! 3. The entries in the order of their slots, 8 bytes each.
 //!
-//! A checkpoint stores and verifies the pages in *groups* of [`BLOCK_PAGES`] pages.
-//!
 //! Invariant: a loaded page equals the written page, slot by slot. The bytes are verified before each copy.
 //! Forged bytes can produce entries that lead nowhere, but no extra pages.
 
-use super::directory::BLOCK_PAGES;
-use super::page::{LAST, LINE_SLOTS, LINES, Words as Line};
+use super::page::{GROUP_PAGES, LAST, LINE_SLOTS, LINES, Words as Line};
 use super::slot::Slot;
 use super::state::State;
 
 /// The number of entries that fill the smallest sector of a disk, 512 bytes.
 const SECTOR_SLOTS: usize = 64;
 /// The size of the bitmap of occupied slots.
-pub(super) const OCCUPIED_BYTES: usize = LINES;
+const OCCUPIED_BYTES: usize = LINES;
 /// The size of the bitmap of deleted last slots.
-pub(super) const DELETED_BYTES: usize = LINES.div_ceil(8);
+const DELETED_BYTES: usize = LINES.div_ceil(8);
 /// The size of both bitmaps, with which each encoded page begins.
 pub(super) const BITMAP_BYTES: usize = OCCUPIED_BYTES + DELETED_BYTES;
 /// The size of an encoded entry.
@@ -49,7 +44,7 @@ impl TableHeader {
 
     /// The number of groups of pages.
     pub(crate) fn groups(self) -> Option<u64> {
-        Some(self.pages()?.div_ceil(BLOCK_PAGES as u64))
+        Some(self.pages()?.div_ceil(GROUP_PAGES as u64))
     }
 
     /// The number of entries in a table whose encoded pages take `bytes`.
@@ -66,9 +61,9 @@ impl TableHeader {
 
 /// The number of pages in group number `group` of a table with `pages` pages. The last group may be short.
 pub(super) fn pages_of(group: u64, pages: u64) -> usize {
-    let first_page = group.saturating_mul(BLOCK_PAGES as u64);
+    let first_page = group.saturating_mul(GROUP_PAGES as u64);
     let pages_from_there = usize::try_from(pages.saturating_sub(first_page)).unwrap_or(usize::MAX);
-    pages_from_there.min(BLOCK_PAGES)
+    pages_from_there.min(GROUP_PAGES)
 }
 
 /// Appends an encoded page to `out`.
@@ -97,56 +92,82 @@ fn count_ones(bitmap: &[u8]) -> usize {
     (in_words + in_tail) as usize
 }
 
+/// The three parts of an encoded page.
+pub(super) struct EncodedPage<'b> {
+    occupied: &'b [u8],
+    deleted: &'b [u8],
+    entries: &'b [[u8; ENTRY_BYTES]],
+}
+
+impl<'b> EncodedPage<'b> {
+    /// Takes a page from the front of `bytes`. Returns `None` if the page is truncated.
+    pub(super) fn split_off(bytes: &mut &'b [u8]) -> Option<Self> {
+        let occupied = bytes.split_off(..OCCUPIED_BYTES)?;
+        let deleted = bytes.split_off(..DELETED_BYTES)?;
+        let (entries, _) = bytes.split_off(..ENTRY_BYTES * count_ones(occupied))?.as_chunks();
+        Some(Self { occupied, deleted, entries })
+    }
+
+    /// The entries of all lines. A forged word that is no entry is `None`.
+    pub(super) fn entries(&self) -> impl Iterator<Item = Option<Slot>> {
+        self.entries.iter().map(|word| Slot::of_entry(u64::from_le_bytes(*word)))
+    }
+
+    pub(super) fn entry_count(&self, line: usize) -> usize {
+        self.occupied[line].count_ones() as usize
+    }
+
+    pub(super) fn is_closed(&self, line: usize) -> bool {
+        let is_last_occupied = (self.occupied[line] >> LAST) & 1 == 1;
+        is_last_occupied | self.is_last_deleted(line)
+    }
+
+    fn is_last_deleted(&self, line: usize) -> bool {
+        (self.deleted[line / 8] >> (line % 8)) & 1 == 1
+    }
+
+    /// No entry is 0, so it is enough to test one entry in each sector's length, and the last entry.
+    fn has_zeroed_sector(&self) -> bool {
+        let mut samples = self.entries.iter().step_by(SECTOR_SLOTS).chain(self.entries.last());
+        samples.any(|entry| *entry == [0; ENTRY_BYTES])
+    }
+
+    /// Puts each entry back into its slot.
+    pub(super) fn decode(&self) -> Words {
+        let mut words = [[Slot::EMPTY; LINE_SLOTS]; LINES];
+        let mut entries = self.entries();
+        for (number, line) in words.iter_mut().enumerate() {
+            if self.is_last_deleted(number) {
+                line[LAST] = Slot::DELETED;
+            }
+            // Each bit that is set, from the lowest on, takes the next entry.
+            let mut unfilled = self.occupied[number];
+            while unfilled != 0 {
+                let slot = unfilled.trailing_zeros() as usize;
+                unfilled &= unfilled - 1;
+                // A forged word leaves the slot empty.
+                line[slot % LINE_SLOTS] = entries.next().flatten().unwrap_or(Slot::EMPTY);
+            }
+        }
+        words
+    }
+}
+
 /// Whether the bytes are exactly this number of pages, without a zeroed sector among their entries. Files of
 /// earlier releases may have such a sector under a valid checksum.
 fn is_whole(mut bytes: &[u8], pages: usize) -> bool {
     for _ in 0..pages {
-        let Some(occupied) = bytes.get(..OCCUPIED_BYTES) else { return false };
-        let page_bytes = BITMAP_BYTES + ENTRY_BYTES * count_ones(occupied);
-        let Some((page, later_pages)) = bytes.split_at_checked(page_bytes) else { return false };
-        if has_zeroed_sector(&page[BITMAP_BYTES..]) {
+        let Some(page) = EncodedPage::split_off(&mut bytes) else { return false };
+        if page.has_zeroed_sector() {
             return false;
         }
-        bytes = later_pages;
     }
     bytes.is_empty()
 }
 
-/// Looks for a zeroed sector in the encoded entries of a page. No entry is 0, so it is enough to test one
-/// entry in each sector's length, and the last entry.
-fn has_zeroed_sector(entry_bytes: &[u8]) -> bool {
-    let (entries, _) = entry_bytes.as_chunks::<ENTRY_BYTES>();
-    let mut samples = entries.iter().step_by(SECTOR_SLOTS).chain(entries.last());
-    samples.any(|entry| *entry == [0; ENTRY_BYTES])
-}
-
-/// Decodes a page, and returns it with the remaining bytes. Returns `None` if the page is truncated.
-pub(super) fn decode(bytes: &[u8]) -> Option<(Words, &[u8])> {
-    let (occupied, rest) = bytes.split_at_checked(OCCUPIED_BYTES)?;
-    let (deleted, mut rest) = rest.split_at_checked(DELETED_BYTES)?;
-    let mut words = [[Slot::EMPTY; LINE_SLOTS]; LINES];
-    for (number, line) in words.iter_mut().enumerate() {
-        let is_last_deleted = (deleted[number / 8] >> (number % 8)) & 1 == 1;
-        if is_last_deleted {
-            line[LAST] = Slot::DELETED;
-        }
-        // Each bit that is set, from the lowest on, takes the next entry.
-        let mut unfilled = occupied[number];
-        while unfilled != 0 {
-            let (entry, after_entry) = rest.split_first_chunk()?;
-            rest = after_entry;
-            let slot = unfilled.trailing_zeros() as usize;
-            unfilled &= unfilled - 1;
-            // A forged word that is no entry leaves the slot empty.
-            line[slot % LINE_SLOTS] = Slot::of_entry(u64::from_le_bytes(*entry)).unwrap_or(Slot::EMPTY);
-        }
-    }
-    Some((words, rest))
-}
-
 #[cfg(all(test, not(loom)))]
 mod tests {
-    use super::{Slot, Words, decode, encode, is_whole};
+    use super::{EncodedPage, Slot, Words, encode, is_whole};
     use crate::index::hash::page::{LAST, LINE_SLOTS, LINES};
 
     /// A page with entries in about two thirds of its slots. Every fifth line ends with a deleted or empty
@@ -177,9 +198,7 @@ mod tests {
 
         let mut rest = &bytes[..];
         for page in &pages {
-            let (read, remaining) = decode(rest).unwrap();
-            assert_eq!(read, *page);
-            rest = remaining;
+            assert_eq!(EncodedPage::split_off(&mut rest).unwrap().decode(), *page);
         }
         assert!(rest.is_empty());
 

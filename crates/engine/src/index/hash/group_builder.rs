@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::directory::BLOCK_PAGES;
 use super::encoding::{TableHeader, Words, encode, pages_of};
-use super::page::{LINE_SLOTS, LINES, after, first_free, home};
+use super::page::{GROUP_PAGES, LINE_SLOTS, LINES, after, first_free, home};
 use super::secret::Secret;
 use super::slot::{Fingerprint, Slot};
 use super::state::State;
@@ -34,9 +33,9 @@ impl GroupBuilder {
     pub(crate) fn insert(&mut self, hash: u64, address: Address) -> bool {
         let mixed = self.secret.mix(hash);
         let choice = self.state.choose_page(mixed);
-        let Some(pages) = self.groups.get_mut(&(choice.page / BLOCK_PAGES as u64)) else { return true };
+        let Some(pages) = self.groups.get_mut(&(choice.page / GROUP_PAGES as u64)) else { return true };
         let page =
-            &mut pages[usize::try_from(choice.page % BLOCK_PAGES as u64).expect("a group has few pages")];
+            &mut pages[usize::try_from(choice.page % GROUP_PAGES as u64).expect("a group has few pages")];
         for distance in 0..LINES {
             let line = &mut page[after(home(mixed), distance)];
             if let Some(free) = first_free(line) {

@@ -30,14 +30,17 @@ mod size {
     pub(in crate::index::hash) const LINE_SLOTS: usize = 8;
     /// The number of hash bits that choose the home line.
     pub(in crate::index::hash) const LINE_BITS: u32 = 6;
+    /// A group has 64 KiB of pages. Checkpoints depend on this number.
+    pub(in crate::index::hash) const GROUP_PAGES: usize = 16;
 }
 /// Small enough for a model checker to explore all interleavings.
 #[cfg(loom)]
 mod size {
     pub(in crate::index::hash) const LINE_SLOTS: usize = 2;
     pub(in crate::index::hash) const LINE_BITS: u32 = 1;
+    pub(in crate::index::hash) const GROUP_PAGES: usize = 2;
 }
-pub(super) use size::{LINE_BITS, LINE_SLOTS};
+pub(super) use size::{GROUP_PAGES, LINE_BITS, LINE_SLOTS};
 
 /// How many lines a page has.
 pub(super) const LINES: usize = 1 << LINE_BITS;

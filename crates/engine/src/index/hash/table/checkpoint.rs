@@ -1,5 +1,4 @@
-//! The part of the hash table that reads and writes checkpoints. A checkpoint stores the pages of the table
-//! in *groups* of [`BLOCK_PAGES`] pages.
+//! The part of the hash table that reads and writes checkpoints.
 //!
 //! **Reading.** An open calls `of_checkpoint`, which copies no page. Lookups read the pages in the mapped
 //! file. A group is copied into memory before its first change, or earlier to make lookups faster.
@@ -19,12 +18,12 @@ use super::{Len, SlotTable};
 use crate::env::sync::atomic::AtomicU64;
 use crate::env::{Helpers, Scratch, Trigger};
 use crate::format::address::Address;
-use crate::index::hash::directory::{BLOCK_PAGES, Directory};
+use crate::index::hash::directory::{AnyPage, Directory};
 use crate::index::hash::encoding;
 use crate::index::hash::encoding::TableHeader;
 use crate::index::hash::freeze::Freeze;
-use crate::index::hash::mapped::{AnyPage, Groups};
-use crate::index::hash::page::Lines;
+use crate::index::hash::mapped::Groups;
+use crate::index::hash::page::{GROUP_PAGES, Lines};
 use crate::index::hash::secret::Secret;
 use crate::index::hash::slot::Fingerprint;
 
@@ -113,7 +112,7 @@ impl SlotTable {
     /// Appends the next group of the frozen table to `out`. Take each group once, in order.
     pub(crate) fn take_group(&self, group: u64, out: &mut Vec<u8>) {
         let Some(page_count) = self.freeze.header().and_then(TableHeader::pages) else { return };
-        let first_page = group * BLOCK_PAGES as u64;
+        let first_page = group * GROUP_PAGES as u64;
         let end_page = first_page + encoding::pages_of(group, page_count) as u64;
 
         // A group that was never copied into memory has not changed, so its bytes in the old checkpoint still
