@@ -7,6 +7,11 @@
 //! | keys and positions | [`keyspace`], [`space`], [`address`] |
 //! | basics | [`bytes`], [`checksum`], [`limits`], [`units`] |
 //!
+//! Each segment gets a random value at its creation, its *nonce*. The *epoch* counts the opens for writing.
+//! The *subject* of an entry is its key, or the hash of its key. A *key revision* is the commit that created
+//! a key, and the number of its versions since. An entry that compaction has *moved* records its *rank*: its
+//! original commit, and its number in that commit.
+//!
 //! Invariant: a decoder accepts the output of its encoder and nothing else. Every decoded length is compared
 //! with the available bytes before it is used.
 

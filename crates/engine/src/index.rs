@@ -1,8 +1,7 @@
 //! The index: maps keys to the addresses of their versions in the log.
 //!
-//! Each write of a key appends an *entry* to the log, and that entry is one *version* of the key. Its
-//! *address* is its segment and its offset there. A get asks the hash index for the address of the newest
-//! version. Ranges, and reads of older versions, use the ordered index.
+//! A get asks the hash index for the address of the newest version. Ranges, and reads of older versions, use
+//! the ordered index.
 //!
 //! The store uses [`Index`]. The files of this folder implement its operations. The subfolders hold its data
 //! structures, which do not use [`Index`] themselves.
@@ -14,10 +13,11 @@
 //! | [`expiry`] | the count of live keys, their deadlines, and the log of recent expiries |
 //! | [`gc`] | the garbage queue and the list of range tombstones |
 //!
-//! The two indexes hold [addresses](crate::format::address), and read entries from the log
-//! through [`Entries`]. Entries have no links to their older versions, because compaction moves entries. A
-//! *slot* is always a slot of the hash table here. The part of an address that names a segment is a
-//! *segment slot*.
+//! The two indexes hold [addresses](crate::format::address), and read entries from the log through
+//! [`Entries`]. Entries have no links to their older versions, because compaction moves entries. A *slot* is
+//! always a slot of the hash table here. The part of an address that names a segment is a *segment slot*.
+//! Each *space*, or kind of key, has its own ordered index. The *rank* of an entry is its commit and its
+//! position there, so it orders writes.
 //!
 //! **Views.** A reader reads at a [`View`]: the published end of the log and a store time. A view *includes*
 //! the entries before that end.
@@ -34,12 +34,20 @@
 //! need not register its view: it may read first and compare with [`Index::oldest_snapshot`] afterwards. If
 //! the oldest snapshot has passed its view, the reader must discard the result and retry with a new view.
 //!
+//! **Garbage.** Replaced versions and tombstones wait in the *garbage queue* until no view can see them. The
+//! index then reports them as *dropped*, so that compaction can free their space. Three more operations run
+//! beside the commits:
+//!
+//! - The index *reaps* an expired key: it takes the key out of the count of live keys.
+//! - Maintenance *sweeps* a deleted range or a dropped namespace: it removes their keys from the hash index.
+//! - Compaction *relocates* an entry that it has moved: it gives the new address to both indexes.
+//!
 //! **Checkpoints** ([`checkpoint`]) hold the index of one moment, so that an open reads only the log written
 //! since. Without a checkpoint, an open [rebuilds](rebuild) the index.
 //!
 //! **Locks.**
 //!
-//! - `writer` comes first. It allows one mutation at a time.
+//! - The *writer lock*, `writer`, comes first. It allows one mutation at a time.
 //! - Inside it comes the lock of the ordered index, or of a *collision bucket*, which holds the keys of a
 //!   hash that too many keys share.
 //! - The lock of the live keys is taken alone or inside `writer`.

@@ -1,8 +1,9 @@
 //! The log: the files of a store, and the code that writes, reads and recovers them.
 //!
 //! The log is the data; there is no separate write-ahead log. A commit is written once, as one frame, and
-//! stays there until compaction moves its entries. A *segment* is one file. The *catalog* lists the segments,
-//! like the manifest of other stores. The *durable watermark* is the last frame that is known to be synced.
+//! stays there until compaction moves its entries. To *seal* a segment is to sync it and to record its end in
+//! the catalog. The *reserve* is a file of spare blocks for a full disk. A reader in another process may
+//! *pin* a segment, which keeps its file.
 //!
 //! | task | modules |
 //! | --- | --- |

@@ -1,6 +1,9 @@
 //! The record log: numbered records that are readable as soon as they are appended, with a callback when they
 //! are on disk. Programs that replicate a store use it as their log.
 //!
+//! A *purge* removes the oldest records, and a *truncation* the newest. *Small records* have keys instead of
+//! numbers, and survive both.
+//!
 //! A record log has its own directory, but the same segments, frames, catalog and recovery as a store
 //! (`docs/format.md` §14). It does not interpret the records.
 //!

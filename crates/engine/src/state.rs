@@ -1,5 +1,9 @@
 //! The state of an open store that reads, commits and maintenance share.
 //!
+//! The *retention watermark* is the first commit of the batch log. The *history* is the part of the batch log
+//! for which the index also keeps the replaced versions. When a history ends, the newest commit becomes the
+//! *base* of the next one.
+//!
 //! Begin with [`store_state`]: `StoreState` owns the files, the index and every part below. Later folders add
 //! their methods to it.
 //!

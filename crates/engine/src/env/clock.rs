@@ -1,7 +1,7 @@
 //! The clocks of the engine: the [`Clock`] trait, the [`SystemClock`], and the [`StoppedClock`] for replicas.
 //!
-//! A clock gives two readings, the wall time and a monotonic time. From them the store computes *store time*
-//! (`state/time.rs`), which never runs backwards and decides whether a key has expired.
+//! A clock gives two readings, the wall time and a monotonic time. From them the store computes store time
+//! (`state/time.rs`).
 
 use std::fmt::Debug;
 use std::sync::Arc;

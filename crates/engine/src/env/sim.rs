@@ -5,6 +5,9 @@
 //! [`SimDisk::crash`] returns the disk after a power cut, with
 //! any subset of the unsynced sectors, lengths and names. All random choices follow from a seed, so a run can
 //! be repeated. The simulation does not know stores and checks nothing itself.
+//!
+//! A *node* is a file or a directory, like an inode. Operations see its *live* state, and a sync makes that
+//! state *durable*. Until then a change is *pending*, and a crash may lose it.
 
 mod clock;
 mod content;

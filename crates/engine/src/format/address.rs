@@ -28,7 +28,6 @@ pub(crate) const SLOTS: u32 = 1 << SLOT_BITS;
 pub(crate) struct Address(u64);
 
 impl Address {
-    /// Bits in an address.
     pub(crate) const BITS: u32 = OFFSET_BITS + SLOT_BITS;
     const MASK: u64 = (1 << Self::BITS) - 1;
 

@@ -1,8 +1,8 @@
 //! Encodes and decodes the two files that are specific to a directory of backups (`docs/format.md` §12).
 //!
 //! The `repository` file says whose backups the directory holds. A *manifest* describes one backup. Its body
-//! is a catalog, the list of the segments that make up the store. The body of a *continuous* backup, which
-//! follows the store as it changes, has a [`Start`] before the catalog.
+//! is a catalog. The body of a *continuous* backup, which follows the store as it changes, has a [`Start`]
+//! before the catalog.
 //!
 //! ```text
 //! offset  repository file            offset  manifest
@@ -78,7 +78,6 @@ const LINKED_VERSION: u32 = 2;
 /// tombstones.
 const CONTINUOUS_VERSION: u32 = 3;
 
-/// Encodes the `repository` file.
 pub(crate) fn encode_repository(owner: Owner) -> [u8; REPOSITORY_LENGTH] {
     let (version, id) = match owner {
         Owner::Store(id) => (VERSION, id),
@@ -92,7 +91,6 @@ pub(crate) fn encode_repository(owner: Owner) -> [u8; REPOSITORY_LENGTH] {
     bytes
 }
 
-/// Decodes the `repository` file.
 pub(crate) fn decode_repository(bytes: &[u8]) -> Result<Owner, BackupFault> {
     let version = decode_version(bytes, REPOSITORY_MAGIC, &[VERSION, CLUSTER_VERSION])?;
     if bytes.len() != REPOSITORY_LENGTH || !has_valid_checksum(bytes) {

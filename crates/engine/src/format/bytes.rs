@@ -60,7 +60,6 @@ pub(crate) fn take_varint(bytes: &mut &[u8], length_max: u32) -> Option<u64> {
     None
 }
 
-/// Whether all bytes are zero.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|&byte| byte == 0)
 }

@@ -6,10 +6,8 @@
 //! header (256 bytes) | one description (96 bytes) for each segment | 4 zeros | checksum of all bytes before
 //! ```
 //!
-//! Commits are appended to the *active* log segment. All other segments are *sealed*: the store appends
-//! nothing to them. Besides log segments there are *compacted* ones, which compaction writes, *stream*
-//! segments with one long value each, and *linked* segments. These are hard links to files of a record log,
-//! such as the Raft log, that hold values of the store.
+//! Besides log segments and linked segments there are *compacted* ones, which compaction writes, and *stream
+//! segments* with one long value each.
 //!
 //! Invariant: a catalog that decodes has ascending ids and at most one active segment, the last of the log.
 
@@ -51,10 +49,8 @@ pub(crate) struct Catalog {
     pub(crate) durable_watermark: FrameNumber,
     /// The offset at which the last frame of the active segment ends, if `closed` is set; otherwise 0.
     pub(crate) active_end: u64,
-    /// The oldest commit that the *batch log* retains: the end of the log, whose commits watches and programs
-    /// read by sequence.
+    /// The oldest commit that the batch log retains.
     pub(crate) retention_watermark: Sequence,
-    /// The id for the next new segment.
     pub(crate) next_segment: SegmentId,
     /// The commit at which reads of older states begin: the state right before it, and every later state, can
     /// still be read completely. 0 if unknown. This bound is about the versions of keys, wherever they lie,
@@ -106,7 +102,6 @@ impl Catalog {
         Some(u64_at(header, 32))
     }
 
-    /// Length of the encoded catalog in bytes.
     pub(crate) fn encoded_length(&self) -> u64 {
         Self::length_with(self.segments.len())
     }
@@ -244,12 +239,10 @@ impl Catalog {
         self.add(successor);
     }
 
-    /// The description of a segment.
     pub(crate) fn segment(&self, id: SegmentId) -> Option<&SegmentDescription> {
         self.segments.binary_search_by_key(&id, |s| s.id).ok().map(|at| &self.segments[at])
     }
 
-    /// The description of a segment, for a change.
     pub(crate) fn segment_mut(&mut self, id: SegmentId) -> Option<&mut SegmentDescription> {
         self.segments.binary_search_by_key(&id, |s| s.id).ok().map(|at| &mut self.segments[at])
     }

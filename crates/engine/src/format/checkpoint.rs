@@ -10,9 +10,9 @@
 //! *chunks*, which have a checksum each. The *table* locates the sections, and lists the *covered* segments,
 //! whose entries the saved indexes include. The *header* locates the table and has its checksum.
 //!
-//! The word *slot* has two meanings here. `Header::slots` and `SectionKind::Slots` are about the hash index,
-//! whose cells are slots. `Header::next_slot` and `CoveredSegment::slot` are about *segment slots*: the small
-//! numbers that stand for segments in the address of an entry.
+//! The word "slot" has two meanings here. `Header::slots` and `SectionKind::Slots` are about the hash index,
+//! whose cells are slots. `Header::next_slot` and `CoveredSegment::slot` are about segment slots, which stand
+//! for segments in addresses.
 //!
 //! A writer writes the sections, and then gets the table and the final header from [`Header::seal`]. A reader
 //! calls [`Header::decode`], and then [`Header::table`].
@@ -49,11 +49,9 @@ const CHUNK_MAX: u64 = 2 * CHUNK_BYTES;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) version: u32,
-    /// Length of the file.
     pub(crate) length: u64,
     /// The offset of the table, which reaches to the end of the file.
     pub(crate) table_at: u64,
-    /// The checksum of the table.
     pub(crate) table_sum: u32,
     pub(crate) store_id: [u8; 16],
     /// The id of the checkpoint itself. Checkpoints and segments share one numbering.
@@ -118,8 +116,7 @@ pub(crate) struct CoveredSegment {
     pub(crate) linked_end: u32,
 }
 
-/// The contents of a section. A *run* is a sorted array of the ordered index. A *hash-only* entry has a hash
-/// in place of its key.
+/// The contents of a section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SectionKind {
     /// The pages of the hash index. Each chunk is a group of pages.
@@ -153,7 +150,6 @@ pub(crate) enum SectionKind {
     Sizes,
 }
 
-/// A section of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Section {
     pub(crate) kind: SectionKind,

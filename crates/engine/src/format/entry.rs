@@ -1,5 +1,4 @@
-//! Encodes and decodes the *header* of an entry, which is everything before its value (`docs/format.md` §6).
-//! An entry is one put or delete in a segment. The *payload* is its value as it is stored after the header.
+//! Encodes and decodes the header of an entry, which is everything before its value (`docs/format.md` §6).
 //!
 //! The *fixed part* has the flags (2 bytes), the key length (2), the payload length (4) and the checksum of
 //! the value (4). The flags select the optional fields, which are in brackets here:
@@ -9,9 +8,7 @@
 //! [codec]  [namespace]  key
 //! ```
 //!
-//! An entry that compaction has *moved* must record its *rank*: its original commit, and its number in that
-//! commit. A *key revision* names the commit that created the key, and counts its versions. An entry has one
-//! of three forms, which store these two facts differently:
+//! An entry has one of three forms, which store the rank of a moved entry and the key revision differently:
 //!
 //! | form | rank | field `key revision` |
 //! | --- | --- | --- |
@@ -76,7 +73,6 @@ const NAMESPACE_BYTES: u64 = Keyspace::BYTES as u64;
 /// The key or hash of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subject<'a> {
-    /// A user key.
     Key(&'a [u8]),
     /// A key hash alone.
     Hash(u64),
@@ -415,7 +411,6 @@ impl<'a> EntryHeader<'a> {
         Layout::new(start, start + self.header_length(), length, length > super::CHUNKED_ABOVE, alignment)
     }
 
-    /// Appends the header to `buffer`.
     pub(crate) fn encode(&self, buffer: &mut Vec<u8>) {
         let key = self.bare_key();
         let mut fixed = self.encode_fixed(key.len());
@@ -573,7 +568,6 @@ impl<'a> EntryHeader<'a> {
         layout.end - layout.start + u64::from(linked)
     }
 
-    /// Whether the entry is a tombstone.
     pub(crate) fn is_tombstone(&self) -> bool {
         self.place == Place::None
     }

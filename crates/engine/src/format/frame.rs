@@ -2,9 +2,9 @@
 //! marker, or another [`FrameKind`]. It has a header of 64 bytes and then a body.
 //!
 //! The header begins with two checksums: one of the header itself, and one of the body. The latter omits the
-//! values, because each entry has a checksum of its value. Both are *salted*: they also cover the *nonce* of
-//! the segment, which is a random value, the *epoch*, which counts the opens for writing, and the number and
-//! the offset of the frame. So stale bytes, or a copy of a frame inside a value, cannot pass for a frame.
+//! values, because each entry has a checksum of its value. Both are *salted*: they also cover the nonce of
+//! the segment, the epoch, and the number and the offset of the frame. So stale bytes, or a copy of a frame
+//! inside a value, cannot pass for a frame.
 //!
 //! Invariant: a header verifies only in the segment and at the offset where it was written.
 
@@ -15,7 +15,6 @@ use super::identity::LogKind;
 use super::{NUMBERS_END, UNIT};
 use crate::numbers::{FrameNumber, Sequence, Timestamp};
 
-/// The length of a header in bytes.
 pub(crate) const LENGTH: u64 = BYTES as u64;
 /// The length of a header in bytes, as a length in memory.
 pub(crate) const BYTES: usize = 64;
@@ -40,8 +39,8 @@ const EPOCH_AT: usize = 56;
 /// This field is reserved, and must be 0.
 const GROUP_ID_AT: usize = 60;
 
-/// The contents of a frame. A store and a *record log*, such as the Raft log of a node, use the same frames,
-/// but most kinds occur in only one of them.
+/// The contents of a frame. A store and a record log use the same frames, but most kinds occur in only one of
+/// them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameKind {
     /// The entries of one commit.
@@ -134,8 +133,8 @@ pub(crate) struct FrameHeader {
     /// Identifies the writable open that wrote the frame. Each such open increments the epoch, which is never
     /// 0.
     pub(crate) epoch: u32,
-    /// Whether the entries record *key revisions*: the commit that created the key, and its number of
-    /// versions. An entry without one is then the first version of its key. Set for commits only.
+    /// Whether the entries record key revisions. An entry without one is then the first version of its key.
+    /// Set for commits only.
     pub(crate) records_revisions: bool,
 }
 

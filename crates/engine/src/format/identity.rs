@@ -1,5 +1,5 @@
-//! The identity file: the ids of a store and its fixed properties (`docs/format.md` §2). A *record log*, such
-//! as the Raft log of a node, has the same file.
+//! The identity file: the ids of a store and its fixed properties (`docs/format.md` §2). A record log has the
+//! same file.
 //!
 //! An open learns from this file whether it can handle the directory. The file has a format version, and
 //! feature flags in three classes. A store raises the version, or sets a flag, before it first writes data
@@ -69,7 +69,6 @@ impl FormatVersion {
     }
 }
 
-/// The identity of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     /// Values begin at multiples of this alignment in their segments.
@@ -128,12 +127,12 @@ impl Features {
     pub(crate) const NAMED_ENTRIES: u64 = 1;
     /// Incompatible: the directory is a record log and must not be opened as a store.
     const RECORD_LOG: u64 = 1 << 1;
-    /// Incompatible: the entries that compaction has moved may have a shorter, *packed* header.
+    /// Incompatible: the entries that compaction has moved may have a shorter, packed header.
     pub(crate) const PACKED_ENTRIES: u64 = 1 << 2;
     /// Incompatible: values may be compressed.
     pub(crate) const COMPRESSED_VALUES: u64 = 1 << 3;
-    /// Incompatible: a store may have values in *linked segments*, which are hard links to segments of a
-    /// record log. A record log with this flag must therefore never cut off the synced bytes of a segment.
+    /// Incompatible: a store may have values in linked segments. A record log with this flag must therefore
+    /// never cut off the synced bytes of a segment.
     pub(crate) const LINKED_SEGMENTS: u64 = 1 << 4;
     /// Incompatible: the system entries of a replica may describe bundles (`docs/internals/cluster.md`).
     pub(crate) const BUNDLES: u64 = 1 << 5;
@@ -211,7 +210,6 @@ impl Identity {
         (self.features.compatible & Features::RESTORED != 0).then_some(Timestamp(self.created_ns))
     }
 
-    /// The kind of log in the directory.
     pub(crate) fn log_kind(&self) -> LogKind {
         if self.features.incompatible & Features::RECORD_LOG == 0 {
             LogKind::Commits

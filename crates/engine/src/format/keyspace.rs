@@ -1,9 +1,9 @@
 //! Keys: their hash, their keyspace, and the bounds of their ranges.
 //!
-//! A *keyspace* is a separate set of keys with a number. Number 0 is the store's *own* keyspace, the default
-//! one. The greatest number is for system entries, and every other number is a *namespace*.
+//! Each keyspace has a number. Number 0 is the store's *own* keyspace, the default one. The greatest number
+//! is for system entries, and every other number is a namespace.
 //!
-//! The index keeps the keys of all namespaces together, in their *full* form: the namespace's number in 4
+//! The index keeps the keys of all namespaces together, in their full form: the namespace's number in 4
 //! big-endian bytes, followed by the key. In the own keyspace, the full form is the key itself.
 //!
 //! Invariant: full keys differ across namespaces, and sort like the keys within each namespace.
@@ -22,7 +22,6 @@ pub(crate) type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 pub(crate) struct Keyspace(u32);
 
 impl Keyspace {
-    /// The store's own keyspace.
     pub(crate) const OWN: Self = Self(0);
     /// The keyspace of system entries. No public handle gives access to it.
     pub(crate) const SYSTEM: Self = Self(u32::MAX);
@@ -73,7 +72,6 @@ impl Keyspace {
         self.mixed(key_hash(key))
     }
 
-    /// The full form of a key.
     pub(crate) fn full(self, key: &[u8]) -> Cow<'_, [u8]> {
         if self.is_own() { Cow::Borrowed(key) } else { Cow::Owned(self.prefixed(key)) }
     }

@@ -7,9 +7,8 @@
 //! | the manifest of a backup | its decimal number, such as `00000007.backup` |
 //! | a backed-up segment | `ID-NONCE-LENGTH.KIND`, in the directory `segments` |
 //!
-//! Ids, nonces and lengths are lower-case hexadecimal numbers of fixed width. The *nonce* is the random value
-//! that each segment gets at its creation. A file is often written under a name with `.new`, and then
-//! renamed.
+//! Ids, nonces and lengths are lower-case hexadecimal numbers of fixed width. A file is often written under a
+//! name with `.new`, and then renamed.
 //!
 //! Invariant: a parser accepts only the exact spelling that the store writes, so no foreign file counts as a
 //! segment.
@@ -50,7 +49,6 @@ pub(crate) const CHECKPOINT_NEW: &str = "checkpoint.new";
 /// The next log segment while it is empty. An open also uses this name while it copies a log segment that the
 /// catalog does not list yet.
 pub(crate) const SEGMENT_NEW: &str = "segment.new";
-/// The suffix of a checkpoint.
 const CHECKPOINT_SUFFIX: &str = ".checkpoint";
 /// The name of the temporary directory in which a store is created, before a random suffix.
 pub(crate) const CREATING_SIBLING: &str = ".pentad-creating-";

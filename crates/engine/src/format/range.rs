@@ -3,9 +3,9 @@
 //!
 //! 1. The *list of deleted keys* names each key that the commit deletes. [`KeyList`] encodes it, and
 //!    [`DeletedKeys`] decodes it. Only readers of the commit itself, such as watches, use the list.
-//! 2. The *range tombstone* deletes the keys. It has no value, and its key is a [`RangeKey`].
+//! 2. The range tombstone deletes the keys. It has no value, and its key is a [`RangeKey`].
 //!
-//! The bounds of a range are *full* keys: in a namespace, they begin with the number of that namespace.
+//! The bounds of a range are full keys.
 //!
 //! Invariant: the key of a range tombstone contains the deleted range. So every reader of the entry knows the
 //! range, and the checksum of the frame covers it.
@@ -31,7 +31,7 @@ const FIXED_FIELDS_BYTES: usize = 8 + 4 + 4 + 4 + 1;
 /// The commit that wrote a range tombstone, and the number of the tombstone in it.
 pub(crate) type RangeId = (Sequence, u32);
 
-/// A half-open range of keys in one *space*: the store's own keys, or the keys of namespaces.
+/// A half-open range of keys in one space: the store's own keys, or the keys of namespaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeySpan {
     pub(crate) space: Space,
@@ -81,7 +81,6 @@ impl KeySpan {
     }
 }
 
-/// The key of a range tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RangeKey {
     pub(crate) id: RangeId,
@@ -184,12 +183,10 @@ impl KeyList {
         self.count += 1;
     }
 
-    /// The number of keys.
     pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
-    /// The length of the list in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         length_u64(self.bytes.len())
     }

@@ -1,7 +1,7 @@
 //! The header of a segment file (`docs/format.md` §4). Segments are the files that hold the data of a store.
 //!
-//! The *catalog*, the store's list of segments, repeats most fields of each header. If both copies of the
-//! catalog are lost, the headers still identify the segments and their order.
+//! The catalog repeats most fields of each header. If both copies of the catalog are lost, the headers still
+//! identify the segments and their order.
 //!
 //! Invariant: every number in a header that decodes is below `NUMBERS_END`, so that a sum of a few of them
 //! cannot overflow.
@@ -38,8 +38,8 @@ pub(crate) enum SegmentKind {
     Stream,
     /// Entries in key order, which compaction has moved from log segments.
     Compacted,
-    /// A hard link to a segment of a record log, such as the Raft log, whose records hold values of the
-    /// store. Only the catalog and the file name say `Linked`, because the record log wrote the header.
+    /// A hard link to a segment of a record log, whose records hold values of the store. Only the catalog and
+    /// the file name say `Linked`, because the record log wrote the header.
     Linked,
 }
 
@@ -76,7 +76,6 @@ impl SegmentKind {
     }
 }
 
-/// The header of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) kind: SegmentKind,
@@ -87,7 +86,6 @@ pub(crate) struct SegmentHeader {
     pub(crate) store_id: [u8; 16],
     /// The offset of the segment's first byte in the log as a whole.
     pub(crate) base: LogOffset,
-    /// The number of the segment's first frame.
     pub(crate) first_frame: FrameNumber,
 }
 

@@ -1,8 +1,7 @@
 //! The five kinds of key that an entry can have. The index keeps each kind in a separate *space*.
 //!
-//! A *keyspace* is what a user sees: the store's own keys, or one namespace. A user stores an entry under a
-//! key, or under the 64-bit hash of a key alone. So the own keyspace has two spaces, and all namespaces share
-//! two more. The fifth space is for the system entries.
+//! A user stores an entry under a key, or under the 64-bit hash of a key alone. So the own keyspace has two
+//! spaces, and all namespaces share two more. The fifth space is for the system entries.
 //!
 //! The log names an entry by its [`Subject`]. The index names it by a space and a byte string, and every
 //! `key` in this file is such a byte string.
@@ -23,7 +22,7 @@ pub(crate) enum Space {
     /// System entries. Only the newest version of each counts, for every view. A replaced version is dropped
     /// at once.
     System,
-    /// Keys of namespaces, in their *full* form: the number of the namespace in 4 big-endian bytes, then the
+    /// Keys of namespaces, in their full form: the number of the namespace in 4 big-endian bytes, then the
     /// key.
     Named,
     /// Entries of namespaces that were stored under a hash alone: their key is the number of the namespace

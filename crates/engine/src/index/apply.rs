@@ -3,9 +3,9 @@
 //!
 //! 1. All versions are appended to the ordered index.
 //! 2. Each version becomes the newest of its key in the hash index. If too many keys share the hash, a
-//!    *collision bucket* holds them instead.
-//! 3. The replaced version enters the *garbage queue*, where it waits until no view can see it. So does a new
-//!    tombstone. System entries skip the queue, because no view reads their older versions.
+//!    collision bucket holds them instead.
+//! 3. The replaced version enters the garbage queue. So does a new tombstone. System entries skip the queue,
+//!    because no view reads their older versions.
 //! 4. The counts, sizes and deadlines of the live keys are updated, once for the whole group.
 //!
 //! A *hidden* change, whose key the same commit writes again, skips all four steps and is dropped at once. A
@@ -54,7 +54,7 @@ impl<E: Entries> Index<E> {
         // such a key then counts as a new key; see `counted` below.
         let ranges = self.range_tombstones();
         let mut deltas = if ranges.is_empty() { Deltas::default() } else { self.take_range_deltas() };
-        // The guard of the garbage queue is the *writer lock*, under which all parts of the index change.
+        // The guard of the garbage queue is the writer lock.
         let mut garbage = self.writer();
         self.append_records(changes);
         let mut last_commit = Sequence(0);
@@ -117,7 +117,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Appends the changes to the ordered indexes. Each *space*, or kind of key, has its own ordered index.
+    /// Appends each change to the ordered index of its space.
     #[cfg_attr(optimized, inline(always))]
     fn append_records(&self, changes: &[Change<'_>]) {
         // One bit for each space that has a change.

@@ -1,8 +1,8 @@
 //! Freezes the index for a checkpoint while writes continue, and restores it from a checkpoint at open.
 //!
-//! **Writing.** [`Index::freeze`] captures the small parts, and shares the *runs*, the sorted arrays of the
-//! ordered index. The hash index is too large to copy, so [`Index::take_group`] encodes it later, one *group*
-//! of pages at a time, as it was at the freeze. [`Index::thaw`] ends the freeze.
+//! **Writing.** [`Index::freeze`] captures the small parts, and shares the runs. The hash index is too large
+//! to copy, so [`Index::take_group`] encodes it later, one group of pages at a time, as it was at the freeze.
+//! [`Index::thaw`] ends the freeze.
 //!
 //! **Reading.** [`Index::of_parts`] leaves the hash index and most runs in the mapped file. They are verified
 //! and loaded at their first use, or earlier by these methods, in whose names *slots* means the hash index:
@@ -49,8 +49,8 @@ const PRELOADED_BYTES_MIN: u64 = 4 << 20;
 pub(crate) struct FrozenIndex {
     /// The size of the hash index.
     slots: TableHeader,
-    /// This list and the next four hold the runs of each *space*, or kind of key, newest first. Runs that
-    /// only older views need are left out.
+    /// This list and the next four hold the runs of each space, newest first. Runs that only older views need
+    /// are left out.
     pub(crate) keys: List,
     pub(crate) hashes: List,
     pub(crate) system: List,
@@ -65,8 +65,8 @@ pub(crate) struct FrozenIndex {
     pub(crate) tombstones: Vec<(u64, Address)>,
     /// The range tombstones that still hide a version.
     pub(crate) ranges: Vec<RangeId>,
-    /// The bytes in the garbage queue, by the *slot* of their segment, its number in an address. They count
-    /// as live until the older views end, but an open does not need them.
+    /// The bytes in the garbage queue, by segment slot. They count as live until the older views end, but an
+    /// open does not need them.
     pub(crate) waiting_bytes: Vec<u64>,
 }
 
@@ -94,12 +94,10 @@ pub(crate) struct IndexParts {
 }
 
 impl FrozenIndex {
-    /// The runs of all spaces.
     fn runs(&self) -> impl Iterator<Item = &Arc<Run>> {
         [&self.keys, &self.hashes, &self.system, &self.named, &self.named_hashes].into_iter().flatten()
     }
 
-    /// The number of records in its runs.
     pub(crate) fn records(&self) -> u64 {
         self.runs().map(|run| length_u64(run.len())).sum()
     }

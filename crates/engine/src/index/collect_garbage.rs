@@ -1,13 +1,12 @@
 //! Garbage collection: drops the versions that no view can see, and reports how much space old views hold.
 //!
-//! Commits and maintenance call [`Index::collect`] with the *oldest snapshot*, the oldest view in use. It
-//! first *reaps* the keys that have expired for that view, which takes them out of the count of live keys.
-//! Then it repeats three steps on slices of items, and releases the writer lock between slices:
+//! Commits and maintenance call [`Index::collect`] with the oldest snapshot. It first reaps the keys that
+//! have expired for that view. Then it repeats three steps on slices of items, and releases the writer lock
+//! between slices:
 //!
-//! 1. Reaped keys enter the *garbage queue*, where commits have already put replaced versions and tombstones.
+//! 1. Reaped keys enter the garbage queue, where commits have already put replaced versions and tombstones.
 //! 2. The queue gives up the *due* items, whose commits the oldest snapshot includes.
-//! 3. Due tombstones and expired versions leave the hash index. Each due version is reported as *dropped*, so
-//!    that compaction can free its space.
+//! 3. Due tombstones and expired versions leave the hash index. Each due version is reported as dropped.
 //!
 //! Invariant: the oldest snapshot is raised before a version is dropped, so a reader with an unregistered
 //! view can detect that it must retry.

@@ -1,7 +1,7 @@
 //! Expires keys, and answers how many keys are live.
 //!
 //! A key expires without a commit: reads treat it as absent from its deadline on. The index catches up later,
-//! when it *reaps* the key. Counts, garbage collection and background tasks call [`Index::reap`], which takes
+//! when it reaps the key. Counts, garbage collection and background tasks call [`Index::reap`], which takes
 //! these steps for each slice of expired keys:
 //!
 //! 1. The keys leave the count of live keys. The index knows only the deadline, hash and keyspace of each.
@@ -9,7 +9,7 @@
 //! 3. Their sizes leave the totals that a size bound limits, and they are set aside for garbage collection.
 //! 4. If a watch is open, the keys enter the *expiry log*, a list of recent expiries in memory.
 //!
-//! Reaping takes two locks. It holds the *writer lock* (`writer`) throughout, so no commit changes the index
+//! Reaping takes two locks. It holds the writer lock (`writer`) throughout, so no commit changes the index
 //! meanwhile. It holds the lock of the live keys (`live_keys`) only briefly, and not while it reads the log.
 //!
 //! This file also has the other calls on the live keys: it assigns the counts to each published commit, and
@@ -98,8 +98,7 @@ impl<E: Entries> Index<E> {
     /// Assigns the current counts to the commit `sequence`, before it is published. `is_pinned` says whether
     /// a view in use reads at any commit in the given range.
     ///
-    /// This also discards older data that no such view needs: saved counts, and *empty spans*, the cached
-    /// ranges of dead keys that scans jump over.
+    /// This also discards older data that no such view needs: saved counts and empty spans.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn publish_counts(
         &self,
@@ -203,7 +202,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// Runs one round of background merges in the two sets of deadlines: of live keys, and of reaped keys.
-    /// Each set consists of sorted arrays, called *runs*. Returns whether it merged any.
+    /// Returns whether it merged any.
     pub(super) fn merge_deadlines(&self) -> bool {
         let merged_deadlines = self.merge_set(|live_keys| &mut live_keys.deadlines);
         let merged_expired = self.merge_set(|live_keys| &mut live_keys.expired);

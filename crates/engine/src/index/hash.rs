@@ -1,9 +1,10 @@
 //! The hash index: a hash table from the 64-bit hash of a key to the address of its newest entry. It takes
 //! about twelve bytes for each key.
 //!
-//! The table never sees keys. A slot holds an address and a few bits of the hash, the *fingerprint*. The
-//! caller reads the entry from the log and compares the key. The callers ensure that only one thread writes
-//! at a time. Any number of threads read, without a lock and without writing to shared memory.
+//! The table never sees keys. An *entry* of the table fills one slot with an address and a few bits of the
+//! hash, the *fingerprint*. The caller reads the log at that address and compares the key. The callers ensure
+//! that only one thread writes at a time. Any number of threads read, without a lock and without writing to
+//! shared memory.
 //!
 //! **Layout.** A hash is mixed with the [`secret`] of the store, and then divided:
 //!
@@ -11,8 +12,8 @@
 //!   bits.
 //! - The next 12 bits are the fingerprint in the [`slot`]. About one lookup in seventy reads the entry of
 //!   another key.
-//! - The lowest six bits choose the *home line*, a cache line of eight slots in the page. If it is full, the
-//!   entry goes into one of the next lines, wrapping around.
+//! - The lowest six bits choose the *home line* among the 64 *lines* of the page. A line is a cache line of
+//!   eight slots. If it is full, the entry goes into one of the next lines, wrapping around.
 //!
 //! Sixteen pages form a *group*. The table allocates whole groups, which never move ([`directory`]), and a
 //! checkpoint stores and verifies whole groups.
@@ -23,9 +24,9 @@
 //! line to store that distance. A *round* splits every page once, and so doubles the table. It begins at a
 //! load factor of 0.72. It ends when the last unsplit page has reached 0.84, and all pages are then at 0.42.
 //!
-//! **Probing.** The last slot of a line is filled last and emptied first. So a lookup that finds it empty can
-//! stop at that line. If a removal frees the last slot while an entry further on still depends on it, the
-//! slot is marked as *deleted* instead.
+//! **Probing.** The last slot of a line is filled last and emptied first. A line is *closed* if that slot is
+//! not empty, and a lookup continues past closed lines only. If a removal frees the last slot while an entry
+//! further on still depends on it, the slot is marked as *deleted* instead.
 //!
 //! **Why a reader misses nothing.** Call an entry *present* if it is in the table during a whole lookup, even
 //! if its address is replaced. The lookup must find it.

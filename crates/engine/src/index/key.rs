@@ -1,8 +1,8 @@
 //! The two inputs of the index: an [`IndexKey`] names a key, and a [`Change`] gives a key a new version.
 //!
-//! The *subject* of a log entry says what the entry is stored under: a key, or only the hash of a key. The
-//! index turns each subject into a byte string in one of five *spaces*, one for each kind of subject. A key
-//! stays as it is. A hash becomes its big-endian bytes, after the number of its namespace if it has one.
+//! The index turns the subject of each entry into a byte string in one of five spaces, one for each kind of
+//! subject. A key stays as it is. A hash becomes its big-endian bytes, after the number of its namespace if
+//! it has one.
 //!
 //! Invariant: the caller computes the hash of a key, and must always compute the same hash. The hash index
 //! copies only the keys in collision buckets.

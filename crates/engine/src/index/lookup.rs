@@ -1,16 +1,15 @@
 //! Point lookups on the general path: by key, and by the hash of a key. Reads use them for the cases that the
 //! fast path leaves open, and commits use them to evaluate conditions.
 //!
-//! A reader reads at a *view*: a commit and a time. [`Index::find`] looks up a key at a view:
+//! [`Index::find`] looks up a key at a view:
 //!
-//! 1. It finds the newest entry of the key. The hash index gives *candidates* for the hash, and the lookup
-//!    compares their keys in the log. If too many keys share the hash, a *collision bucket* holds them all
+//! 1. It finds the newest entry of the key. The hash index gives candidates for the hash, and the lookup
+//!    compares their keys in the log. If too many keys share the hash, a collision bucket holds them all
 //!    instead.
 //! 2. If the view includes that entry, the entry decides: the key is live, or else deleted or expired.
 //! 3. If the entry is too new for the view, the ordered index supplies the older versions.
 //!
-//! A lookup by hash runs steps 2 and 3 for each key with that hash. It also finds *hash-only* entries, which
-//! were stored under a hash without a key.
+//! A lookup by hash runs steps 2 and 3 for each key with that hash. It also finds hash-only entries.
 //!
 //! | lookup | result |
 //! | --- | --- |
@@ -21,9 +20,8 @@
 //! | `newest_with_hash_in` | the most recently written of those |
 //! | `newest_live_in` | the most recently written live entry of any hash |
 //!
-//! A *keyspace* is the store's own set of keys, or a namespace. It has one *space* for its keys, and one for
-//! its hash-only entries. `key_hash` is the hash of a key alone. `hash` is what the index uses: `key_hash`
-//! mixed with the keyspace. The *rank* of an entry is its commit and its position there, so it orders writes.
+//! A keyspace has one space for its keys, and one for its hash-only entries. `key_hash` is the hash of a key
+//! alone. `hash` is what the index uses: `key_hash` mixed with the keyspace.
 //!
 //! If an address has no entry, compaction has moved the entry, and the lookup starts again.
 //!

@@ -1,7 +1,7 @@
 //! The fast path of lookups: finds the newest entry of a key in the common case. Gets use it, and so do
 //! commits, which look up the versions that they replace.
 //!
-//! The hash index stores no keys. A *candidate* is an entry whose slot matches a few bits of the hash. So a
+//! The hash index stores no keys. A candidate is an entry whose slot matches a few bits of the hash. So a
 //! lookup has three steps:
 //!
 //! | step | for a read | for a write |
@@ -13,11 +13,10 @@
 //! Most of a get is two cache misses, for the slot and for the entry. So a batch runs each step for many keys
 //! before the next step, and the waits overlap. [`Index::newest_plain`] looks up a single key in one call.
 //!
-//! A hash that too many keys share leaves the hash index for a *collision bucket*. So a miss in the hash
-//! index means "absent" only if the hash certainly has no bucket.
+//! A hash that too many keys share leaves the hash index for a collision bucket. So a miss in the hash index
+//! means "absent" only if the hash certainly has no bucket.
 //!
-//! A *hash-only* entry was stored under a hash, without a key. A caller that reads the entry itself asks for
-//! a candidate:
+//! A caller that reads the entry itself asks for a candidate:
 //!
 //! | function | returns | serves a caller that |
 //! | --- | --- | --- |
@@ -46,8 +45,7 @@ pub(crate) enum Newest<'l> {
     Unsure,
 }
 
-/// A key and its keyspace, apart. The *full key* of the index has the namespace in front of the key, and
-/// building it would need an allocation.
+/// A key and its keyspace, apart. Building the full key would need an allocation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UserKey<'k> {
     pub(crate) keyspace: Keyspace,

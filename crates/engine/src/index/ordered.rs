@@ -3,13 +3,11 @@
 //! It is a small LSM tree of pointers into the log. Values stay in the log. Scans use this index, and so do
 //! reads of older versions; other point lookups use the hash index.
 //!
-//! A *version* is one entry of a key in the log: a value or a tombstone. A *view* is the commit and the time
-//! at which a reader reads. The *oldest snapshot* is the oldest view in use.
-//!
 //! # Records
 //!
-//! A *run* is an immutable sorted array with one *record* for each version. A record has the key, the
-//! deadline if there is one, and the *entry pointer*: the address of the entry in the log, with a few flags.
+//! A run is immutable. Each of its index records, *records* for short, has the key, the deadline if there is
+//! one, and the *entry pointer*: the address of the entry in the log, with a few flags. A record is *dead* if
+//! its version is replaced, deleted or expired.
 //!
 //! The keys are front-coded in *blocks* of 16 records. Only the first key of a block is stored in full:
 //!
@@ -20,13 +18,14 @@
 //! user:0057:name           7        57:name                  segment 3, offset 128
 //! ```
 //!
-//! A run cuts a *long* key after 127 bytes, which bounds the size of a record. Only if two keys agree in all
-//! these bytes does the index read them from the log.
+//! A run keeps only the first 127 bytes of a key, its *stored part*, which bounds the size of a record. A key
+//! that fills the stored part is *long*. Only if two keys agree in all these bytes does the index read them
+//! from the log.
 //!
 //! # Writes and merges
 //!
-//! Each [space](crate::format::space::Space), or kind of key, has a [`list`] of runs, newest first. A record
-//! passes through these stages:
+//! Each [space](crate::format::space::Space) has a [`list`] of runs, newest first. A record passes through
+//! these stages:
 //!
 //! 1. A commit appends it to the *write buffer*, unsorted.
 //! 2. A *flush* sorts the buffer into a new run. A background task flushes a long buffer, unless a reader
@@ -55,7 +54,8 @@
 //! # Seeks and scans
 //!
 //! A *seek* finds the position of a key in one run. The *separators*, a small tree in memory, lead to its
-//! block.
+//! block. The *sources* of a reader are the write buffer, which has the number 0, and then the runs, newest
+//! first.
 //!
 //! A *scan* takes a snapshot of the buffer and the list, and seeks both bounds in each. A [`cursor`]
 //! merges the records between them and yields addresses. The [`walk`] prefetches the entries, and passes them

@@ -1,9 +1,9 @@
 //! Rebuilds the index from the entries of the log, when a store opens without a checkpoint.
 //!
 //! 1. The open scans the log, and pushes each entry into [`ScannedEntries`], in any order.
-//! 2. A [`Sorter`] for each *space*, or kind of key, sorts the entries by key, and the versions of a key
-//!    newest first. It sorts copies of the keys. Reading the log in key order would cost one disk read for
-//!    each entry of a store that is larger than memory.
+//! 2. A [`Sorter`] for each space sorts the entries by key, and the versions of a key newest first. It sorts
+//!    copies of the keys. Reading the log in key order would cost one disk read for each entry of a store
+//!    that is larger than memory.
 //! 3. [`Index::rebuild`] passes over the sorted entries once. Each version that a view can see goes into the
 //!    one sorted run of its space. The newest version of a key also goes into the hash index.
 //! 4. The replaced versions and the tombstones enter the garbage queue, as if their commits had just been
@@ -39,7 +39,6 @@ const PREFETCHED_KEYS: usize = 32;
 const KEY_BYTES_ESTIMATE: usize = 18;
 const SEGMENTS_STAY: &str = "no segment is removed while a store opens";
 
-/// The longest varint of a `u64`.
 const VARINT_BYTES_MAX: u32 = 10;
 
 // The tags of a `VersionKind` in an encoded `ScannedEntry`. The deadline follows `TAG_EXPIRING_VALUE`.
@@ -109,7 +108,6 @@ impl Item for ScannedEntry {
     }
 }
 
-/// The scanned entries, by space.
 #[derive(Debug)]
 pub(crate) struct ScannedEntries {
     by_space: [Sorter<ScannedEntry>; Space::ALL.len()],

@@ -1,7 +1,7 @@
 //! The part of the index that compaction calls: which entries are still needed, and where their copies lie.
 //!
-//! A version is *needed* if it is the newest of its key, or if it waits in the *garbage queue*. That queue
-//! holds the replaced versions and the tombstones until no view can see them. A compaction takes these steps:
+//! A version is *needed* if it is the newest of its key, or if it waits in the garbage queue. A compaction
+//! takes these steps:
 //!
 //! 1. [`Index::expect_moves`] makes the garbage queue searchable by address.
 //! 2. Compaction copies the needed entries into new segments. [`Index::check_needed`] tells which entries of
@@ -9,8 +9,8 @@
 //! 3. [`Index::relocate`] gives the new addresses to the garbage queue and to both indexes.
 //! 4. [`Index::moves_are_done`] frees the memory of the first step.
 //!
-//! Commits continue meanwhile, so a version may be dropped between its copy and its relocation. The *writer
-//! lock* keeps them out of the index during one check or relocation. The lock owns the garbage queue, so its
+//! Commits continue meanwhile, so a version may be dropped between its copy and its relocation. The writer
+//! lock keeps them out of the index during one check or relocation. The lock owns the garbage queue, so its
 //! guard is named `garbage` here.
 //!
 //! Compaction also copies some tombstones that are not needed in this sense (`Move::only_hides`). These get

@@ -1,9 +1,8 @@
 //! Looks up the previous versions of the keys of a commit group, before the group is written.
 //!
-//! The *group leader*, the thread that commits for all waiting callers, asks a [`Resolver`] for one key after
-//! the other while it builds the frames. An entry can therefore record its *key revision*: the commit that
-//! created its key, and the number of writes since. [`Index::apply`] reuses the results instead of repeating
-//! the lookups. Commits that are in the log already get their previous versions from `Index::resolve`.
+//! The group leader asks a [`Resolver`] for one key after the other while it builds the frames. An entry can
+//! therefore record its key revision. [`Index::apply`] reuses the results instead of repeating the lookups.
+//! Commits that are in the log already get their previous versions from `Index::resolve`.
 //!
 //! A lookup has two cache misses: the slot in the hash index, and then the entry in the log. The resolver
 //! makes the misses of many keys overlap, with a pipeline over chunks of 16 keys. When the caller reaches

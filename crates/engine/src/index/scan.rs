@@ -7,17 +7,17 @@
 //! | [`keys`] | the live keys without their values, mostly without a read of the log |
 //! | [`fast_path`] | the address of the newest version of each key |
 //!
-//! The first two start a *walk*, which passes the versions in the range to a *visitor*: in key order, and for
-//! each key newest first. For a view, the first version that is not too new *decides* the key. If a merge and
-//! a compaction make the walk start again, it resumes after the last key that the visitor has finished.
+//! The first two start a *walk*, which passes the versions in the range to a *visitor*: in key order, and
+//! for each key newest first. For a view, the first version that is not too new *decides* the key. If a merge
+//! and a compaction make the walk start again, it resumes after the last key that the visitor has finished.
 //!
 //! Invariant: a scan returns each key once and in order, even during compactions and merges.
 //!
 //! A scan reads entries through a *log reader*, which keeps its segments readable even after compaction has
-//! removed them. The scan must not return a *long* key from such a segment. A run stores only the beginning
-//! of a long key, and the walk reads the rest from the segments that still exist. If compaction has removed
-//! a value and its tombstone, the walk cannot tell that both have the same key, and may skip the tombstone.
-//! The log reader would still show the value, and the deleted key would reappear.
+//! removed them. The scan must not return a long key from such a segment. The walk reads the end of a long
+//! key from the segments that still exist. If compaction has removed a value and its tombstone, the walk
+//! cannot tell that both have the same key, and may skip the tombstone. The log reader would still show the
+//! value, and the deleted key would reappear.
 
 mod fast_path;
 mod keys;
@@ -66,8 +66,7 @@ impl<E: Entries> Index<E> {
         self.wake_merger_if_requested(space);
     }
 
-    /// Whether a view may see a *hash-only* entry in a keyspace: an entry that was stored under a hash,
-    /// without a key. Costs one seek.
+    /// Whether a view may see a hash-only entry in a keyspace. Costs one seek.
     pub(crate) fn may_have_hash_only(&self, keyspace: Keyspace, view: View) -> bool {
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
         let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));

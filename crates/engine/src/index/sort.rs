@@ -5,7 +5,7 @@
 //! for each entry.
 //!
 //! 1. A [`Sorter`] collects items until they fill a *batch*, and sorts that batch in memory.
-//! 2. It appends the batch as *records* to one array, which [`Scratch`] may put into a file.
+//! 2. It appends the batch as records to one array, which [`Scratch`] may put into a file.
 //! 3. [`Sorted::merge`] merges all batches in one pass, and reads each batch sequentially. So the time
 //!    depends on the number of items, even if they do not fit into memory.
 //!
@@ -78,7 +78,6 @@ pub(crate) struct Sorted<T> {
     records: SpillVec<u8>,
     /// The bytes of each batch in `records`.
     batches: Vec<Range<usize>>,
-    /// The number of items.
     count: usize,
     /// The common prefix of all keys. The merge compares the bytes after it first.
     prefix: Vec<u8>,
@@ -269,7 +268,6 @@ struct Reader<'r> {
     supplied_key: Option<Vec<u8>>,
 }
 
-/// A decoded record.
 struct Record<T> {
     item: T,
     is_key_copied: bool,

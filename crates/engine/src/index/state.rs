@@ -1,10 +1,7 @@
 //! The [`Index`] type: its parts, its locks, and the background merges of its ordered indexes.
 //!
-//! The index has one hash index for all keys, and one ordered index for each *space*, or kind of key. An
-//! ordered index is a list of sorted *runs*, with one *record* for each version. Merges remove the *dead*
-//! records, which are not the live version of their key, from the *current runs*. A dead record that an older
-//! view still needs moves to a *history run*, which scans of the newest commit skip. The *oldest snapshot* is
-//! the oldest view in use.
+//! The index has one hash index for all keys, and one ordered index for each space. Merges remove the dead
+//! records from the current runs. A dead record that an older view still needs moves to a history run.
 //!
 //! A background task, the *merger*, calls [`Index::maintain_until_close`] in rounds. Each round offers one
 //! merge to each ordered index, and tells that index how many records are dead. The number comes from the
@@ -43,7 +40,7 @@ pub(super) const SLICE: usize = 1024;
 const STUCK_RETRY: Duration = Duration::from_secs(1);
 
 /// The groups of spaces whose live keys are counted together: the default keyspace, and all namespaces. Each
-/// has a space for keys, and a space for *hash-only* entries, which were stored under a hash without a key.
+/// has a space for keys, and a space for hash-only entries.
 const GROUPS: [[Space; 2]; 2] = [[Space::Keys, Space::Hashes], [Space::Named, Space::NamedHashes]];
 
 /// Only a bug in the index can poison its locks. The index may then miss keys, so it must not answer.
@@ -214,10 +211,9 @@ impl<E: Entries> Index<E> {
         is_more
     }
 
-    /// Forgets the *empty spans* of a space, the cached ranges of dead keys that scans jump over. A merge has
-    /// just removed those keys from the current runs. The empty spans stay while the space has a range
-    /// tombstone, because the keys under it remain in the runs until its *sweep* removes them
-    /// (`sweep_deleted.rs`).
+    /// Forgets the empty spans of a space. A merge has just removed their keys from the current runs. The
+    /// empty spans stay while the space has a range tombstone, because the keys under it remain in the runs
+    /// until its sweep removes them (`sweep_deleted.rs`).
     fn forget_empty_spans_after_merge(&self, space: Space, oldest_snapshot: &View) {
         let range_deletes = self.range_tombstones();
         if range_deletes.iter().all(|tombstone| tombstone.span.space != space) {
@@ -246,7 +242,6 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The number of records in the current runs.
     pub(crate) fn current_records(&self) -> u64 {
         length_u64(Space::ALL.iter().map(|space| self.ordered(*space).current_records()).sum::<usize>())
     }
@@ -354,8 +349,8 @@ impl<E: Entries> Index<E> {
     }
 
     /// The filter for the other merges in a space. It also drops the versions that a range tombstone hides
-    /// from every view. The tombstone must be *swept*: its keys must have left the hash index already,
-    /// because the sweep finds those keys in the runs.
+    /// from every view. The tombstone must be swept: its keys must have left the hash index already, because
+    /// the sweep finds those keys in the runs.
     pub(super) fn merge_filter_of(&self, space: Space) -> VisibilityFilter<'_, E> {
         let merge_filter = self.merge_filter(space);
         let oldest = merge_filter.oldest_snapshot.sequence;

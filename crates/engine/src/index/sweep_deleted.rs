@@ -1,9 +1,9 @@
 //! Sweeps: remove the keys of a dropped namespace, and the keys that a range tombstone hides.
 //!
 //! Dropping a namespace or deleting a range writes no tombstone for each key, so the keys stay in the index.
-//! Once every view includes that commit, maintenance *sweeps* them. A sweep finds the keys in the ordered
+//! Once every view includes that commit, maintenance sweeps them. A sweep finds the keys in the ordered
 //! index, and removes them from the hash index, a slice at a time. It reports each removed version as
-//! *dropped*, so that compaction can free its space.
+//! dropped.
 //!
 //! `Index::sweep` sweeps a namespace, and `Index::sweep_ranges` takes steps 2 to 4 below.
 //!
@@ -11,7 +11,7 @@
 //!
 //! 1. It enters the list of the index before its commit is published. Its keys leave the count of live keys.
 //! 2. When every view includes that commit, the hidden versions leave the hash index. The tombstone is then
-//!    marked as *swept*.
+//!    marked as swept.
 //! 3. A rewrite of the sorted runs removes the hidden versions from the ordered index.
 //! 4. The tombstone leaves the list.
 //!

@@ -1,7 +1,7 @@
 //! Reads system entries, and finds the namespaces that have entries.
 //!
-//! A *system entry* holds data of the store itself, such as the name of a namespace or a range tombstone. Its
-//! key lies in a space of its own, apart from the keys of users.
+//! The name of a namespace and a range tombstone are system entries. The key of such an entry lies in a space
+//! of its own, apart from the keys of users.
 //!
 //! Invariant: reads see only the newest version of a system entry, regardless of views. That version is in
 //! the log, but may not be published yet.

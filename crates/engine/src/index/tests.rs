@@ -1,6 +1,7 @@
 //! Tests of the index over an in-memory log: against a naive model, with threads, and by scenario.
 //!
 //! They use only [`Index`](super::Index), so they hold for any hash index and any ordered index.
+//! The header of `store.rs` explains the numbers in the scenarios.
 
 mod against_model;
 mod colliding_keys;

@@ -1,8 +1,7 @@
 //! Versions of keys, and the views that decide which version a reader sees.
 //!
-//! Each write of a key appends an entry to the log. A [`Version`] describes one such entry: its address, its
-//! effect on the key, and its [`CommitPosition`]. A [`View`] is the state of the store at one commit and one
-//! time. It *includes* the versions of that commit and of all earlier commits.
+//! A [`Version`] describes one entry: its address, its effect on the key, and its [`CommitPosition`]. A
+//! [`View`] includes the versions of its commit and of all earlier commits.
 //!
 //! Invariant: the index holds only addresses. A lookup builds each version from its entry in the log.
 
@@ -153,7 +152,6 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    /// The version of an entry.
     #[inline]
     pub(crate) fn of(address: Address, entry: &Entry<'_>) -> Self {
         Self {

@@ -3,7 +3,7 @@
 //! The caller sets a range with [`VersionsPage::seek`], and then calls [`Index::next_versions`] until that
 //! returns `false`. Each call appends further keys to the page.
 //!
-//! The *oldest snapshot*, the oldest view in use, decides which versions of a key must stay:
+//! The oldest snapshot decides which versions of a key must stay:
 //!
 //! - All versions after the oldest snapshot stay, including tombstones and unpublished versions.
 //! - The newest version that the oldest snapshot includes stays if it is live there.
@@ -11,7 +11,7 @@
 //!
 //! Three cases add to this rule:
 //!
-//! - A version goes, with all older ones, if a *swept* range tombstone hides it. The versions under such a
+//! - A version goes, with all older ones, if a swept range tombstone hides it. The versions under such a
 //!   tombstone have already left the hash index.
 //! - A damaged version stays and hides nothing, because it may belong to another key.
 //! - System entries have no history. Only the newest one counts, whatever the oldest snapshot is.

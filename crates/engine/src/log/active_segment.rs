@@ -9,7 +9,7 @@
 //!
 //! - The file has a helper thread. It starts the writeback for every 2 MiB without a sync, and syncs every 8
 //!   MiB.
-//! - A full segment is *sealed*, which needs a sync. If the writer must seal the segment itself, it asks the
+//! - A full segment is sealed, which needs a sync. If the writer must seal the segment itself, it asks the
 //!   helper for *presyncs*: one each time the free part halves, in the last 8 MiB.
 //! - Before a series of short syncs, the writer may fill the next blocks with zeros ([`zero_fill`]).
 //!
@@ -44,12 +44,12 @@ pub(crate) struct ActiveSegment {
     pub(crate) longest: u64,
     /// The offset of the next frame.
     pub(crate) tail: u64,
-    /// Whether the segment, or a write to it, has taken blocks from the *reserve*: the disk space that the
-    /// store keeps for a full disk. Only work that frees space may then fill the segment.
+    /// Whether the segment, or a write to it, has taken blocks from the reserve. Only work that frees space
+    /// may then fill the segment.
     pub(crate) reserved: bool,
-    /// Whether the *streams* of this segment, its long values in files of their own, are as large as a whole
-    /// segment. Only maintenance may then append to it, because a later commit in this segment would keep
-    /// those streams on the disk for its own retention.
+    /// Whether the streams of this segment are as large as a whole segment. Only maintenance may then append
+    /// to it, because a later commit in this segment would keep those streams on the disk for its own
+    /// retention.
     pub(crate) is_full: bool,
     /// The tail at the last sync.
     synced_end: u64,

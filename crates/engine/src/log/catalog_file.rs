@@ -1,5 +1,4 @@
-//! The *catalog* on disk: the list of the segments of a store. It has two copies, each of which is replaced
-//! as a whole.
+//! The catalog on disk. It has two copies, each of which is replaced as a whole.
 //!
 //! An update writes the next *generation* of the catalog into two temporary files, and then renames them over
 //! the copies, one after the other. An open reads both copies, and takes the valid copy with the highest
@@ -9,9 +8,8 @@
 //! still fits the segments on disk. It is then *pending* until [`CatalogFile::commit`] writes it.
 //! [`CatalogFile::update`] writes other changes meanwhile, without the pending compactions.
 //!
-//! A reader in another process may *pin* a segment, so that its file outlives its entry in the catalog.
-//! `CatalogFile::discard` respects such pins. That reader writes no catalog, and takes over the writer's
-//! with `CatalogFile::follow`.
+//! `CatalogFile::discard` keeps the file of a segment that a reader in another process has pinned. That
+//! reader writes no catalog, and takes over the writer's with `CatalogFile::follow`.
 //!
 //! Invariants:
 //! - When an update succeeds, both copies are durable. So the caller may use files that it has added and

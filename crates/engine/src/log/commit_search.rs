@@ -24,10 +24,8 @@ use crate::format::frame::{self, FrameHeader, FrameKind};
 use crate::format::segment_header;
 use crate::numbers::{LogOffset, SegmentId};
 
-/// The offset of the first frame in a segment.
 const FIRST_FRAME: u64 = segment_header::LENGTH;
 
-/// The position of a commit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommitLocation {
     pub(crate) segment: SegmentId,

@@ -1,7 +1,7 @@
 //! The directory of a store. Opens, checks and copies of a store begin with these functions:
 //!
 //! - [`inspect`] says what is at a path. The file `identity` makes a directory a store.
-//! - `inspect_for` can expect a *record log* instead: the Raft log of a node, which also has an identity.
+//! - `inspect_for` can expect a record log instead, which also has an identity.
 //! - `inspect_damaged` falls back on the copy of the identity in the catalog.
 //! - [`take_lock`] locks the store against other processes and handles.
 //! - [`hold`] keeps the directory open, so that a rename cannot redirect the store's writes.

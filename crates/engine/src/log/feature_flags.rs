@@ -120,7 +120,6 @@ impl FeatureFlags {
         &self.enabled[feature as usize]
     }
 
-    /// Whether a feature is enabled.
     pub(crate) fn is_enabled(&self, feature: Feature) -> bool {
         self.flag(feature).load(Ordering::Acquire)
     }

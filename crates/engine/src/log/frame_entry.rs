@@ -3,9 +3,6 @@
 //! The frame writer encodes the borrowed [`FrameEntry`]. Code that must keep its entries until the write,
 //! such as compaction and recovery, holds each as an [`OwnedEntry`] and borrows it with
 //! [`OwnedEntry::entry`].
-//!
-//! The *subject* of an entry is its key or key hash. Its *header* is everything before the value: flags,
-//! lengths, optional fields and the key.
 
 use std::ops::Deref;
 
@@ -38,7 +35,6 @@ impl Deref for PayloadBytes {
 /// The owned key or hash of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum OwnedSubject {
-    /// A user key.
     Key(Bytes),
     /// A key hash without its key.
     Hash(u64),
@@ -74,7 +70,6 @@ impl OwnedSubject {
     }
 }
 
-/// The value of an owned entry.
 #[derive(Clone, Debug)]
 pub(crate) enum OwnedValue {
     Tombstone,
@@ -92,7 +87,6 @@ pub(crate) enum OwnedValue {
     Linked(LinkedPlace),
 }
 
-/// An owned entry to be written.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnedEntry {
     pub(crate) subject: OwnedSubject,

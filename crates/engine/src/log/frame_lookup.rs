@@ -5,8 +5,7 @@
 //! moved do. So the header of the frame must be found: each segment remembers the start of one frame in about
 //! every 4 KiB, and this module reads header by header from the nearest such start.
 //!
-//! A *key revision* is the commit that created a key, and the count of its versions since. The first version
-//! of a key omits its key revision, because the header of its frame implies it.
+//! The first version of a key omits its key revision, because the header of its frame implies it.
 //!
 //! | function | returns | requires to be intact |
 //! | --- | --- | --- |

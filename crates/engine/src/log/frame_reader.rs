@@ -1,9 +1,8 @@
 //! Reads and verifies the frames of a segment, for recovery, reads, checks and backups. The bytes come from a
 //! [`Source`]: a memory map, or a file with a buffer and an optional rate limit.
 //!
-//! A frame is a header of 64 bytes and a body. Usually the body is a series of entries. Each entry has a
-//! *header* (flags, lengths and key) and a *payload* (the stored value). Three kinds of checksums protect a
-//! frame:
+//! A frame is a header of 64 bytes and a body. Usually the body is a series of entries. Three kinds of
+//! checksums protect a frame:
 //!
 //! | checksum | covers | status after a mismatch |
 //! | --- | --- | --- |
@@ -11,8 +10,8 @@
 //! | of the body, stored in the header | the body without the payloads | [`FrameStatus::BadBody`] |
 //! | of a payload, stored in its header | one payload | [`FrameStatus::BadPayloads`] |
 //!
-//! The first two are *salted* with the segment's nonce and the frame's epoch, number and offset. So stale
-//! bytes cannot pass for a frame.
+//! The first two are salted with the segment's nonce and the frame's epoch, number and offset. So stale bytes
+//! cannot pass for a frame.
 //!
 //! A caller first calls [`FrameReader::verify`], and then [`FrameReader::entries`] or [`FrameReader::number`]
 //! for the contents. After damage, [`FrameReader::find_header`] finds the next frame.

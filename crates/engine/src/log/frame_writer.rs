@@ -1,8 +1,8 @@
 //! Encodes a series of frames into a buffer, so that a few large writes suffice. The log writer uses it for
 //! each group of commits; compaction, recovery and backups use it too.
 //!
-//! A frame is a header and a body of entries. An entry is a *header* (flags, lengths and key) and a value.
-//! One frame takes three steps, which [`FrameWriter::frame`] combines:
+//! A frame is a header and a body of entries. One frame takes three steps, which [`FrameWriter::frame`]
+//! combines:
 //!
 //! 1. [`FrameWriter::open`] leaves space for the header.
 //! 2. [`FrameWriter::append`] adds an entry. A short value is copied into the buffer. A long value stays in

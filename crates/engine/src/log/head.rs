@@ -1,13 +1,10 @@
 //! The two kinds of signals between the processes that have a store open.
 //!
-//! - The *head* is a small file that all processes map. The writer stores the end of the log in its
-//!   [`Word`]s, and readers load them to notice new commits.
+//! - `head` is a small file that all processes map. The writer stores the end of the log in its [`Word`]s,
+//!   and readers load them to notice new commits.
 //! - A [`Flag`] is a shared lock on one byte of the directory; outside Linux, on one byte of the head. It
 //!   states a fact about its holder, blocks nobody, and ends with its process. A process *raises* its own
 //!   flags, and tests those of others.
-//!
-//! The *members* of a shared store are the processes that may write. One of them, the *leader*, writes for
-//! all. The *epoch* is a number that grows at each open for writing.
 //!
 //! A writer that opens the store raises its flags in this order:
 //!
@@ -52,7 +49,6 @@ pub(crate) enum Word {
     Segment = 2,
     /// The generation of the catalog. Stored before a frame that needs it.
     Catalog = 3,
-    /// The epoch of the writer.
     Epoch = 4,
     /// The length up to which the writer lets a segment grow.
     SegmentBytes = 5,
@@ -185,7 +181,7 @@ pub(crate) enum Flag {
     Pin(SegmentId),
     /// The process is a backup that has yet to copy the log from this segment on.
     Backup(SegmentId),
-    /// The process is a member, and the leader records the results of its commits (*receipts*) under this
+    /// The process is a member, and the leader records the results of its commits (receipts) under this
     /// number.
     Slot(u64),
 }

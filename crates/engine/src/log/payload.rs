@@ -1,5 +1,4 @@
-//! Reads values in memory maps and verifies their checksums. The *payload* of an entry is its value as
-//! stored, which may be compressed.
+//! Reads values in memory maps and verifies their checksums. A payload may be compressed.
 //!
 //! There are two readers:
 //!
@@ -13,8 +12,8 @@
 //! | place | *chunked* |
 //! | --- | --- |
 //! | in its entry | if it is over 1 MiB |
-//! | in a *stream segment*, a file with this one value | always |
-//! | in a *linked segment*, which the store shares with a record log | never |
+//! | in a stream segment | always |
+//! | in a linked segment | never |
 //!
 //! A chunked payload has a table after it, with a checksum for each 64 KiB. So a reader can verify and return
 //! one chunk at a time. Other payloads are verified as a whole.
@@ -218,7 +217,6 @@ impl PayloadRef {
         if let Encoding::Expanded(value) = &self.form { value.len() as u64 } else { self.length }
     }
 
-    /// The checksum of the bytes that [`Self::value`] returns.
     pub(crate) fn value_checksum(&self) -> u32 {
         if let Encoding::Expanded(value) = &self.form { checksum::plain(value) } else { self.checksum }
     }

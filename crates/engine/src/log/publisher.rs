@@ -1,16 +1,15 @@
 //! The writer's duties to the other processes that have its store open.
 //!
-//! The processes signal through the *head*, a small file of words that all of them map, and through *flags*,
-//! which are locks that end with their process. The writer acts in this order:
+//! The processes signal through the [head file and the flags](super::head). The writer acts in this order:
 //!
-//! 1. [`WriterLock::take`] locks the store. Its flag says whether it is the only writer, or the *leader* of a
-//!    shared store, which writes for the other *members*.
+//! 1. [`WriterLock::take`] locks the store. Its flag says whether it is the only writer, or the leader of a
+//!    shared store.
 //! 2. After recovery, [`Publisher::start`] fills the head, and raises the flag that makes the head valid.
 //! 3. Before it writes a group of commits, `LogWriter::announce_group` keeps waiting readers awake.
 //! 4. After each group, [`LogWriter::publish`] stores the new end of the log in the head.
 //!
-//! A reader *pins* a segment with a flag while it may open that file. If such a segment leaves the catalog,
-//! the [`Publisher`] postpones the removal of its file.
+//! A reader pins a segment with a flag while it may open that file. If such a segment leaves the catalog, the
+//! [`Publisher`] postpones the removal of its file.
 //!
 //! A reader that cannot trust a map of the head *polls*: it looks for a writer, and relies on finding none
 //! for one `LEASE`. If the flags show such a reader, step 2 sleeps until its lease has ended.

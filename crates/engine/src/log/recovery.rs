@@ -1,8 +1,8 @@
 //! Recovery: reads the segments at every open, passes their frames to a [`Replay`] that builds the indexes,
 //! and distinguishes a torn write from corruption.
 //!
-//! Frames, catalogs and checkpoints record a *durable watermark*: the last frame that was known to be synced.
-//! The highest one decides (`docs/format.md` §8):
+//! Frames, catalogs and checkpoints record a durable watermark. The highest one decides (`docs/format.md`
+//! §8):
 //!
 //! | a frame that is | up to the watermark | above the watermark |
 //! | --- | --- | --- |
@@ -12,15 +12,15 @@
 //! Each piece of corruption is a *finding*, which goes to `policy.report`. Under the usual [`policy`] that
 //! call fails the open. Only an open that skips damage runs the code after it.
 //!
-//! Two inputs, both in `Checkpointed`, narrow the work. A checkpoint *covers* the frames up to some point,
-//! and these are not replayed. A reader without the lock brings the catalog that it has *observed*, and the
-//! last frame that a running writer has *published*; the replay then ends at that frame.
+//! Two inputs, both in `Checkpointed`, narrow the work. A checkpoint covers the frames up to some point, and
+//! these are not replayed. A reader without the lock brings the catalog that it has *observed*, and the last
+//! frame that a running writer has published; the replay then ends at that frame.
 //!
 //! [`recover`] takes these steps:
 //!
 //! 1. It loads the catalog. If both copies are lost, [`without_catalog`] does the rest.
-//! 2. [`listed`] goes through the segments of the catalog. The catalog records the end of each *sealed*
-//!    segment, and this file replays those. [`active`] finds the end of the last, *active* segment.
+//! 2. [`listed`] goes through the segments of the catalog. The catalog records the end of each sealed
+//!    segment, and this file replays those. [`active`] finds the end of the last, active segment.
 //! 3. [`unlisted`] continues in the newer segments that the catalog lacks.
 //!
 //! A reader then calls [`replay_undecided`]. A writer checks the [`counter_limits`] and calls [`resume`],
@@ -110,7 +110,6 @@ pub(crate) struct Checkpointed {
     pub(crate) observed: Option<followed::Observed>,
 }
 
-/// The state of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogState {
     pub(crate) last_frame: FrameNumber,

@@ -1,7 +1,7 @@
 //! A segment in memory: the map of its file, its counters, and which of its parts are verified.
 //!
-//! A *segment* is one file of a store. The segment table holds a `Segment` for each file in use. Readers,
-//! the log writer and compaction share it. There are four kinds:
+//! The segment table holds a `Segment` for each file in use. Readers, the log writer and compaction share it.
+//! There are four kinds:
 //!
 //! | kind | contents |
 //! | --- | --- |
@@ -10,9 +10,8 @@
 //! | stream | one value, to which entries in other segments refer |
 //! | linked | a hard link to a file of a record log, with values to which entries in log segments refer |
 //!
-//! The *published end* is the offset up to which readers may use the file. The *header* of an entry is the
-//! part before its value, including the key. A segment is *covered* if the open took its description from a
-//! checkpoint instead of reading its frames.
+//! The *published end* is the offset up to which readers may use the file. A segment is covered if the open
+//! took its description from a checkpoint instead of reading its frames.
 //!
 //! A segment has several sizes:
 //!
@@ -404,8 +403,8 @@ impl Segment {
         self.end.load(Ordering::Acquire)
     }
 
-    /// Publishes the bytes before `end`. If that completes an *extent*, an aligned part of 2 MiB, this wakes
-    /// the warm-up task, which maps the pages of the extent before readers need them.
+    /// Publishes the bytes before `end`. If that completes an [extent](preload), this wakes the warm-up task,
+    /// which maps the pages of the extent before readers need them.
     pub(crate) fn set_end(&self, end: u64) {
         let old_end = self.end();
         self.end.store(end, Ordering::Release);

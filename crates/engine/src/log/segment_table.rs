@@ -1,8 +1,7 @@
 //! The segments of an open store, by id and by slot.
 //!
-//! The indexes find an entry by its *address*, which consists of a *slot* and an offset. A slot is a number
-//! of 20 bits that stands for one segment. This table assigns the slots, and leads from a slot to its
-//! segment.
+//! An address consists of a slot and an offset. The slot is a number of 20 bits that stands for one segment.
+//! This table assigns the slots, and leads from a slot to its segment.
 //!
 //! - A `Table` is an immutable list of the segments at one moment.
 //! - The `SegmentTable` holds the current list. A change copies the list, edits the copy, and publishes it
@@ -25,8 +24,8 @@ use crate::format::address::SLOTS;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
 
-/// A *stream* is a value in a file of its own. If the streams of a segment have fewer bytes than this
-/// together, they justify neither a new segment nor a compaction.
+/// If the streams of a segment have fewer bytes than this together, they justify neither a new segment nor a
+/// compaction.
 pub(crate) const STREAM_BYTES_MIN: u64 = 4 << 20;
 
 /// The segments at one moment.
@@ -73,8 +72,7 @@ impl Table {
         referred.filter(|file| file.kind == SegmentKind::Stream).map(|stream| stream.end()).sum()
     }
 
-    /// The linked segment to which a segment refers. A *linked* segment is a hard link to a file of a record
-    /// log, which holds values of the store.
+    /// The linked segment to which a segment refers.
     pub(crate) fn linked_by(&self, segment: &Segment) -> Option<&Arc<Segment>> {
         let mut referred = segment.streams().into_iter().filter_map(|id| self.by_id.get(&id));
         referred.find(|referred| referred.kind == SegmentKind::Linked)
@@ -250,7 +248,6 @@ impl CachedTable<'_> {
         &self.table
     }
 
-    /// Whether the table is still current.
     #[inline]
     pub(crate) fn is_current(&self) -> bool {
         self.source.changes() == self.changes

@@ -1,20 +1,17 @@
 //! Appends frames to the log, syncs them, starts a new segment when the active one is full, and closes the
 //! log.
 //!
-//! One thread at a time uses the writer. In a store, that is the *group leader*, which writes the commits of
-//! all waiting callers as one group. A group takes four steps:
+//! One thread at a time uses the writer. In a store, that is the group leader. A group takes four steps:
 //!
 //! 1. [`LogWriter::reserve`] allocates the space. A full disk shows here, before a byte is written.
 //! 2. [`LogWriter::begin`] returns a buffer, into which the caller encodes the frames.
 //! 3. [`LogWriter::write`] writes them with `pwrite`, never through the map. A write through a map cannot
 //!    report a full disk, and a simulated disk cannot see it.
-//! 4. [`LogWriter::sync`] makes them durable, if the caller needs that. It raises the *durable watermark*,
-//!    the last frame that is known to be synced.
+//! 4. [`LogWriter::sync`] makes them durable, if the caller needs that. It raises the durable watermark.
 //!
-//! To *roll* is to continue in a new segment. To *seal* the old segment is to sync it and to record its final
-//! length in the catalog. The writer usually leaves that to the [sealer](super::sealing::sealer), and goes on
-//! without a sync. If the disk has little space, the writer seals the segment itself, so that a full disk
-//! refuses a commit before it is written.
+//! To *roll* is to continue in a new segment. The writer usually leaves the seal of the old segment to the
+//! [sealer](super::sealing::sealer), and goes on without a sync. If the disk has little space, the writer
+//! seals the segment itself, so that a full disk refuses a commit before it is written.
 //!
 //! The segment after a full one gets all its blocks at once, if segments have at least 64 MiB and 32 more fit
 //! on the disk. Any other segment grows by a quarter each time, so that a small store stays small.
@@ -125,7 +122,7 @@ pub(crate) struct LogWriter {
     /// Each frame records this number. A recovery starts a new epoch, to tell new frames from stale ones.
     pub(crate) epoch: u32,
     /// The last assigned frame number, the last commit, the greatest time, the durable watermark, and the
-    /// *retention watermark*, which is the oldest commit that programs may still read by its sequence.
+    /// retention watermark.
     pub(crate) state: LogState,
     /// The highest durable watermark in a written frame.
     pub(crate) written_watermark: FrameNumber,

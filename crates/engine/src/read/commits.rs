@@ -1,7 +1,7 @@
 //! Reads past commits for programs: one commit by its sequence, or all in order with [`Commits`].
 //!
-//! The *batch log* is the end of the log that compaction leaves alone. Its commits are *retained*. A commit
-//! that has left it is *pruned*, and compaction may then remove its segment. A read takes these steps:
+//! Compaction leaves the batch log alone, whose commits are *retained*. A commit that has left it is
+//! *pruned*, and compaction may then remove its segment. A read takes these steps:
 //!
 //! 1. It finds the frame of the commit.
 //! 2. If all entries of the frame are plain values of the store's own keyspace, the fast path returns their

@@ -1,6 +1,6 @@
 //! Finds the namespace that a name meant at an older commit. Snapshots and reads of the history need this.
 //!
-//! A namespace is a name for a numbered *keyspace*. If a name is dropped and created again, it gets a new
+//! A namespace is a name for a numbered keyspace. If a name is dropped and created again, it gets a new
 //! keyspace. Suppose commit 10 drops `users`, and commit 12 creates it again. A view of commit 8 must then
 //! read the old keyspace. In general, a view resolves a name to the first namespace of that name that was
 //! dropped after the view.
@@ -67,7 +67,6 @@ impl StoreState {
         Ok(Some(keys.windows(2).any(|pair| *pair == expected_pair)))
     }
 
-    /// The names of the namespaces that a commit has dropped.
     pub(crate) fn names_dropped_by(&self, commit: Sequence) -> Result<Vec<String>> {
         let keys = self.system_keys_of(commit)?.ok_or_else(|| self.not_readable(commit))?;
         // The key of the entry that registers a name is this prefix, followed by the name.

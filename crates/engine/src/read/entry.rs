@@ -1,9 +1,7 @@
 //! Reads the value and the metadata of an entry, once the index has found its address. Gets, ranges, watches
 //! and compaction all use this.
 //!
-//! A *version* is the index's record of one entry, with its address. The *subject* of an entry is what it is
-//! stored under: a key or a hash, perhaps in a namespace, or a system key. A *payload* (`PayloadRef`) locates
-//! the bytes of a value, and verifies them when they are read.
+//! A `PayloadRef` locates the bytes of a value, and verifies them when they are read.
 //!
 //! A read decodes the header of the entry, compares its subject, and follows the header to the value:
 //!
@@ -11,7 +9,7 @@
 //! | --- | --- |
 //! | inline, compressed | in the entry itself |
 //! | linked | in a segment of a record log, to which the store has a hard link |
-//! | external | in a *stream segment*, a file that holds only this value |
+//! | external | in a stream segment |
 //!
 //! Functions whose names end in `_at` take a version. Those that end in `_in` take a segment and an offset.
 //!

@@ -1,10 +1,9 @@
 //! Point reads, in any keyspace, now or in a snapshot. `Store` and `Snapshot` call [`PointReader`].
 //!
-//! A read names a [`Target`]: a key, a hash, or a key that a *hash-only entry* may answer for. Such an entry
-//! is stored under the hash of a key, without the key. Most reads first try the fast path, which takes no
-//! lock:
+//! A read names a [`Target`]: a key, a hash, or a key that a hash-only entry may answer for. Most reads first
+//! try the fast path, which takes no lock:
 //!
-//! 1. It asks the hash index for a *candidate*: the newest entry of a key whose hash may match.
+//! 1. It asks the hash index for a candidate: the newest entry of a key whose hash may match.
 //! 2. It decodes that entry in the mapped segment, and compares its key or hash with the target.
 //! 3. It checks that the view of the read sees the entry.
 //! 4. It passes the entry to the caller's function, which may verify and take the value.
@@ -13,10 +12,10 @@
 //! path (`lookup.rs`) answers everything else: older versions, expired keys, long values, several entries
 //! with one hash, and damage.
 //!
-//! `fast_path` takes steps 1 and 2 for a *plain* entry: one with the key of a user, and a tombstone or an
-//! unchunked value. If the first candidate is anything else, `second_attempt` repeats them. Both end in
-//! `answer`. A read is *by hash* if an entry without its key may answer it: the target is a hash, or it is a
-//! `KeyOrHash` in a store that has had hash-only entries. Such a read needs extra checks.
+//! `fast_path` takes steps 1 and 2 for a plain entry. If the first candidate is anything else,
+//! `second_attempt` repeats them. Both end in `answer`. A read is *by hash* if an entry without its key may
+//! answer it: the target is a hash, or it is a `KeyOrHash` in a store that has had hash-only entries. Such a
+//! read needs extra checks.
 //!
 //! Invariant: a read without a snapshot returns a state that was published at some moment during the call.
 //! The fast path holds the segment table while it lends a value, so a compaction cannot unmap the bytes.
@@ -73,7 +72,6 @@ enum Need {
     Value,
 }
 
-/// A verified value.
 #[derive(Debug)]
 enum VerifiedValue<'a> {
     /// The bytes are at the offset `start` of `map`.

@@ -1,8 +1,7 @@
 //! The general path of point reads: from a key or a hash to the version that a view sees, and to its value.
 //! `get.rs` falls back on it when its fast path cannot answer.
 //!
-//! A *view* is a state of the store: a commit and a time. A *hash-only entry* is stored under the hash of a
-//! key, without the key. A read has two steps:
+//! A read has two steps:
 //!
 //! 1. The lookup asks the index for the version of a [`Target`] that the view sees, and returns a [`Hit`].
 //! 2. The read fetches the value or the metadata of that hit from its segment.

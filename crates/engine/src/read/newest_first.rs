@@ -1,7 +1,7 @@
 //! Lists all live entries of a snapshot in the reverse order of their writing: [`Snapshot::newest_first`].
 //!
-//! The index knows which entries are live, but not when they were written. The *rank* of an entry says that:
-//! its commit, and its position in that commit. The listing takes these steps:
+//! The index knows which entries are live, but not when they were written. The rank of an entry says that.
+//! The listing takes these steps:
 //!
 //! 1. It collects the addresses of all live entries from the index.
 //! 2. It walks over the frames of their segments to find the rank of each entry.

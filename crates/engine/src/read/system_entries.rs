@@ -1,6 +1,6 @@
 //! Reads system entries: data about a store, kept outside every keyspace.
 //!
-//! The store writes such entries for itself, for example its settings and its *receipts*, which record the
+//! The store writes such entries for itself, for example its settings and its receipts, which record the
 //! results of requests so that a repeated request is not applied twice. Programs that are built on a store
 //! add their own. This file lists the entries by prefix, and reads them by key.
 //!

@@ -1,5 +1,5 @@
 //! The records of a record log as readers see them: the addresses of written records, the newest records
-//! themselves, and the *small records*, which have keys instead of numbers.
+//! themselves, and the small records.
 //!
 //! A record passes through these states:
 //!
@@ -13,8 +13,6 @@
 //!       |--------------- positions ------------|
 //!                            |------------ recent -------------|
 //! ```
-//!
-//! A *purge* removes records from the beginning, and a *truncation* from the end.
 //!
 //! Invariants: the records `first_retained..next` exist without a hole. Each has a known address, or is in
 //! memory, or both. The index takes 8 bytes per record, and the bytes of the recent records.

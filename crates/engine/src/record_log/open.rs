@@ -5,8 +5,8 @@
 //!
 //! 1. It finds or creates the directory, and locks it.
 //! 2. It replays all frames into memory, and checks that no acknowledged record is missing or damaged.
-//! 3. It makes the log writable. That includes writing the *undecided* frames again: the valid frames after
-//!    the last recorded sync, which may exist only in the page cache.
+//! 3. It makes the log writable. That includes writing the undecided frames again, because they may exist
+//!    only in the page cache.
 //! 4. It builds the shared state, and starts the log's thread.
 //!
 //! `ReplayState::check` therefore runs up to three times. `recover_and_check` checks the log without the

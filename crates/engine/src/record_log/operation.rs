@@ -1,8 +1,7 @@
 //! The calls that wait in the queue of a record log, their callbacks, and the limits on their arguments.
 //!
 //! Each public method that changes the log queues a [`Call`]. The thread that writes the call then runs its
-//! [`Callback`] with the result. A log holds numbered *records*, and a few *small records*, which have keys
-//! instead of numbers.
+//! [`Callback`] with the result.
 //!
 //! Invariant: a callback runs exactly once. If a panic drops it uncalled, it runs with an error, so no caller
 //! waits for ever.
@@ -34,7 +33,6 @@ pub(super) struct Call {
     pub(super) lazy: bool,
 }
 
-/// The operation of a call.
 #[derive(Debug)]
 pub(super) enum Operation {
     /// Appends records, numbered from `first`.

@@ -32,7 +32,6 @@ const COPIED_BYTES_MAX: u64 = 4096;
 /// The length of the header of a record's entry: 12 fixed bytes, and the key, which is the number in 8 bytes.
 pub(super) const HEADER_BYTES: u64 = 20;
 
-/// The source of a record.
 #[derive(Debug, PartialEq, Eq)]
 enum Source {
     Memory(Bytes),

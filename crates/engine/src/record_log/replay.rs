@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | records | appends records, each with its number as its key |
 //! | small | sets small records, which have arbitrary keys |
-//! | retention watermark | a *purge*: drops the records before a number |
+//! | retention watermark | a purge: drops the records before a number |
 //! | truncate | removes the records from a number on |
 //!
 //! These methods cannot fail, so they note what is wrong. [`ReplayState::check`] then accepts or refuses the

@@ -4,7 +4,7 @@
 //!
 //! 1. On the caller's thread, `submit` checks the call, applies it to the index, and queues it. Readers see
 //!    its effect from then on.
-//! 2. Later, `run_group` takes all waiting calls as one *group*. It writes them, syncs once, runs their
+//! 2. Later, `run_group` takes all waiting calls as one group. It writes them, syncs once, runs their
 //!    callbacks, and then frees the segments that a purge has emptied. This happens on the log's own thread,
 //!    or on a caller's thread.
 //!
@@ -13,7 +13,7 @@
 //!
 //! If `environment.background` is false, the log has no thread, and `submit` runs the second phase itself.
 //!
-//! A failure in the second phase *poisons* the log: it refuses all further calls until it is opened again.
+//! A failure in the second phase poisons the log: it refuses all further calls until it is opened again.
 //!
 //! Invariants: callbacks run in the order of the calls, after the sync that covers their call and all earlier
 //! ones. The first failure is permanent: every callback from then on gets an error. Nothing is retried,

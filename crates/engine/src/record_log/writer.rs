@@ -1,8 +1,6 @@
 //! Writes the calls of a record log to its segments, and frees the segments that hold only purged records.
 //!
-//! A record log holds numbered *records*, and a few *small records* that are stored under keys. A
-//! *truncation* removes the newest records. A *purge* drops the oldest ones: it raises the *retention
-//! watermark*, the number of the first retained record.
+//! A purge raises the retention watermark, which is here the number of the first retained record.
 //!
 //! Only the thread that runs the queue of the log uses the writer. That thread passes all waiting calls to
 //! `RecordWriter::write`, which plans their frames and writes the frames in chunks. Readers see a call as

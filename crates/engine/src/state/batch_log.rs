@@ -2,8 +2,8 @@
 //! sequence.
 //!
 //! Each commit extends the range at its end. The retention and explicit prunes move its beginning, the
-//! *retention watermark*. The commits themselves are frames in the log, where `log/commit_search.rs` finds
-//! them by sequence.
+//! retention watermark. The commits themselves are frames in the log, where `log/commit_search.rs` finds them
+//! by sequence.
 //!
 //! Invariants: the retention watermark never moves back, and a commit is added before it is published.
 
@@ -14,7 +14,6 @@ use crate::env::lock::{Mutex, MutexGuard};
 use crate::log::commit_search::CommitLocation;
 use crate::numbers::Sequence;
 
-/// The ends of the batch log.
 #[derive(Debug)]
 pub(crate) struct BatchLog {
     /// The oldest retained commit, or the next one if there is none.
@@ -43,7 +42,6 @@ impl BatchLog {
         self.next.store(sequence.next().0, Ordering::Release);
     }
 
-    /// The sequence of the next commit.
     pub(crate) fn next(&self) -> Sequence {
         Sequence(self.next.load(Ordering::Acquire))
     }
@@ -60,7 +58,6 @@ impl BatchLog {
         if self.retains(oldest) && oldest <= published { Some(oldest) } else { None }
     }
 
-    /// Whether a commit is retained.
     pub(crate) fn retains(&self, sequence: Sequence) -> bool {
         sequence >= self.oldest_or_next() && sequence < self.next()
     }

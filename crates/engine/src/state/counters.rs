@@ -1,7 +1,7 @@
 //! Counts commits, syncs and the work of compactions for the statistics.
 //!
-//! The *group leader*, the one thread that commits for all waiting writers, reports each group of commits. A
-//! compaction reports its beginning, each write, the swap of its segments, and its end.
+//! The group leader reports each group of commits. A compaction reports its beginning, each write, the swap
+//! of its segments, and its end.
 //!
 //! The counters are independent, so a reader may see them at slightly different moments.
 
@@ -25,11 +25,8 @@ pub(crate) struct Counters {
     running_written_bytes: AtomicU64,
     /// The bytes that the running compaction is expected to write; 0 if none is running.
     running_expected_bytes: AtomicU64,
-    /// The bytes that all compactions have read.
     compaction_read_bytes: AtomicU64,
-    /// The bytes that all compactions have written.
     compaction_written_bytes: AtomicU64,
-    /// The bytes that all compactions have freed.
     compaction_reclaimed_bytes: AtomicU64,
     /// Bytes that recovery has dropped from the end of the log.
     pub(crate) torn_bytes: AtomicU64,

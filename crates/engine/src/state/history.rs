@@ -1,8 +1,7 @@
 //! The history: the recent commits at which a snapshot can still be taken.
 //!
-//! Two ranges of commits end at the newest one. The *batch log* is the range whose frames are retained. The
-//! *history* is the part of it for which the index also keeps the replaced versions. A *view* is a sequence,
-//! the end of the log after it, and a time.
+//! Two ranges of commits end at the newest one: the batch log, whose frames are retained, and within it the
+//! history.
 //!
 //! ```text
 //! commits    1  2  3  4  5  6  7  8  9
@@ -15,9 +14,8 @@
 //! *surplus*. A load replaces no version, so its history costs nothing. Reads of the commits 3 to 5 above
 //! may need a replay of the log (`replayed_history.rs`).
 //!
-//! A history can also *end*. The newest commit then becomes the *base* of the next history. Expired entries
-//! are not kept for the base. Its view therefore judges deadlines at the time of the next commit, or at the
-//! current time if there is none.
+//! A history can also end. Expired entries are not kept for the base of the next one. Its view therefore
+//! judges deadlines at the time of the next commit, or at the current time if there is none.
 //!
 //! The functions that name the oldest commit answer different questions:
 //!
@@ -29,8 +27,7 @@
 //! | `oldest_on_disk` | From where could an open with `whole_history` read? | 3, until a compaction |
 //! | `history_on_disk` | From where can the store be read after a compaction now? | 6 |
 //!
-//! The *oldest snapshot* is the oldest view in use. Garbage collection keeps the versions that this view or a
-//! later one sees.
+//! Garbage collection keeps the versions that the oldest snapshot or a later view sees.
 //!
 //! Invariants:
 //! - The history begins with a commit that the batch log retains, and its beginning never moves back.

@@ -1,9 +1,9 @@
 //! `IdleWatches`: the asynchronous watches that wait for a change, indexed by their keys.
 //!
-//! A commit should wake only the watches of its keys. So one *dispatcher* (`read/watch/dispatcher.rs`) reads
+//! A commit should wake only the watches of its keys. So one dispatcher (`read/watch/dispatcher.rs`) reads
 //! each commit and each expiry for all of them:
 //!
-//! 1. A watch that has read all events calls `insert`, and is *idle* from then on.
+//! 1. A watch that has read all events calls `insert`, and is idle from then on.
 //! 2. The dispatcher calls `step` for each commit and expiry, and `take_affected` for each changed key. That
 //!    removes the watches of the key, and the dispatcher wakes them.
 //! 3. A watch calls `position_of`, and skips the commits and expiries that the dispatcher passed while the

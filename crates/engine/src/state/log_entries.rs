@@ -1,10 +1,9 @@
 //! Lets the index read entries from the segments, by implementing its trait [`Entries`].
 //!
-//! The index stores an *address* for each entry: the slot of a segment in the *segment table*, and an offset
-//! in that segment. A read looks up the segment, decodes the *header* of the entry (the part before its
-//! value) in the memory map, and verifies its key. There are two decoders:
+//! A read looks up the segment of an address in the segment table, decodes the header of the entry in the
+//! memory map, and verifies its key. There are two decoders:
 //!
-//! - Nearly every entry is *plain*: a tombstone or a value in one piece, under a user's key. The `plain_*`
+//! - Nearly every entry is plain: a tombstone or a value in one piece, under a user's key. The `plain_*`
 //!   functions decode those on an inlined fast path, and return `None` for all others.
 //! - `any_header` and `entry_of` decode an entry of any kind.
 //!
@@ -100,9 +99,9 @@ impl LogEntries {
         Ok(())
     }
 
-    /// Returns a function that finds the *rank* of an entry: its commit, and its position in that commit. The
-    /// function returns `None` if the entry or its frame is unreadable. It remembers the last frame, so for
-    /// ascending addresses it walks each frame only once.
+    /// Returns a function that finds the rank of an entry. The function returns `None` if the entry or its
+    /// frame is unreadable. It remembers the last frame, so for ascending addresses it walks each frame only
+    /// once.
     ///
     /// A system entry has the number of its frame in place of a commit, because its frame may be no commit.
     pub(crate) fn ranker(&self) -> impl FnMut(Address) -> Option<Rank> {

@@ -1,10 +1,10 @@
 //! Keeps compaction away from the log that a continuous backup has not copied yet.
 //!
-//! A continuous backup copies the new part of the log in *rounds*. Its *hold* names the last log segment that
-//! it has seen. Compaction takes log segments only from the oldest on, so it stops at the first held segment.
+//! The hold of a continuous backup names the last log segment that it has seen. Compaction takes log segments
+//! only from the oldest on, so it stops at the first held segment.
 //!
 //! A hold has one of two forms:
-//! - A backup in another process raises a *flag* for the segment, which this process can test.
+//! - A backup in another process raises a flag for the segment, which this process can test.
 //! - A backup that is a client of a server has a *lease* in this module, which `hold_log` renews.
 //!
 //! Invariant: a hold never makes a write fail. The store ignores a hold that keeps too much of the disk.

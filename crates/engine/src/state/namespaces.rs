@@ -39,7 +39,6 @@ pub(crate) const NAMES: &[u8] = b"pentad/namespace/";
 /// bytes, little-endian.
 pub(crate) const DROPPED: &[u8] = b"pentad/dropped/";
 
-/// The namespaces of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Namespaces {
     state: RwLock<State>,

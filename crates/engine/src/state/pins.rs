@@ -1,19 +1,15 @@
 //! Tracks the views that are in use, so that the index keeps the versions that they see.
 //!
-//! A *view* is a sequence, the end of the log after that commit, and a time. A snapshot or a range *pins* its
-//! view, and unpins it when it is dropped. Garbage collection calls `Pins::oldest_snapshot`, and drops only
-//! the versions that no view from there on can see.
+//! A snapshot or a range pins its view, and unpins it when it is dropped. Garbage collection calls
+//! `Pins::oldest_snapshot`, and drops only the versions that no view from there on can see.
 //!
-//! The *history* is the range of recent commits at which a new snapshot can be taken. `history.rs` decides
-//! where it begins, and this module stores that decision in one of two forms:
+//! `history.rs` decides where the history begins, and this module stores that decision in one of two forms:
 //!
 //! - While there is a history, the view before its first commit counts as pinned.
-//! - When a history ends, the newest commit becomes the *base* of the next one. The base stays readable, and
-//!   keeps its replaced versions as a pinned view does, but no expired ones.
+//! - The base of a history stays readable, and keeps its replaced versions as a pinned view does, but no
+//!   expired ones.
 //!
 //! Right after `Pins::new` there is neither a history nor a base.
-//!
-//! The *retention watermark*, which several methods take, is the first commit that the log still retains.
 //!
 //! Invariant: a view is pinned before its sequence can fall behind the oldest snapshot, because both happen
 //! under one lock. That is why the methods take the present view as a closure, which they call under that
@@ -34,7 +30,6 @@ use crate::planted::{Bug, planted};
 /// A view as a tuple that sorts in the order of commits. The end of the log grows with the sequence.
 type ViewKey = (Sequence, LogOffset, Timestamp);
 
-/// The pins of one view.
 #[derive(Debug)]
 struct PinCount {
     count: usize,
@@ -293,7 +288,6 @@ impl Pins {
         views_from_start.next().is_some_and(|((pinned, ..), _)| commits.contains(pinned))
     }
 
-    /// The number of pins.
     pub(crate) fn count(&self) -> u64 {
         self.lock().count
     }

@@ -9,7 +9,6 @@ use crate::env::sync::atomic::{AtomicU64, Ordering, fence};
 use crate::env::sync::spin;
 use crate::numbers::{LogOffset, Sequence};
 
-/// The published state.
 #[derive(Debug)]
 pub(crate) struct Published {
     /// Odd while the other two fields change.

@@ -1,9 +1,9 @@
 //! Tracks the retained commits that only a replay of the log can read, and caches the result of that replay.
 //!
-//! The *history* is the range of commits whose versions the index keeps. It can be shorter than the range of
-//! retained commits: after an open from a checkpoint, and after a large delete. The log still has the older
-//! versions until a compaction drops them. To read them, `open/history.rs` replays the log into a second,
-//! read-only `StoreState`, the *replayed state*. This module caches that state for later reads.
+//! The history can be shorter than the range of retained commits: after an open from a checkpoint, and after
+//! a large delete. The log still has the older versions until a compaction drops them. To read them,
+//! `open/history.rs` replays the log into a second, read-only `StoreState`, the *replayed state*. This
+//! module caches that state for later reads.
 //!
 //! Four lower bounds decide how a commit is read:
 //!
@@ -15,8 +15,7 @@
 //! | `pins.history_begin` | The first commit of the history. | 7 |
 //!
 //! A replay serves the commits from the greater of the first two bounds up to, but without, `oldest_indexed`:
-//! 4 and 5 in the example. The last two bounds differ there because the index also serves the *base*, the
-//! commit that was the newest when the previous history ended (`history.rs`).
+//! 4 and 5 in the example. The last two bounds differ there because the index also serves the base.
 //!
 //! An *undo* reaches one commit further back. While a range delete can be undone (`undo.rs`), the state just
 //! before that delete is readable too. So if commit 4 is such a delete, a replay also serves commit 3.

@@ -1,9 +1,8 @@
 //! Drops old commits from the batch log, as the retention option says.
 //!
-//! The *batch log* is the range of recent commits that can still be read by sequence, and the *retention
-//! watermark* is its first commit. The option defines a *window* at the end of the log: a number of commits,
-//! an age, or a number of bytes. `apply_retention` runs after commits, at the open and before a compaction.
-//! It finds the first commit that reaches into the window, and moves the watermark there.
+//! The option defines a *window* at the end of the log: a number of commits, an age, or a number of bytes.
+//! `apply_retention` runs after commits, at the open and before a compaction. It finds the first commit that
+//! reaches into the window, and moves the retention watermark there.
 //!
 //! Two things extend the window:
 //! - While there are watches, the end of the log stays for them (`watch_window.rs`).
@@ -13,8 +12,7 @@
 //! One thing cuts the window short: with the default retention, `limit_short_segments` drops the oldest
 //! commits once the log has too many nearly empty segments.
 //!
-//! A log segment may have a *linked segment*: a file of a record log that holds values of its entries. The
-//! bytes of that file count towards the window too.
+//! A log segment may have a linked segment. The bytes of that segment count towards the window too.
 //!
 //! Invariant: `apply_retention` never moves the watermark past a commit that ends inside the window, however
 //! long that commit is. With a window of bytes, the watermark may lag by 1/64 of the window, so that old

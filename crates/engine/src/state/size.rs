@@ -1,5 +1,5 @@
-//! The size of a store, which a *size bound* limits: the sum of the
-//! [sizes of its live entries](crate::index::entry_size).
+//! The size of a store, which a size bound limits: the sum of the [sizes of its live
+//! entries](crate::index::entry_size).
 //!
 //! The index keeps that sum. `size_bytes` *measures* it: it first takes out the entries that have expired,
 //! and those of dropped namespaces. `write/committer/size_bound.rs` compares each commit with the bound, and
@@ -53,8 +53,7 @@ pub(crate) struct Size {
     ages: Mutex<AgeOrder>,
 }
 
-/// Lets most commits pass the bound without a measurement. Only the group leader uses it: the one thread that
-/// writes a *group* of commits for all waiting callers.
+/// Lets most commits pass the bound without a measurement. Only the group leader uses it.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     /// The bytes that commits may add before the next measurement.

@@ -3,20 +3,19 @@
 //! **For a day after a range delete, no automatic work drops the entries that it deleted, as long as the
 //! batch log retains its commit and the disk has sixteen segments free. A retention in bytes grows by the
 //! deleted data meanwhile, so that the undo itself pushes no commit out.** The drop of a namespace counts as
-//! a range delete. The *batch log* is the range of retained commits.
+//! a range delete.
 //!
 //! 1. The commit of a range delete also writes the *undo entry*, a system entry that lists the recent range
 //!    deletes. It groups them into at most two *spans* of commits.
 //! 2. [`StoreState::undo_window`] reads the undo entry, and returns the commits that must stay undoable.
-//! 3. The *history*, the commits whose replaced versions the index keeps, includes that window. So
-//!    compactions copy the deleted entries.
+//! 3. The history includes that window. So compactions copy the deleted entries.
 //! 4. An open from a checkpoint has no history, so compaction then [waits](StoreState::waits_for_undo).
 //!
 //! Three lower limits on commits appear here:
 //!
 //! | limit | meaning |
 //! | --- | --- |
-//! | `batches.oldest_or_next()` | the *retention watermark*: the first commit of the batch log |
+//! | `batches.oldest_or_next()` | the retention watermark |
 //! | `oldest_undoable()` | the first retained commit that no compaction has made unreadable |
 //! | `pins.history_begin()` | the first commit of the history |
 //!

@@ -64,12 +64,10 @@ impl Default for Wakeups {
 }
 
 impl Wakeups {
-    /// Whether there is a watch.
     pub(crate) fn has_watches(&self) -> bool {
         self.watches() > 0
     }
 
-    /// The number of open watches.
     pub(crate) fn watches(&self) -> u64 {
         self.watches.load(Ordering::Acquire)
     }

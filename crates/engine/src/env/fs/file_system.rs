@@ -4,8 +4,7 @@
 //! space. `Mount::of` finds the kind from the magic number that `fstatfs` returns. Only Linux is examined:
 //! everywhere else, the kind is [`FileSystem::Other`].
 //!
-//! A *held* directory is a directory for which the disk keeps a descriptor ([`Disk::hold`]). An *extent* is a
-//! range of blocks that the file system has allocated in one piece.
+//! An *extent* is a range of blocks that the file system has allocated in one piece.
 //!
 //! The kinds differ in these points:
 //!
@@ -89,7 +88,6 @@ pub(crate) fn remote_mount_id(disk: &dyn Disk, dir: &Path) -> std::io::Result<Op
     Ok(None)
 }
 
-/// The kind of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux identifies its file systems"))]
 pub(crate) enum FileSystem {

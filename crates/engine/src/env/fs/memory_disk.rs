@@ -22,7 +22,6 @@ use crate::env::{
 /// The directory of the store, as shown in messages.
 pub(crate) const DIRECTORY: &str = "(in memory)";
 
-/// A disk in memory.
 #[derive(Debug)]
 pub(crate) struct MemoryDisk {
     /// The disk for all paths outside [`DIRECTORY`].

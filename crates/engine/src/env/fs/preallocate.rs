@@ -2,7 +2,7 @@
 //! `File::allocate` of a real file on Unix.
 //!
 //! macOS reserves the missing bytes with `F_PREALLOCATE`, and the other systems call `fallocate`. Btrfs gets
-//! many short requests instead of one. Each becomes an *extent*, a range of blocks that Btrfs frees only as a
+//! many short requests instead of one. Each becomes an extent, a range of blocks that Btrfs frees only as a
 //! whole.
 //!
 //! Invariant: after a success, the whole file has blocks, and a growth takes only the blocks that were

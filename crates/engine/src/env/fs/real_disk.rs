@@ -1,12 +1,12 @@
 //! The file system of the operating system, on Unix.
 //!
-//! A store *holds* its directory ([`Disk::hold`]): the disk keeps a descriptor of the directory, and reaches
+//! A store holds its directory ([`Disk::hold`]): the disk keeps a descriptor of the directory, and reaches
 //! the files in it with `openat` and its relatives. `HeldDisk` does all the work. Each of its methods first
 //! turns a path into an `At`, a descriptor with a path relative to it. The public [`RealDisk`] only forwards
 //! each call to a `HeldDisk` that holds nothing.
 //!
 //! A disk can hold several directories, because `hold` returns a new disk that also keeps the earlier ones. A
-//! held directory may have an `Owner`: the user and the permissions of its *marker* file. Each new file or
+//! held directory may have an `Owner`: the user and the permissions of its marker file. Each new file or
 //! directory below it gets those, so that a write by root does not lock the store's user out. If that fails,
 //! the disk removes the new entry again.
 //!

@@ -11,7 +11,7 @@
 //!
 //! **Second promise: the store borrows no bytes that it will still write.**
 //!
-//! - In the active segment, readers use only the part before its *published end*, the end of the last visible
+//! - In the active segment, readers use only the part before its published end, the end of the last visible
 //!   commit. The writer appends after it.
 //! - All other segments and all checkpoints are complete before they are mapped.
 //! - An open reads the end of the last segment before there is a writer.
@@ -20,9 +20,9 @@
 //! - A new map borrows all its bytes for a moment. No thread writes the file then: it is new, complete, or
 //!   being opened.
 //!
-//! The writer may also be another process. Readers then take the published end from the *head*, a small file
-//! that all processes map, and recovery keeps every valid frame in its file. `docs/internals/unsafe.md` has
-//! these rules and their two limits.
+//! The writer may also be another process. Readers then take the published end from the file `head`, and
+//! recovery keeps every valid frame in its file. `docs/internals/unsafe.md` has these rules and their two
+//! limits.
 #![expect(unsafe_code, reason = "the promises of `mapping.rs` and `private_map.rs` are given here")]
 
 use std::fs;

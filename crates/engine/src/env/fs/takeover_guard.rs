@@ -5,7 +5,7 @@
 //!    [`GuardedFile`].
 //! 2. A writer *arms* the guard with a check: a function that fails if this process no longer owns the store.
 //!    `log/directory/ownership.rs` supplies the check. An unarmed guard lets everything pass.
-//! 3. Each change of a file runs the check. A failure *poisons* the store, which then refuses all writes.
+//! 3. Each change of a file runs the check. A failure poisons the store.
 //! 4. The close releases the guard.
 //!
 //! Invariant: a write succeeds only if the process owns the store both before and after it, and a sync only

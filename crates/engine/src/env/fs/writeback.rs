@@ -38,7 +38,6 @@ const SYNC_BYTES: u64 = 4 * STEP_BYTES;
 /// The helper ends after this time without a request.
 const LINGER: Duration = Duration::from_millis(200);
 
-/// The writeback of one file.
 #[derive(Debug, Default)]
 pub(super) struct Writeback {
     /// The last helper that was started. Its thread may have ended.

@@ -9,8 +9,8 @@
 //! the simulated disk cannot. A `StoreMap` of it falls back to the copies of its
 //! `Map`, so its callers notice no difference except in speed and memory.
 //!
-//! The maps also pass advice to the page cache, which affects only the speed. Some advice works on *extents*,
-//! aligned parts of 2 MiB of a file, which can fill one huge page. The similar calls differ as follows:
+//! The maps also pass advice to the page cache, which affects only the speed. Some advice works on
+//! [extents](super::page_cache). The similar calls differ as follows:
 //!
 //! | call | reads from the disk | enters the pages into the page table |
 //! | --- | --- | --- |

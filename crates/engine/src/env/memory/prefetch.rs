@@ -10,7 +10,6 @@
 /// instructions wait at the same time. In much longer bursts the processor drops prefetches.
 pub(crate) const BURST: usize = 4;
 
-/// The size of a cache line in bytes.
 pub(super) const CACHE_LINE_BYTES: usize = 64;
 
 /// Prefetches the cache line at the beginning of an item, if the processor supports it. Does not wait.

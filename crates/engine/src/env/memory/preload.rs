@@ -1,8 +1,8 @@
 //! Decides when a mapped file is brought into the page cache in long reads. Page faults read only 4 KiB at a
 //! time, so random reads would warm a cold file slowly.
 //!
-//! Each map has a [`Preload`]. It only decides, and its caller loads the file in *extents*, aligned parts of
-//! 2 MiB.
+//! Each map has a [`Preload`]. It only decides, and its caller loads the file in
+//! [extents](super::page_cache).
 //!
 //! 1. Readers count *misses*: reads that may have to wait for the disk.
 //! 2. Enough misses begin a *round*, which marks all extents of the file as pending.
@@ -20,7 +20,7 @@
 //! Three rules keep probed rounds from thrashing:
 //!
 //! - All open stores of the process together must fit into half of the memory.
-//! - An eighth of the memory must be *spare*: free, or holding cached pages that no process has mapped.
+//! - An eighth of the memory must be [spare](super::limit).
 //! - Each round doubles the misses that the next round needs, up to an eighth of the pages of the file. The
 //!   number halves after five minutes without a round.
 //!

@@ -41,7 +41,6 @@ use super::scratch::Charge;
 use crate::env::ParentOnly;
 use crate::env::lock::Mutex;
 
-/// The size of a [`Word`].
 const WORD_BYTES: usize = 8;
 
 /// A private, writable map of the beginning of a file that is no longer written. Clones share it.
@@ -244,7 +243,6 @@ impl ZeroedArena {
 /// A slice that never moves, on the heap or in a private map.
 pub(crate) struct Slab<T> {
     start: *const T,
-    /// The number of items.
     length: usize,
     backing: Backing,
     /// Boxed, because few slabs have any.

@@ -16,7 +16,7 @@
 //!
 //! After an open, the arrays lie in the map of the checkpoint, which is a file too. But that map is
 //! copy-on-write, so each address that a compaction updates in it would copy a page into memory. The first
-//! compaction after an open therefore rewrites the large *runs*, the sorted arrays of the ordered index.
+//! compaction after an open therefore rewrites the large runs.
 //!
 //! A write through a map cannot report a full disk. So the engine reserves the blocks first, and uses no such
 //! files on copy-on-write file systems (Btrfs, ZFS, bcachefs). On those, outside Linux, and on a full disk,

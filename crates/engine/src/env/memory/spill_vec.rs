@@ -80,13 +80,11 @@ impl<T: Pod> SpillVec<T> {
         Self { heap, mapping, length: 0, capacity, charge, sum, scratch: scratch.clone() }
     }
 
-    /// Appends an item.
     #[inline]
     pub(crate) fn push(&mut self, item: T) {
         self.extend_from_slice(&[item]);
     }
 
-    /// Appends items.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn extend_from_slice(&mut self, items: &[T]) {
         if items.len() > self.capacity - self.length {

@@ -1,8 +1,7 @@
 //! Computes the contents of a simulated disk after a power cut, for `SimDisk::crash` and `crash_exact`.
 //!
-//! Every file and directory (a *node*) has a *durable* state, which was synced, and a list of *pending*
-//! changes since. A pending change consists of *parts* that survive independently, and a [`CrashPolicy`]
-//! decides about each part.
+//! A pending change consists of *parts* that survive independently, and a [`CrashPolicy`] decides about each
+//! part.
 //!
 //! 1. From the root down, each directory gets its durable names plus the surviving changes of names.
 //! 2. Each file that still has a name gets its durable contents plus the surviving sectors and lengths.
@@ -95,8 +94,8 @@ pub(super) fn survive(before: &State, policy: &mut dyn CrashPolicy, seed: u64) -
     after
 }
 
-/// A path for every node, by which the policy can recognize it. Within a directory, the current (*live*) name
-/// of a node is preferred, then its durable name, then its name in a pending change.
+/// A path for every node, by which the policy can recognize it. Within a directory, the live name of a node
+/// is preferred, then its durable name, then its name in a pending change.
 fn node_paths(state: &State) -> BTreeMap<NodeId, PathBuf> {
     let mut paths: BTreeMap<NodeId, PathBuf> = BTreeMap::from([(ROOT, PathBuf::from("/"))]);
     let mut to_visit = vec![ROOT];

@@ -1,8 +1,8 @@
 //! Decides which unsynced changes survive a power cut of the simulated disk.
 //!
-//! The computation of a crash splits the unsynced changes into *parts*: the bytes of a write within one
-//! sector, a new length, or a change of a name. It asks a [`CrashPolicy`] about each part. [`ExactPolicy`]
-//! passes the question on to the test, and [`RandomPolicy`] answers from a seed.
+//! The computation of a crash splits the unsynced changes into parts: the bytes of a write within one sector,
+//! a new length, or a change of a name. It asks a [`CrashPolicy`] about each part. [`ExactPolicy`] passes the
+//! question on to the test, and [`RandomPolicy`] answers from a seed.
 //!
 //! A policy can also add three kinds of damage, which only `RandomPolicy` does. The changes of a file may
 //! reach the medium in another order. A file may have grown only a part of the way. And a sector that no

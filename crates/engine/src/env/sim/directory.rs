@@ -1,7 +1,7 @@
 //! A directory of the simulated disk: its live names, its durable names, and the changes in between.
 //!
-//! A change shows in the *live* names at once, and is queued as *pending*. A sync applies the queue to the
-//! *durable* names. A power cut or a failed sync applies only some of the queue, so every change must make
+//! A change shows in the live names at once, and is queued as pending. A sync applies the queue to the
+//! durable names. A power cut or a failed sync applies only some of the queue, so every change must make
 //! sense even if earlier changes were lost.
 //!
 //! Invariant: a rename is a single change. So no crash shows only half of it, or one file under two names.

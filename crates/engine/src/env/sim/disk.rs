@@ -1,8 +1,7 @@
 //! The simulated disk: first the controls for tests, then the operations of the [`Disk`] trait.
 //!
 //! A test opens a store on a [`SimDisk`], lets it work, and calls [`SimDisk::crash`]. That returns a second
-//! disk, on which the test opens the store again. Reads see the *live* state of a file or directory. A sync
-//! makes that state *durable*. Until then a change is *pending*, and a crash may lose it.
+//! disk, on which the test opens the store again.
 //!
 //! All data is in one `State` behind one lock. An operation takes the lock, is counted, suffers any injected
 //! fault, does its work, and is added to the trace.

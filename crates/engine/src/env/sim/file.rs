@@ -1,8 +1,8 @@
 //! A file of the simulated disk: its live contents, its durable contents, and the changes in between.
 //!
-//! A change shows at once in the *live* contents, which stand for the page cache, and is queued as *pending*.
-//! A sync applies the queue to the *durable* contents, which stand for the medium. A power cut applies only
-//! parts of the queue. The file also keeps track of its maps, handles and locks.
+//! A change shows at once in the live contents, which stand for the page cache, and is queued as pending. A
+//! sync applies the queue to the durable contents, which stand for the medium. A power cut applies only parts
+//! of the queue. The file also keeps track of its maps, handles and locks.
 //!
 //! Invariant: `live` is `durable` plus all pending changes, plus those that a failed writeback has dropped.
 //! Dropped changes exist only in `live`, and no later sync writes them, as in a kernel that marks a page as

@@ -24,7 +24,6 @@ use super::file::FileNode;
 use super::state::{Entered, Node, State};
 use super::trace::Traced;
 
-/// An open file.
 #[derive(Debug)]
 pub(super) struct SimFile {
     disk: SimDisk,

@@ -1,10 +1,9 @@
 //! The state of the simulated disk behind its only lock: the files and directories, the counter of
 //! operations, the waiting faults, and the settings.
 //!
-//! A *node* is a file or a directory, like an inode. A directory maps names to the ids of nodes. Each node
-//! has a *live* state, which operations see, a *durable* state, which was synced, and the *pending* changes
-//! in between. The methods here resolve paths and change names, with the errors of a real file system. A
-//! removed node is kept while it is open, or while a crash could bring its name back.
+//! A directory maps names to the ids of nodes. The methods here resolve paths and change names, with the
+//! errors of a real file system. A removed node is kept while it is open, or while a crash could bring its
+//! name back.
 //!
 //! Invariant: every operation of the store on the disk begins with [`State::enter`], which counts it if it
 //! mutates, applies its fault, and refuses it when the machine is off. The other methods here do none of
@@ -24,7 +23,6 @@ use super::random::Rng;
 use super::trace::Traced;
 use crate::env::PathKind;
 
-/// The root directory.
 pub(super) const ROOT: NodeId = 0;
 /// How many pages of removed files to remember.
 const RECYCLED_PAGES_MAX: usize = 256;
@@ -51,7 +49,6 @@ pub(super) enum Entered {
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) nodes: BTreeMap<NodeId, Node>,
-    /// The id of the next new node.
     pub(super) next: NodeId,
     pub(super) rng: Rng,
     /// The number of mutating operations so far. While such an operation runs, this is its number.

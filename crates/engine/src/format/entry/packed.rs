@@ -1,9 +1,9 @@
 //! The packed form of an entry that compaction has moved (`docs/format.md` §6).
 //!
-//! A moved entry has to record its *rank*: the sequence of its commit, and its *ordinal*, its number within
-//! that commit. Every entry begins with a *fixed part*, whose first 8 bytes usually hold the flags, the key
-//! length and the payload length. Most lengths are short. So a packed entry stores each number in few bits,
-//! and puts the rank into the bits that are left. The entry is then as long as it was in the log.
+//! A moved entry has to record its rank: the sequence of its commit, and its *ordinal*, its number within
+//! that commit. The first 8 bytes of its fixed part usually hold the flags, the key length and the payload
+//! length. Most lengths are short. So a packed entry stores each number in few bits, and puts the rank into
+//! the bits that are left. The entry is then as long as it was in the log.
 //!
 //! | bits | contents |
 //! | --- | --- |
@@ -24,8 +24,7 @@
 //! | 0 | a tombstone | with a payload, `PACKED_CODEC`: it is compressed; without one, a tombstone |
 //! | 2 | moved | `PACKED_REVISION`: the entry stores a key revision |
 //!
-//! A *key revision* names the commit that created the key, and counts its versions. The first version of a
-//! key stores none, because its rank implies it.
+//! The first version of a key stores no key revision, because its rank implies it.
 //!
 //! Invariant: each number takes the narrowest width that holds it, so an entry has one packed form.
 

@@ -8,11 +8,9 @@
 //! key  padding  payload
 //! ```
 //!
-//! The *fixed part* has the flags, the key length, the payload length and the checksum of the payload. An
-//! entry that compaction has *moved* also records its commit. Usually it is *packed* for that: its first 8
-//! bytes have a denser encoding that includes the commit, unless the commit needs the field `rank`. A moved
-//! entry that is not packed has the field `original commit`. A *key revision* names the commit that created
-//! the key, and counts its versions.
+//! A moved entry records its commit. Usually it is packed for that: its first 8 bytes have a denser encoding
+//! that includes the commit, unless the commit needs the field `rank`. A moved entry that is not packed has
+//! the field `original commit`.
 //!
 //! `Plain` is the decoder, and also reads tombstones, moved entries and compressed values. `PlainHeader` is
 //! the encoder, and writes only new entries with an uncompressed value.
@@ -244,7 +242,6 @@ impl Plain {
         self.payload + self.payload_length
     }
 
-    /// The end of the entry.
     #[inline]
     pub(crate) fn end(&self) -> u64 {
         align_up(self.payload_end(), UNIT)

@@ -1,8 +1,6 @@
 //! Tests of the headers of entries: round trips, sizes, and invalid bytes.
 //!
-//! The *header* is an entry without its value. A *moved* entry was copied by compaction, and its header names
-//! its original commit. Without the time of that commit, such a header has a shorter, *packed* form. A *key
-//! revision* is the commit that created the key, and the number of versions since.
+//! A moved entry that omits the time of its commit has a shorter, packed header.
 
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 
@@ -33,7 +31,7 @@ fn number(bits: u32) -> impl Strategy<Value = u64> {
 }
 
 /// Checks the fast decoder against `header`, whose encoded `bytes` lie at `start`. It must accept exactly the
-/// *plain* entries: tombstones and inline values without chunks, under a user's key. It must return the same
+/// plain entries: tombstones and inline values without chunks, under a user's key. It must return the same
 /// facts.
 fn check_plain(bytes: &[u8], header: &EntryHeader<'_>, start: u64, alignment: u64) {
     // The decoder reads by offsets in the segment.

@@ -46,7 +46,6 @@ pub(super) enum Step {
     Reaped(Timestamp),
 }
 
-/// The counts of all keyspaces.
 #[derive(Debug, Default)]
 pub(crate) struct KeyCounts {
     /// The store's default keyspace.

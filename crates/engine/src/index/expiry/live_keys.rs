@@ -60,7 +60,6 @@ fn keyspace_of(word: u64) -> Keyspace {
     u32::try_from(word).ok().and_then(Keyspace::numbered).unwrap_or(Keyspace::OWN)
 }
 
-/// The live keys of all keyspaces.
 #[derive(Debug)]
 pub(crate) struct LiveKeys {
     pub(crate) counts: KeyCounts,

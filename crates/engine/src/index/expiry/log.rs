@@ -1,8 +1,7 @@
 //! The expiry log: the keys that expired recently, for watches. Expiries are not in the log on disk.
 //!
-//! The index appends a key when it *reaps* it, that is, when it takes the expired key out of the count of
-//! live keys. Expiries are numbered from 0, and each watch remembers the next number to read. The log is on
-//! only while a watch needs it.
+//! The index appends a key when it reaps it. Expiries are numbered from 0, and each watch remembers the next
+//! number to read. The log is on only while a watch needs it.
 //!
 //! The log drops its oldest items when it exceeds a limit; a watch that missed one gets [`Forgotten`]. Many
 //! keys may expire together, before any watch can read them. So a *burst* has higher limits for ten seconds.
@@ -51,7 +50,6 @@ pub(crate) struct ExpiryLog {
     items: VecDeque<(Expiry, Timestamp)>,
     /// The latest time that [`Self::advance`] has noted. New items arrive at this time.
     now: Timestamp,
-    /// The number of the first item in `items`.
     first_number: u64,
     /// The total size of the keys in `items`.
     key_bytes: usize,

@@ -1,9 +1,8 @@
-//! Adds up the sizes of the live entries, for each keyspace. A *size bound*, the store's configured limit on
-//! its data, applies to these sums.
+//! Adds up the sizes of the live entries, for each keyspace. A size bound applies to these sums.
 //!
 //! A commit adds the size of each new value, and subtracts the size of the value that it replaces. An expired
 //! entry leaves its sum when the index processes the expiry. A dropped namespace leaves the total at once,
-//! and keeps its own sum until maintenance has *swept* its keys out of the index.
+//! and keeps its own sum until maintenance has swept its keys out of the index.
 //!
 //! Invariant: the newest version of a key counts unless it is a tombstone, lies in a deleted range, or has a
 //! deadline up to `expired_until`. The size of an entry depends only on its key and its value, so no

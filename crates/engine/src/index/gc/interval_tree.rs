@@ -1,9 +1,9 @@
 //! An immutable search tree of range tombstones. Reads use it to find out whether a deleted range covers a
 //! key, or overlaps the range of a scan.
 //!
-//! The tree is an array of nodes, sorted by *space* (the kind of key) and lower bound. The middle of a slice
-//! is the root of that slice, and the two halves are its subtrees. Each node summarizes its subtree: the
-//! range that ends last, and the commits of all its tombstones.
+//! The tree is an array of nodes, sorted by space and lower bound. The middle of a slice is the root of that
+//! slice, and the two halves are its subtrees. Each node summarizes its subtree: the range that ends last,
+//! and the commits of all its tombstones.
 //!
 //! A search skips a subtree if all its ranges end too early, or if the caller rejects the summary of its
 //! commits. It skips the right half if the root already begins too late.

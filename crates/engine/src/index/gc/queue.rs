@@ -1,6 +1,5 @@
 //! The garbage queue: versions that wait until no view can see them. Commits push versions, and garbage
-//! collection takes the *due* ones: those whose commit the *oldest snapshot*, the oldest view in use,
-//! includes.
+//! collection takes the *due* ones: those whose commit the oldest snapshot includes.
 //!
 //! | item | waits for | kept in |
 //! | --- | --- | --- |
@@ -219,8 +218,8 @@ impl GarbageQueue {
     }
 
     /// Summarizes the queue for a checkpoint, in linear time. Returns the queued bytes of each segment, by
-    /// *segment slot*, the number of the segment in an address. Also returns the hashes and addresses of all
-    /// queued tombstones, which the hash index may still hold.
+    /// segment slot. Also returns the hashes and addresses of all queued tombstones, which the hash index may
+    /// still hold.
     pub(crate) fn summary(&self) -> (Vec<u64>, Vec<(u64, Address)>) {
         // A vector is faster than a map, and commits wait for this pass over the whole queue.
         let mut bytes_by_slot = Vec::new();
@@ -342,7 +341,6 @@ impl GarbageQueue {
         }
     }
 
-    /// The number of *chunks* in the longer queue. A chunk is an array of versions that may be in a file.
     pub(crate) fn chunk_count(&self) -> usize {
         self.older.chunks().len().max(self.tombstones.chunks().len())
     }

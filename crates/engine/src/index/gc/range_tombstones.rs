@@ -1,9 +1,8 @@
 //! The list of range tombstones: commits that deleted all keys of a range with one entry.
 //!
 //! The deleted versions stay in the index at first, so every read checks the versions that it finds against
-//! this list. When every view includes the commit, maintenance removes the hidden versions from the hash
-//! index; the tombstone is then *swept*. Next they leave the sorted runs of the ordered index. Only then does
-//! the tombstone leave the list.
+//! this list. When every view includes the commit, maintenance sweeps the hidden versions out of the hash
+//! index. Next they leave the sorted runs of the ordered index. Only then does the tombstone leave the list.
 //!
 //! [`RangeTombstones`] holds the current list, and a change replaces that list as a whole. A reader takes a
 //! [`RangeTombstoneSet`], an immutable snapshot, without a lock.
@@ -118,7 +117,6 @@ impl RangeTombstoneSet {
         self.has_match(Search { space, key, accepts_lower: |lower: &[u8]| lower <= key, accepts_commits })
     }
 
-    /// Whether there are no range tombstones.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.list.is_none()
@@ -223,7 +221,6 @@ impl RangeTombstoneSet {
     }
 }
 
-/// The range tombstones of an index.
 #[derive(Debug, Default)]
 pub(crate) struct RangeTombstones {
     /// Whether the list has an item. Most reads see `false`, and need not load the list.

@@ -4,10 +4,9 @@
 //! one by one. So when a hash has more than [`COLLISIONS_MAX`](super::table::COLLISIONS_MAX) keys, all of
 //! them move into a bucket. The same happens if their page of the hash index is full and cannot be split.
 //!
-//! A bucket has two B-trees. One finds a key. The other orders the keys by *rank*, the order in which their
-//! newest versions were written, because a lookup by hash alone wants the key that was written last. Both
-//! searches are logarithmic. Nearly no hash has a bucket, so a small filter spares most calls the search for
-//! one.
+//! A bucket has two B-trees. One finds a key. The other orders the keys by the rank of their newest versions,
+//! because a lookup by hash alone wants the key that was written last. Both searches are logarithmic. Nearly
+//! no hash has a bucket, so a small filter spares most calls the search for one.
 //!
 //! Invariant: once a hash has a bucket, the bucket has all its keys. Before that, the hash index has them. A
 //! bucket exists until the store is closed.
@@ -27,7 +26,7 @@ use crate::index::memory::{bytes_of, shared_key_bytes, tree_bytes};
 /// The size of the filter: 32 words, or 2,048 bits.
 const FILTER_WORDS: usize = 32;
 
-/// A key with its space, the kind of key.
+/// A key with its space.
 type Name = (Space, Arc<[u8]>);
 
 /// All collision buckets, by hash.

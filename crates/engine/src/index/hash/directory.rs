@@ -105,7 +105,6 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// An empty directory.
     pub(super) fn new() -> Self {
         let leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]> = boxed(OnceLock::new);
         let memory_bytes = AtomicU64::new(length_u64(size_of_val(&*leaves)));
@@ -209,7 +208,6 @@ impl Directory {
         self.source_groups().div_ceil(DEMAND_SHARE)
     }
 
-    /// The number of groups in the checkpoint.
     fn source_groups(&self) -> u64 {
         self.source_pages.div_ceil(GROUP_PAGES as u64)
     }

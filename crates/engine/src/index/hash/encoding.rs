@@ -32,7 +32,6 @@ pub(super) type Words = [Line; LINES];
 pub(crate) struct TableHeader {
     /// The state of linear hashing as one word, which encodes the number of pages.
     pub(crate) state: u64,
-    /// How many entries there are.
     pub(crate) len: u64,
 }
 
@@ -42,7 +41,6 @@ impl TableHeader {
         State(self.state).checked_pages()
     }
 
-    /// The number of groups of pages.
     pub(crate) fn groups(self) -> Option<u64> {
         Some(self.pages()?.div_ceil(GROUP_PAGES as u64))
     }
@@ -83,7 +81,6 @@ pub(super) fn encode(words: &Words, out: &mut Vec<u8>) {
     }
 }
 
-/// The number of one bits in a bitmap.
 fn count_ones(bitmap: &[u8]) -> usize {
     // Count eight bytes at a time.
     let (words, tail) = bitmap.as_chunks::<8>();

@@ -52,7 +52,6 @@ struct Frozen {
     copies: SpillVec<Words>,
 }
 
-/// The undo log of one page.
 #[derive(Debug, Default)]
 struct UndoLog {
     /// The slots that were overwritten, oldest first, each with its number in the page.

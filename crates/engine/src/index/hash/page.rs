@@ -1,13 +1,10 @@
-//! A page of the hash index: 64 *lines* of 8 slots, where a line is one cache line. A slot holds an *entry*:
-//! the address of a key's newest version, a *fingerprint* of a few hash bits, and its distance from the home
-//! line.
+//! A page of the hash index, and the lookups and removals in its lines.
 //!
-//! The lowest bits of a hash choose its *home line*. If that line is full, the entry goes into the next line
-//! with a free slot, and so *passes* the lines between. The last slot of a line is filled last. A line is
-//! *closed* if its last slot is not empty, and a lookup continues past closed lines only.
+//! If the home line of an entry is full, the entry goes into the next line with a free slot, and so *passes*
+//! the lines between.
 //!
 //! A removal must not open a line that an entry has passed, or lookups would miss that entry. So it marks the
-//! last slot of such a line as *deleted*, which holds no entry but keeps the line closed.
+//! last slot of such a line as deleted, which holds no entry but keeps the line closed.
 //!
 //! Invariants:
 //! - An entry is in its home line or a later one, wrapping around. All lines from its home up to its own are
@@ -42,9 +39,7 @@ mod size {
 }
 pub(super) use size::{GROUP_PAGES, LINE_BITS, LINE_SLOTS};
 
-/// How many lines a page has.
 pub(super) const LINES: usize = 1 << LINE_BITS;
-/// How many slots a page has.
 pub(super) const PAGE_SLOTS: u64 = (LINES * LINE_SLOTS) as u64;
 
 /// The last slot of a line, the one that closes it.
@@ -64,7 +59,6 @@ struct Line([AtomicU64; LINE_SLOTS]);
 #[cfg_attr(not(loom), derive(bytemuck::Zeroable))]
 pub(super) struct Page([Line; LINES]);
 
-/// The position of a slot in a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotPosition {
     pub(super) line: usize,
@@ -88,7 +82,6 @@ impl SlotHint {
         u32::try_from(number).map_or(Self::NONE, Self)
     }
 
-    /// The number of the page, and the position in it.
     #[inline]
     pub(super) fn page_and_position(self) -> Option<(u64, SlotPosition)> {
         if self.0 == Self::NONE.0 {
@@ -135,7 +128,6 @@ pub(super) fn first_free(words: &Words) -> Option<usize> {
 
 /// The lookups in a page, in memory or in a checkpoint.
 pub(super) trait Lines {
-    /// The slots of the line with this number.
     fn line(&self, line: usize) -> Words;
 
     /// The lines that a lookup reads, each with its distance from home, up to and including the first open

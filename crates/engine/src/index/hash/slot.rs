@@ -1,9 +1,9 @@
-//! The 64 bits of a slot in the hash index. A slot is empty, is marked as deleted, or holds an *entry*:
+//! The 64 bits of a slot in the hash index. A slot is empty, is marked as deleted, or holds an entry:
 //!
 //! | bits | contents |
 //! | --- | --- |
-//! | 51 to 63 | the *fingerprint*: up to 12 bits of the hash, then a one, then zeros |
-//! | 48 to 50 | the distance from the *home line*, the cache line that the hash chooses; 7 means 7 or more |
+//! | 51 to 63 | the fingerprint: up to 12 bits of the hash, then a one, then zeros |
+//! | 48 to 50 | the distance from the home line; 7 means 7 or more |
 //! | 0 to 47 | the address of the key's newest version in the log |
 //!
 //! The leading bits of a hash choose its page, and are *consumed*. The fingerprint has the bits that follow,
@@ -154,7 +154,6 @@ impl Slot {
         usize::try_from((self.0 & DISTANCE_MASK) >> Address::BITS).expect("a distance is small")
     }
 
-    /// The number of hash bits in the fingerprint.
     pub(super) fn hash_bits(self) -> u32 {
         HASH_BITS_MAX - (self.0 >> FINGERPRINT_SHIFT).trailing_zeros()
     }

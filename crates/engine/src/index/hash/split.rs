@@ -1,8 +1,7 @@
 //! Splits a page of the hash index in two, so that the table grows.
 //!
-//! A page consists of *lines* of slots. An entry lies in the *home line* of its hash, or has *passed* full
-//! lines to reach a later one. Lookups continue past a line only if it is *closed*: if its last slot is not
-//! empty. Each entry stores a *fingerprint*, the bits of its hash after those that chose the page.
+//! An entry lies in its home line, or has passed full lines to reach a later one. Its fingerprint has the
+//! bits of its hash after those that chose the page.
 //!
 //! 1. [`Split::plan`] computes both pages. The first bit of each fingerprint decides whether the entry moves
 //!    to the new page or stays. The fingerprint then loses that bit.

@@ -2,11 +2,10 @@
 //! The table asks the state which page holds a hash, and which page to split next. The state is one word, so
 //! a reader loads it atomically.
 //!
-//! A page holds all hashes with the same leading bits, its *prefix*. The table grows in *rounds*. The round
-//! at *level* L begins with 2^L pages, whose prefixes have L bits, and splits each of these pages once, in
-//! the order of their prefixes. In a split, a hash whose next bit is zero stays, and a hash whose next bit is
-//! one moves to a new page. So after s splits, the first s prefixes have each become two prefixes of L + 1
-//! bits.
+//! A page holds all hashes with the same leading bits, its *prefix*. The round at *level* L begins with 2^L
+//! pages, whose prefixes have L bits, and splits each of these pages once, in the order of their prefixes. In
+//! a split, a hash whose next bit is zero stays, and a hash whose next bit is one moves to a new page. So
+//! after s splits, the first s prefixes have each become two prefixes of L + 1 bits.
 //!
 //! Pages are numbered in order of creation. The last 1 in a prefix identifies the split that created its
 //! page. So to get the number of the page, cut the prefix before its last 1, and put a 1 in front. A prefix
@@ -53,17 +52,14 @@ pub(super) struct State(pub(super) u64);
 /// Where a hash is looked up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PageChoice {
-    /// The number of the page.
     pub(super) page: u64,
     /// How many leading bits of the hash choose the page.
     pub(super) consumed: u32,
-    /// Whether a split is rewriting the page. A slot stores the hash bits after the consumed ones, its
-    /// *fingerprint*, and the split removes the first of these bits. Some slots may have lost that bit
-    /// already.
+    /// Whether a split is rewriting the page. The split removes the first bit of each fingerprint. Some slots
+    /// may have lost that bit already.
     pub(super) is_rewritten: bool,
 }
 
-/// The split that comes next.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NextSplit {
     /// The page that is split.
@@ -114,7 +110,6 @@ impl State {
         PageChoice { page: page_of(mixed.first(consumed)), consumed, is_rewritten: false }
     }
 
-    /// How many pages there are.
     pub(super) fn pages(self) -> u64 {
         (1 << self.level()) + self.splits_done()
     }
@@ -151,7 +146,6 @@ impl State {
         Self(self.0 | SPLITTING_FLAG)
     }
 
-    /// The state after the next split.
     pub(super) fn after_split(self) -> Self {
         let level = u64::from(self.level());
         let splits_done = self.splits_done() + 1;

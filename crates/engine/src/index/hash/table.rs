@@ -5,13 +5,11 @@
 //!
 //! 1. It mixes the hash with the secret of the store.
 //! 2. The [`State`] chooses a page from the leading bits, and so *consumes* them (`choice.consumed`). The
-//!    next bits are the *fingerprint*, which a slot stores beside its address. The lowest bits choose the
-//!    *home line*, a cache line of slots in the page.
-//! 3. It reads the lines from the home line on, and continues past each *closed* line: a line whose last slot
-//!    is not empty. Each entry whose fingerprint matches is a *candidate*.
+//!    next bits are the fingerprint. The lowest bits choose the home line.
+//! 3. It reads the lines from the home line on, and continues past each closed line. Each entry whose
+//!    fingerprint matches is a *candidate*.
 //!
-//! A slot is empty, holds an entry, or is marked as *deleted*. Only the last slot of a line gets that mark.
-//! The slot is then free for an insertion, but keeps the line closed, so that lookups reach later entries.
+//! A slot that is marked as deleted is free for an insertion, but keeps its line closed.
 //!
 //! The table grows by splitting one page at a time. A split removes the first bit of each fingerprint in the
 //! page, so an old entry has a short fingerprint and matches more hashes. While the split runs
@@ -73,7 +71,6 @@ pub(crate) enum Set {
 #[derive(Debug)]
 pub(crate) struct SlotTable {
     secret: Secret,
-    /// A [`State`].
     state: AtomicU64,
     /// The pages by number. A page is in memory, or still only in the mapped checkpoint.
     directory: Directory,
@@ -117,7 +114,6 @@ struct WriteTarget<'t> {
 }
 
 impl SlotTable {
-    /// An empty table.
     pub(crate) fn new(secret: u64) -> Self {
         let directory = Directory::new();
         directory.make(0);
@@ -400,7 +396,6 @@ impl SlotTable {
         (miss, SlotHint::NONE)
     }
 
-    /// How many entries there are.
     pub(crate) fn len(&self) -> u64 {
         self.len.0.load(Ordering::Relaxed)
     }

@@ -1,24 +1,23 @@
 //! The cursor: yields the versions of all keys between two bounds, in either direction. Scans use it, and
 //! decide themselves which version their view sees.
 //!
-//! A cursor reads a snapshot of the *sources*: the write buffer, which has the number 0, and the sorted runs,
-//! newest first. It works in these steps:
+//! A cursor reads a snapshot of the sources. It works in these steps:
 //!
 //! 1. Opening seeks both bounds in each source. That gives one *slice* of records for each source.
 //! 2. If only one slice has records, the cursor reads it directly. Otherwise a merging iterator orders the
-//!    keys. Where many keys in a row come from one source, the iterator hands them over as a *streak*, which
+//!    keys. Where many keys in a row come from one source, the iterator hands them over as a streak, which
 //!    the cursor reads without comparisons.
 //! 3. [`Cursor::next`] yields each version as a [`Row`]. [`Cursor::fill`] is the fast path, and yields only
 //!    the newest version of each key.
 //!
-//! When compaction moves an entry, it *relocates* the record: it changes the address in place, but only in
-//! the runs that are still in the list. So a cursor whose runs were merged keeps old addresses. It reports
-//! that it is *stale* if such an address leads to no entry. To tell, its methods take `runs`: the list as it
-//! is now, in contrast to the snapshot `sources`.
+//! A relocation changes the address in a record in place, but only in the runs that are still in the list. So
+//! a cursor whose runs were merged keeps old addresses. It reports that it is *stale* if such an address
+//! leads to no entry. To tell, its methods take `runs`: the list as it is now, in contrast to the snapshot
+//! `sources`.
 //!
-//! A run stores only the first 127 bytes of a *long* key, and the rest must be read from the log. If that
-//! entry is damaged, the version appears under every key that it could have. If compaction has removed all
-//! entries of the key, the key is *gone*, and the cursor skips it when it cannot order it.
+//! The end of a long key must be read from the log. If that entry is damaged, the version appears under every
+//! key that it could have. If compaction has removed all entries of the key, the key is gone, and the cursor
+//! skips it when it cannot order it.
 //!
 //! Invariant: a cursor reads the records as of its creation. It yields each key once, with its versions
 //! adjacent and newest first.

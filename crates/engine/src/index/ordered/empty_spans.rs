@@ -1,12 +1,12 @@
 //! Empty spans: cached key ranges without a live key. Scans record them, and later scans jump over them.
 //!
-//! A deleted or expired key is *dead*, but its records stay in the ordered index until a merge removes them.
-//! A consumer that repeatedly takes and deletes the first job of a queue would walk over all jobs deleted
-//! since the last merge. So a scan records such a range here after walking it once. A bit for each dead
-//! record would cost a seek with every delete, and would not cover expired keys.
+//! The records of a deleted or expired key stay in the ordered index until a merge removes them. A consumer
+//! that repeatedly takes and deletes the first job of a queue would walk over all jobs deleted since the last
+//! merge. So a scan records such a range here after walking it once. A bit for each dead record would cost a
+//! seek with every delete, and would not cover expired keys.
 //!
-//! A scan reads at a *view*: a commit and a time. Its *position* lies between keys, and is named by the key
-//! just after it. There are two kinds of span.
+//! The *position* of a scan lies between keys, and is named by the key just after it. There are two kinds of
+//! span.
 //!
 //! **A shared span** serves the view that found it and all later views. It also covers keys under a range
 //! tombstone. Its invariants:
@@ -232,7 +232,6 @@ impl EmptySpans {
 }
 
 impl State {
-    /// The private spans of a view.
     fn private_of(&mut self, view: &View) -> Option<&mut SpanMap> {
         self.private.get_mut(&(view.sequence, view.tail, view.time))
     }

@@ -1,9 +1,8 @@
 //! The list of the sorted runs of one ordered index. Readers take a snapshot of the list without a lock. Each
-//! change stores a new list, except for a *relocation*: when compaction moves an entry, the address changes
-//! in the run.
+//! change stores a new list, except for a relocation, which changes an address in the run.
 //!
-//! New records wait in the write buffer, until a *flush* sorts them into a new run at the front of the list.
-//! The same call merges small runs. A background merge of larger runs takes four steps:
+//! A flush puts a new run at the front of the list. The same call merges small runs. A background merge of
+//! larger runs takes four steps:
 //!
 //! 1. Under the lock `writer`, it picks adjacent runs and reserves them.
 //! 2. It merges them without that lock, so commits and relocations continue. A relocation in a reserved run
@@ -11,9 +10,8 @@
 //! 3. It replays the logged relocations in its output.
 //! 4. Under the lock, it replaces its inputs by its output.
 //!
-//! The list begins with the *current runs*. The *history runs* follow, with versions that only old views
-//! need. A history run has a *cutoff view*, at and after which no reader needs the run. Only in
-//! `is_current` and `are_current` does "current" mean something else: that a run is still in the list.
+//! The current runs come before the history runs. Only in `is_current` and `are_current` does "current" mean
+//! something else: that a run is still in the list.
 //!
 //! After an open, the runs of the checkpoint are *deferred*: they enter the list only at their first use.
 //! Until then, the list has only newer runs.
@@ -95,8 +93,7 @@ pub(crate) struct RunList {
     /// The number of records that left the current runs in merges of [`Effort::MoveHistory`].
     // Relaxed: it only decides when the next merge begins.
     removed: AtomicUsize,
-    /// The checkpoint whose runs are not loaded yet. These *deferred* runs are older than all runs in the
-    /// list.
+    /// The checkpoint whose runs are not loaded yet. These deferred runs are older than all runs in the list.
     deferred: Mutex<Option<(Arc<dyn Runs>, Space)>>,
     /// Whether `deferred` has a source, readable without its lock.
     has_deferred: AtomicBool,
@@ -141,7 +138,6 @@ impl RunList {
         Self { list: ArcSwap::from_pointee(list), ..Self::default() }
     }
 
-    /// Drops all runs.
     pub(crate) fn clear(&self) {
         // Discard the deferred runs without loading them.
         self.end_deferral(|_, _| Vec::new());
@@ -416,11 +412,9 @@ pub(crate) struct Size {
     /// The number of records. Each version counts.
     pub(crate) records: usize,
     pub(crate) runs: usize,
-    /// Bytes of memory.
     pub(crate) bytes: usize,
 }
 
-/// The size of the current runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CurrentSize {
     /// The number of records. Each version counts.

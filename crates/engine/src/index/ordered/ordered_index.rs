@@ -1,18 +1,16 @@
 //! The ordered index of one space of keys, as the rest of the index uses it. It joins two parts: the list of
-//! sorted *runs*, and the *empty spans*, a cache of key ranges without a live key. Most methods only pass a
-//! call on to one of them.
+//! sorted runs, and the empty spans. Most methods only pass a call on to one of them.
 //!
 //! This file also holds the policy for background merges. [`OrderedIndex::maintain`] takes the first rule
 //! that applies:
 //!
-//! 1. If many records are *dead* (replaced, deleted or expired), it merges all current runs. The dead records
-//!    are dropped, or move to *history runs*, which only old views read. During writes, "many" is a quarter.
-//!    In an idle store or after a request by a long scan it is a sixteenth. After a long idle time, one
-//!    dead record is enough.
+//! 1. If many records are dead, it merges all current runs. The dead records are dropped, or move to history
+//!    runs. During writes, "many" is a quarter. In an idle store or after a request by a long scan it is a
+//!    sixteenth. After a long idle time, one dead record is enough.
 //! 2. If the store is idle or a long scan has asked for a merge, it merges down to one current run, if that
 //!    is worth its cost.
 //! 3. Otherwise it merges the runs that are due by their size. Scans count the extra work that several runs
-//!    cost them, and that earns a *budget* for merging further runs.
+//!    cost them, and that earns a budget for merging further runs.
 //!
 //! Invariant: every call after an append finds the appended records, on any thread. A reader waits for no
 //! merge, and sees the list of runs as of its start. If it meets an entry that compaction has since moved, it
@@ -131,7 +129,6 @@ impl OrderedIndex {
         self.runs.exchange(run, copy);
     }
 
-    /// The number of records in the current runs.
     pub(crate) fn current_records(&self) -> usize {
         self.runs.current().records
     }

@@ -1,10 +1,10 @@
 //! Finds the versions of one key in the ordered index.
 //!
 //! The hash index has only the newest version of a key, so a read at an older view looks here. The versions
-//! lie in several *sources*: source 0 is the write buffer, and the sorted runs follow, newest first.
+//! lie in several sources.
 //!
-//! A run stores only the beginning of a *long* key, and reads the rest from the log. That read fails if the
-//! entry is damaged or its segment was removed. Such an *unreadable* record may belong to the wanted key.
+//! The end of a long key is read from the log. That read fails if the entry is damaged or its segment was
+//! removed. Such an unreadable record may belong to the wanted key.
 //!
 //! Invariant: the versions come newest first. They include damaged long keys that may be this key.
 

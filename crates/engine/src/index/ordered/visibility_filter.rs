@@ -2,8 +2,8 @@
 //!
 //! A version stops mattering to a view in one of two ways. Either the view includes a newer version of the
 //! key, or the version is a tombstone or has expired, and no older version is left to hide. The filter tests
-//! this for two views: the oldest snapshot, and the *cutoff view*, which is a view of the newest commit. Only
-//! views before the cutoff read a *history run*.
+//! this for two views: the oldest snapshot, and the cutoff view, which is a view of the newest commit. Only
+//! views before the cutoff read a history run.
 //!
 //! | the version has stopped mattering | answer | the merge |
 //! | --- | --- | --- |
@@ -33,7 +33,6 @@ pub(crate) struct VisibilityFilter<'a, E> {
     pub(crate) entries: &'a E,
     /// The kind of key that the merged runs hold.
     pub(crate) space: Space,
-    /// The oldest view in use.
     pub(crate) oldest_snapshot: View,
     /// A view of the newest commit, at or after the oldest snapshot. It is the cutoff view.
     pub(crate) current: View,

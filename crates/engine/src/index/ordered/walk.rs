@@ -5,13 +5,11 @@
 //!    of a key newest first.
 //! 2. The walk passes each row to the visitor. The answer, a [`Visited`], says which rows the cursor can
 //!    skip.
-//! 3. The walk also reports each answer to a `SpanFinder`. An *empty span* is a cached range without a live
-//!    key. The finder records new empty spans, and notices when the walk has entered a known empty span.
+//! 3. The walk also reports each answer to a `SpanFinder`. The finder records new empty spans, and notices
+//!    when the walk has entered a known one.
 //! 4. The walk opens a new cursor in two cases: to jump to the end of a known empty span, or because its
-//!    cursor is *stale*. A cursor becomes stale if a merge has replaced its runs and compaction has then
-//!    moved an entry.
-//!
-//! A *position* is a point between keys. It lies just before the key that names it.
+//!    cursor is stale. A cursor becomes stale if a merge has replaced its runs and compaction has then moved
+//!    an entry.
 //!
 //! Invariant: if the list of runs changes, the walk resumes after the last key that the visitor finished.
 

@@ -2,7 +2,7 @@
 //!
 //! The caller resets the table for a group, and then notes each change in log order. The table answers with
 //! the last earlier change of the same key. If one commit makes both changes, no view ever sees the earlier
-//! change, so it is marked as *hidden*.
+//! change, so it is marked as hidden.
 //!
 //! Invariant: of the changes that one commit makes to a key, all but the last are hidden.
 

@@ -1,13 +1,13 @@
 //! Scans that need no values: keys, counts, and the check of a transaction that a range is unchanged.
 //!
-//! These scans seldom read the log. A *record* of the ordered index has the key of its version, and says
+//! These scans seldom read the log. A record of the ordered index has the key of its version, and says
 //! whether that version is a tombstone or has a deadline. Its address tells the commit: exactly in a log
 //! segment, and as an upper bound in a compacted segment. So a scan reads an entry only if that bound is not
 //! enough, or if the key is so long that the record has only its beginning.
 //!
-//! `Index::scan_keys` lists the live keys, and `Index::is_unchanged_between` looks for a later write.
-//! Both use [`Index::decide_keys`], and differ in the callback that judges a version. Besides the versions,
-//! both consult the *range tombstones*, which delete all earlier versions in a range of keys.
+//! `Index::scan_keys` lists the live keys, and `Index::is_unchanged_between` looks for a later write. Both
+//! use [`Index::decide_keys`], and differ in the callback that judges a version. Besides the versions, both
+//! consult the range tombstones.
 //!
 //! Invariants:
 //! - `scan_keys` finds the same keys as [`Index::scan`]. It also finds the key of a damaged entry if the
@@ -56,7 +56,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// Whether no key between the bounds was written after `view`, which must be in use. Visits every key in
-    /// the range, except in *empty spans*: the cached ranges of dead keys.
+    /// the range, except in empty spans.
     pub(crate) fn is_unchanged_between(&self, space: Space, bounds: Bounds<'_>, view: View) -> bool {
         let range_deletes = self.range_tombstones();
         let mut is_unchanged = true;
@@ -84,8 +84,8 @@ impl<E: Entries> Index<E> {
         is_unchanged
     }
 
-    /// Passes the versions of each key to `decide`, newest first, until it *decides* the key. `decide` gets
-    /// the record as a `Row`, and the entry that was built from the record or read from the log.
+    /// Passes the versions of each key to `decide`, newest first, until it decides the key. `decide` gets the
+    /// record as a `Row`, and the entry that was built from the record or read from the log.
     ///
     /// | answer | what `decide` gets next |
     /// | --- | --- |

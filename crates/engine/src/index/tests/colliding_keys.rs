@@ -22,7 +22,6 @@ pub(super) fn colliding_key(family: u8, number: u32) -> Vec<u8> {
     key
 }
 
-/// The hash of a family.
 pub(super) fn colliding_hash(family: u8) -> u64 {
     key_hash(&colliding_key(family, 0))
 }

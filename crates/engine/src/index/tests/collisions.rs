@@ -1,10 +1,5 @@
 //! Keys with equal hashes: a few, and a crafted flood. The hash table holds 16 keys of one hash. With more,
-//! they all move into a *collision bucket*.
-//!
-//! Commits are numbered from 1. So are versions, in the order of their writes, and that number is the *name*
-//! of a version. `store.get(key, commit, time)` returns the name of the version that the view at that commit
-//! and time sees. `store.collect(commit, time)` makes that view the oldest in use, and returns the names of
-//! the versions that the index then drops.
+//! they all move into a collision bucket.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, flooded_hash, flooded_keys, keyed, until};
 use crate::format::space::Space;

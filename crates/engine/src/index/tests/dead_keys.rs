@@ -2,9 +2,8 @@
 //! older views still hold. They then measure the cost of scans, and the memory that remains.
 //!
 //! The cost is counted in *steps*, the records that a scan visits. `steps::take` returns the steps since its
-//! last call. Two things keep that number low. A merge moves dead versions to *history runs*, which only
-//! older views read. And a scan remembers a stretch of dead keys as an *empty span*, over which the next scan
-//! jumps.
+//! last call. Two things keep that number low. A merge moves dead versions to history runs. And a scan
+//! remembers a stretch of dead keys as an empty span, over which the next scan jumps.
 //!
 //! Commits are numbered from 1. `store.rows(commit, time, direction)` scans the view at that commit and time.
 

@@ -1,11 +1,6 @@
 //! Expiry: when entries become invisible, leave the count of live keys, and are dropped. `until(t)` is a
 //! value that expires at the time `t`. `reap` takes the expired keys out of the count, and returns their
 //! number.
-//!
-//! Commits are numbered from 1. So are versions, in the order of their writes, and that number is the *name*
-//! of a version. `store.get(key, commit, time)` returns the name of the version that the view at that commit
-//! and time sees. `store.collect(commit, time)` makes that view the oldest in use, and returns the names of
-//! the versions that the index then drops.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, key, keyed, until};
 use crate::format::space::Space;

@@ -1,8 +1,8 @@
 //! An in-memory log that the index reads instead of files.
 //!
 //! A test appends the entries of its commits. They fill *log segments* of eight entries each. To imitate
-//! compaction, a test begins a *compacted segment*, copies entries into it, and removes their old segments. A
-//! segment is named by its *slot*, its position in the list of all segments.
+//! compaction, a test begins a *compacted segment*, copies entries into it, and removes their old segments.
+//! A segment is named by its segment slot, its position in the list of all segments.
 //!
 //! Invariant: the entry at an address never changes until its segment is removed, and no address is reused.
 //! Log offsets grow by [`ENTRY_BYTES`] for every entry, and do not identify its segment.

@@ -1,6 +1,6 @@
 //! A scan over a long key, while compaction removes the segment of that key.
 //!
-//! A sorted run stores only the beginning of a *long* key, so a scan reads the rest from the current segments
+//! A sorted run stores only the beginning of a long key, so a scan reads the rest from the current segments
 //! to order it. The scan reads the entries themselves through a log reader, which keeps removed segments
 //! readable. It could therefore miss the tombstone of a long key, and still find the deleted value. The
 //! reader in this file holds removed segments as the real reader does.

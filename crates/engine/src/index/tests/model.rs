@@ -1,8 +1,5 @@
 //! A naive model of the index: it keeps every version that was ever applied, and computes each answer from
 //! them. Random histories compare the index with this model.
-//!
-//! A *rank* is the write order of a version: its commit, and its position in that commit. The *oldest
-//! snapshot* is the oldest view in use.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};

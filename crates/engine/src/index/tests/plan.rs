@@ -26,7 +26,6 @@ const SMALL_COMMIT_KEYS_MAX: u64 = 20;
 /// A deadline lies less than this after the time of its commit.
 const LIFETIME_LIMIT: u64 = 30;
 
-/// The key with this number.
 pub(super) fn key(number: u64) -> Vec<u8> {
     if number < COLLIDING {
         colliding_key(0, u32::try_from(number).unwrap())

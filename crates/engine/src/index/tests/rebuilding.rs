@@ -1,10 +1,5 @@
 //! Rebuilding the index from the log, as an open does. A rebuild must accept the entries in any order, so the
 //! tests rotate the log to begin at different entries.
-//!
-//! Commits are numbered from 1. So are versions, in the order of their writes, and that number is the *name*
-//! of a version. `store.get(key, commit, time)` returns the name of the version that the view at that commit
-//! and time sees. `store.collect(commit, time)` makes that view the oldest in use, and returns the names of
-//! the versions that the index then drops.
 
 use super::fake_log::FakeLog;
 use super::store::{DELETE, NOTHING, PLAIN, Store, flooded_hash, flooded_keys, keyed, names, until};

@@ -1,10 +1,5 @@
-//! Versions that compaction moves. Compaction first copies an entry, then *relocates* it by giving the new
-//! address to the index, and finally removes the old segment. A segment of the test log holds eight entries.
-//!
-//! Commits are numbered from 1. So are versions, in the order of their writes, and that number is the *name*
-//! of a version. `store.get(key, commit, time)` returns the name of the version that the view at that commit
-//! and time sees. `store.collect(commit, time)` makes that view the oldest in use, and returns the names of
-//! the versions that the index then drops.
+//! Versions that compaction moves. Compaction first copies an entry, then relocates it, and finally removes
+//! the old segment. A segment of the test log holds eight entries.
 
 use std::sync::Arc;
 
@@ -24,9 +19,8 @@ fn copy_and_relocate(store: &Store, version: Version) -> Option<Version> {
     moved.then_some(to)
 }
 
-/// A writer first looks up the previous version of a key. Later it asks for the *key revision* of that
-/// version: the commit that created the key, and the number of versions since. Compaction may move the
-/// version in between.
+/// A writer first looks up the previous version of a key. Later it asks for the key revision of that version.
+/// Compaction may move the version in between.
 #[test]
 fn f11_the_key_revision_of_a_version_that_moved_after_its_lookup_is_known() {
     let mut store = Store::default();

@@ -1,10 +1,4 @@
-//! The visibility of overwritten keys, and the time at which invisible versions are dropped. The *oldest
-//! snapshot* is the oldest view in use.
-//!
-//! Commits are numbered from 1. So are versions, in the order of their writes, and that number is the *name*
-//! of a version. `store.get(key, commit, time)` returns the name of the version that the view at that commit
-//! and time sees. `store.collect(commit, time)` makes that view the oldest in use, and returns the names of
-//! the versions that the index then drops.
+//! The visibility of overwritten keys, and the time at which invisible versions are dropped.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, hash_of, key, keyed, until};
 use crate::format::range::KeySpan;

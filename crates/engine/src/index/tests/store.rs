@@ -1,8 +1,11 @@
 //! A minimal store for tests: an index over an in-memory log. Also shorthands for the default keyspace.
 //!
 //! The entries have no values. A test tells versions apart by their *names*: the n-th entry ever written
-//! declares the size n, and that number is its name. Commits are numbered from 1 too, and a view is a commit
-//! and a time.
+//! declares the size n, and that number is its name. Commits are numbered from 1 too.
+//!
+//! `store.get(key, commit, time)` returns the name of the version that the view at that commit and time sees.
+//! `store.collect(commit, time)` makes that view the oldest in use, and returns the names of the versions
+//! that the index then drops.
 //!
 //! ```text
 //! store.write(&[keyed(b"k", PLAIN)]);        commit 1 writes version 1

@@ -2,11 +2,6 @@
 //!
 //! Each test first checks that the burst has really taken memory. It then collects the garbage, runs all
 //! merges, and checks that only a fraction of that memory is left.
-//!
-//! Commits are numbered from 1. So are versions, in the order of their writes, and that number is the *name*
-//! of a version. `store.get(key, commit, time)` returns the name of the version that the view at that commit
-//! and time sees. `store.collect(commit, time)` makes that view the oldest in use, and returns the names of
-//! the versions that the index then drops.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, key, keyed, until};
 use crate::numbers::Timestamp;

@@ -2,11 +2,11 @@
 //! results of all queries.
 //!
 //! It also checks the garbage collection. Each version declares a different size, its *id*, which identifies
-//! it even after a move. The world records which ids the index has reported as *dropped*. No id may be
-//! dropped twice, or while a view needs it.
+//! it even after a move. The world records which ids the index has reported as dropped. No id may be dropped
+//! twice, or while a view needs it.
 //!
-//! Keys are given by their numbers. They come in *families*, and the keys of a family share one hash. A
-//! *hash-only* entry is stored under the hash of a family, without a key.
+//! Keys are given by their numbers. They come in families, and the keys of a family share one hash. A
+//! hash-only entry has the hash of a family.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -22,7 +22,6 @@ use crate::format::space::Space;
 use crate::index::{Change, Direction, Extent, Index, IndexKey, Rank, Version, View};
 use crate::numbers::Timestamp;
 
-/// The number of different keys.
 pub(super) const KEYS: u8 = 30;
 /// The number of different hash-only entries.
 pub(super) const HASHES: u8 = 3;

@@ -5,10 +5,9 @@
 //! mark on the disk, which can double the time of the sync. So a writer whose syncs keep reaching new blocks
 //! fills many blocks at once, and pays for their marks only once.
 //!
-//! A *group* is here the bytes that one sync covers. While the groups average 1 to 32 KiB, the writer fills
-//! the next 256 KiB with zeros whenever it nears the end of the filled part. Such a load writes each block
-//! twice. Only ext4 and XFS get zeros, because a copy-on-write file system would spend the reserved blocks on
-//! them.
+//! While the bytes that one sync covers average 1 to 32 KiB, the writer fills the next 256 KiB with zeros
+//! whenever it nears the end of the filled part. Such a load writes each block twice. Only ext4 and XFS get
+//! zeros, because a copy-on-write file system would spend the reserved blocks on them.
 //!
 //! Invariant: a filled range lies after the end of the log and within the file, where all bytes read as zero
 //! already.

@@ -2,12 +2,11 @@
 //! the state of the log from here, and replays only the newer frames.
 //!
 //! The indexes hold addresses, so a checkpoint is useless once a compaction has replaced one of its segments.
-//! The open therefore first compares the coverage with the catalog, the list of segments
-//! ([`Coverage::fits`]).
+//! The open therefore first compares the coverage with the catalog ([`Coverage::fits`]).
 //!
 //! Invariant: a checkpoint is used only if it matches the catalog:
 //!
-//! - Every covered segment still exists, with the same *nonce*, the random value that identifies its file.
+//! - Every covered segment still exists, with the same nonce.
 //! - Every covered segment ends where it did. Only the log segment with the last covered frame may have
 //!   grown.
 //! - Every segment with frames is covered, except the log segments after that segment.

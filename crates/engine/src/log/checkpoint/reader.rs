@@ -4,10 +4,8 @@
 //! | header | section | section | ... | table |
 //! ```
 //!
-//! A *section* holds one part of the indexes, such as a sorted run. It is cut into *chunks*, which have one
-//! checksum each. The *table* lists the sections, and the length and checksum of each chunk. The header
-//! locates the table. [`CheckpointFile::open`] verifies only the header and the table, and the chunks are
-//! verified on use.
+//! [`format::checkpoint`](crate::format::checkpoint) describes the sections, their chunks and the table.
+//! [`CheckpointFile::open`] verifies only the header and the table, and the chunks are verified on use.
 //!
 //! The table has no offsets of chunks. So this reader groups the chunks of a section into *spans*, keeps the
 //! offset of each span, and adds up the lengths within a span.
@@ -343,7 +341,6 @@ impl CheckpointFile {
         if last_padding.is_some_and(is_zero) { None } else { Some(padding_start) }
     }
 
-    /// The length of the file in bytes.
     pub(crate) fn length(&self) -> u64 {
         self.header.length.max(length_u64(HEADER_BYTES))
     }

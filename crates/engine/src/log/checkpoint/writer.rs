@@ -1,7 +1,7 @@
 //! Writes the file of a checkpoint, for `maintenance/checkpoint.rs`.
 //!
-//! The file has a header, *sections* with the parts of the indexes, and a table that lists the sections. Each
-//! section is cut into *chunks*, and the table has the length and the checksum of each chunk. The steps are:
+//! The file has a header, sections with the parts of the indexes, and a table that lists the sections. Each
+//! section is cut into chunks, and the table has the length and the checksum of each chunk. The steps are:
 //!
 //! 1. [`CheckpointWriter::new`] creates the file under a temporary name.
 //! 2. For each section, the caller calls `begin`, appends bytes with `put` or `chunk`, and ends the last

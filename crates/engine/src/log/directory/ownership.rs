@@ -35,7 +35,7 @@ use crate::log::head::{Head, Word};
 /// How long an open waits after it has taken over from another mount. FUSE and virtiofs cache names and
 /// lengths for a second.
 const TAKEOVER_WAIT: Duration = Duration::from_millis(1200);
-/// On a full disk, the *reserve*, a file of spare blocks, gives up this much space for the token.
+/// On a full disk, the reserve gives up this much space for the token.
 const TOKEN_SPACE_BYTES: u64 = 16 << 10;
 
 /// The contents of the file `writer`.

@@ -1,14 +1,12 @@
-//! Finds the end of the log in the *active* segment, the last one, whose end is not recorded. Distinguishes a
-//! torn write from corruption.
+//! Finds the end of the log in the active segment, whose end is not recorded. Distinguishes a torn write from
+//! corruption.
 //!
-//! Each frame header records a *durable watermark*: the last frame that was synced when this frame was
-//! written. So a later frame can prove that an earlier one was durable, and [`read_active`] takes three
-//! passes:
+//! Each frame header records the durable watermark at the time of its write. So a later frame can prove that
+//! an earlier one was durable, and [`read_active`] takes three passes:
 //!
 //! 1. It collects the consecutive frames, the *candidates*.
 //! 2. It searches the rest of the file for further headers. After this, it knows the highest watermark.
-//! 3. It replays the candidates up to that watermark. It lists the valid ones above it as *undecided*,
-//!    because they may exist only in the page cache.
+//! 3. It replays the candidates up to that watermark. It lists the valid ones above it as undecided.
 //!
 //! ```text
 //! | durable frames | undecided frames | torn bytes | zeros |
@@ -72,7 +70,6 @@ pub(super) struct ActiveScan<'a> {
     /// The epoch of the log at `start`, or 0 if it is unknown. Each open for writing begins a new epoch, so a
     /// frame with a lower one is a stale leftover.
     pub(super) epoch: u32,
-    /// The length of the file.
     pub(super) length: u64,
     /// The last sequence of the log, in case no frame shows it.
     pub(super) fallback_sequence: Sequence,

@@ -9,8 +9,8 @@
 //! | a reader that takes over as the writer | [`find_last_frame`], [`durable_prefix`] |
 //! | a writer that recovers the log | [`settle_in_place`], [`write_again`] |
 //!
-//! The *undecided* frames are the valid frames at the end of the log that may not be durable. The indexes of
-//! readers refer to them, so a recovering writer makes them durable in their place.
+//! The indexes of readers refer to the undecided frames, so a recovering writer makes them durable in their
+//! place.
 //!
 //! Invariants: a replay of published frames touches no byte after the last of them. Only `find_last_frame`
 //! searches beyond, once the writer has ended. While a store has readers, no valid frame moves or changes.

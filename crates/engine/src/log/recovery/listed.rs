@@ -5,8 +5,8 @@
 //! 1. Stream and linked segments hold only values, so they are opened and not replayed.
 //! 2. Compacted segments are replayed, unless a checkpoint covers them.
 //! 3. Log segments are replayed in order, from the end of the checkpoint on. The catalog records the end of
-//!    the *sealed* ones. The end of the last, *active* one must be found in its file, unless a running writer
-//!    has published it.
+//!    the sealed ones. The end of the last, active one must be found in its file, unless a running writer has
+//!    published it.
 //!
 //! Invariant: the frames that a checkpoint covers are not read. The checkpoint has the state of the log after
 //! them.

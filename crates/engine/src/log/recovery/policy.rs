@@ -1,8 +1,8 @@
 //! The recovery policy: what happens when bytes that were acknowledged as durable cannot be read.
 //!
-//! Recovery describes each piece of damage, a *finding*, as a [`Skipped`], and passes it to
-//! [`RecoveryPolicy::report`]. A normal open refuses the store at the first finding. `Options::open_damaged`
-//! runs the same code, but collects the findings and goes on:
+//! Recovery describes each finding as a [`Skipped`], and passes it to [`RecoveryPolicy::report`]. A normal
+//! open refuses the store at the first finding. `Options::open_damaged` runs the same code, but collects the
+//! findings and goes on:
 //!
 //! - It skips bad frames and missing segments.
 //! - After a gap, it accepts only the frames that are known to have been synced, and their direct successors.

@@ -1,14 +1,14 @@
 //! Makes a recovered log writable, for an open for writing. These are the only steps of recovery that change
 //! the disk.
 //!
-//! Recovery has read the log, and may have left two things that are not surely durable. The *undecided*
-//! frames are the valid frames after the last known sync. The *unlisted* segments continue the log, but the
-//! catalog on disk lacks them. Reading either proves nothing, because it may exist only in the page cache.
+//! Recovery has read the log, and may have left two things that are not surely durable: the undecided frames,
+//! and the [unlisted](crate::log::sealing::unlisted) segments. Reading either proves nothing, because it may
+//! exist only in the page cache.
 //!
 //! [`resume`] keeps this order (`docs/format.md` §8):
 //!
 //! 1. Sync the unlisted segments.
-//! 2. Record them and a new *epoch* in both catalogs. Each frame carries its epoch, which distinguishes new
+//! 2. Record them and a new epoch in both catalogs. Each frame carries its epoch, which distinguishes new
 //!    frames from stale ones.
 //! 3. Write the undecided frames again, and sync them. A store does that in their place. A record log copies
 //!    them into a new segment, and so may a store on a full disk.
@@ -115,8 +115,8 @@ pub(crate) fn resume(
     super::unlisted::settle(&context, &recovered.unsynced, recovered.active.as_ref(), may_trim)?;
     record_epoch(&context, epoch)?;
     if context.reserve.disk_space().is_full {
-        // The *reserve* is a file of spare blocks for a full disk. The output of an interrupted compaction
-        // may have taken those blocks, and the next steps need them.
+        // The output of an interrupted compaction may have taken the blocks of the reserve, and the next
+        // steps need them.
         remove_orphans(&context)?;
     }
 

@@ -8,8 +8,6 @@
 //!    memory, and reads the segment as the new active one.
 //! 2. In an open for writing, [`settle`] makes these segments durable before that catalog is written.
 //!
-//! The *undecided* frames of a segment are its valid frames after the last known sync.
-//!
 //! Invariant: an unlisted segment belongs to the log only if its predecessor is whole up to the exact offset
 //! and frame at which the segment begins. So the log is always a prefix of the commits.
 

@@ -115,7 +115,6 @@ fn replay_compacted(
 struct LogFile {
     description: SegmentDescription,
     segment: Arc<Segment>,
-    /// The length of the file.
     length: u64,
 }
 

@@ -1,9 +1,8 @@
 //! The arithmetic of the disk reserve: computes the size of the reserve and of new segments, without any I/O.
 //!
-//! The reserve is a file whose blocks are released for work that frees space. [`Reserve`](super::Reserve)
-//! measures the store and its disk into a [`Usage`], and asks that for each limit. The *available* bytes are
-//! the free bytes plus the reserve. Space is *scarce* if they do not hold sixteen of the longest segments, or
-//! twice the full reserve. The full reserve has two shares:
+//! [`Reserve`](super::Reserve) measures the store and its disk into a [`Usage`], and asks that for each
+//! limit. Space is *scarce* if the available bytes do not hold sixteen of the longest segments, or twice the
+//! full reserve. The full reserve has two shares:
 //!
 //! - The *floor* is for compaction: the longest segment, plus 1/128 of the log. Compaction copies each
 //!   segment into the space of the previous one. So the floor lets it copy all of them in turn, even if the
@@ -93,7 +92,6 @@ pub(super) struct Usage {
     pub(super) reserve_bytes: u64,
     /// The usual length of a segment.
     pub(super) segment_bytes: u64,
-    /// The number of segments of all kinds.
     pub(super) segments: usize,
     /// Their total length.
     pub(super) store_bytes: u64,

@@ -1,7 +1,7 @@
 //! The queue of full segments that wait for their seal, and the lock that orders all syncs of a log.
 //!
-//! To *seal* a segment is to sync it and record its end in the catalog. The writer pushes each full segment
-//! here and goes on. Any thread may then seal the oldest ones with [`Backlog::seal_while`].
+//! The writer pushes each full segment here and goes on. Any thread may then seal the oldest ones with
+//! [`Backlog::seal_while`].
 //!
 //! The system may report a failed writeback to only one of two concurrent syncs. So every seal and every
 //! other sync of the log runs through [`Backlog::sync`]: one thread syncs at a time, and a fatal failure

@@ -2,7 +2,7 @@
 //! none.
 //!
 //! The writer creates the next segment, the *successor*, without a sync. It leaves the full segment in the
-//! [backlog](super::backlog), a queue. A background task, or the next sync of the log, then *seals* the full
+//! [backlog](super::backlog), a queue. A background task, or the next sync of the log, then seals the full
 //! segment:
 //!
 //! 1. It truncates and syncs the full segment.
@@ -126,7 +126,6 @@ impl LogContext {
         self.sealer.backlog.seal_while(|oldest| oldest.segment.id < id, |full| self.seal(full))
     }
 
-    /// Seals the segments that are full now.
     pub(crate) fn seal_full_segments(&self) -> Result<(), WriteFailure> {
         let next_id = SegmentId(self.next_segment.load(Ordering::Relaxed));
         self.seal_before(next_id)

@@ -1,7 +1,7 @@
 //! Slows a writer down while the disk cannot keep up with it, in many short pauses.
 //!
-//! The *backlog* is the full log segments that wait for their sync, or *seal*. The time of recent seals shows
-//! how long the disk needs for a write. The pause for a write grows evenly with the backlog:
+//! The backlog has the full log segments that wait for their seal. The time of recent seals shows how long
+//! the disk needs for a write. The pause for a write grows evenly with the backlog:
 //!
 //! | backlog | pause |
 //! | --- | --- |

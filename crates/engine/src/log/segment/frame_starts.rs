@@ -4,10 +4,9 @@
 //! remembers the starts of some frames, at least [`SPACING`] bytes apart. A lookup takes the last remembered
 //! start before the entry, and the caller reads header by header from there.
 //!
-//! The index also caches *key revisions*: the commit that created a key, and the number of its versions
-//! since. The first version of a key does not store its key revision, because the frame header implies it. If
-//! a single frame lies between two remembered starts, the implied key revision can be cached with the first
-//! start. A later lookup in that frame then reads no header.
+//! The index also caches key revisions. The first version of a key does not store its key revision, because
+//! the frame header implies it. If a single frame lies between two remembered starts, the implied key
+//! revision can be cached with the first start. A later lookup in that frame then reads no header.
 //!
 //! Invariant: a cached key revision comes from the valid header of the frame around the entry.
 

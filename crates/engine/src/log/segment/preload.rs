@@ -5,7 +5,7 @@
 //! 1. Readers report the pages that they are about to read, and [`Preload`] counts the misses. Two kinds of
 //!    reads count: the first read of a page that the open has left unverified because a checkpoint covers it,
 //!    and a *cold* read of a page that is missing from the page cache.
-//! 2. Enough misses begin a preload. The reader then wakes the *helper*, which is the warm-up task in
+//! 2. Enough misses begin a preload. The reader then wakes the helper, which is the warm-up task in
 //!    `maintenance/warm_up.rs`.
 //! 3. Each reader loads the extent that it needs, and the helper loads the others. One preload loads each
 //!    extent at most once.
@@ -28,7 +28,6 @@ use super::Segment;
 use crate::env::lock::OnceLock;
 use crate::env::{EXTENT_BYTES, Preload, Trigger, if_reading_from_disk};
 
-/// The preloads of one segment.
 #[derive(Debug)]
 pub(super) struct SegmentPreload {
     /// Counts the misses, and tracks the extents that the current preload has yet to load.

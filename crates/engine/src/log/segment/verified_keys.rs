@@ -1,7 +1,7 @@
 //! Verifies keys at their first read, in a segment that the open took from a checkpoint.
 //!
-//! An open does not read the frames that a checkpoint covers. So a reader must verify the *header* of an
-//! entry, the part before the value that includes the key, before it trusts the header:
+//! An open does not read the frames that a checkpoint covers. So a reader must verify the header of an entry,
+//! with its key, before it trusts the header:
 //!
 //! 1. A header after the covered part is valid. The open has read its frame, or the frame was written since.
 //! 2. A header is valid if a bitmap says that its pages were verified before.

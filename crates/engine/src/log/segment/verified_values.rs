@@ -1,10 +1,10 @@
 //! Remembers which values of a segment were verified since the open, so that only the first read of a value
 //! has to compute its checksum.
 //!
-//! A *part* is the unit of verification: an entry from its start to the end of its value, or one chunk of a
-//! long value. A `Bitmap` divides the segment into *granules* of equal length, with one bit for each. A
-//! part uses the bit of the granule in which it starts. For example, with granules of 16 bytes, the part at
-//! offset 200 uses bit 12.
+//! The unit of verification is a part: an entry from its start to the end of its value, or one chunk of a
+//! long value. A `Bitmap` divides the segment into *granules* of equal length, with one bit for each. A part
+//! uses the bit of the granule in which it starts. For example, with granules of 16 bytes, the part at offset
+//! 200 uses bit 12.
 //!
 //! Parts of 128 bytes or more have a bitmap of their own, with an eighth of the bits. That bitmap stays in
 //! the processor's cache, and first reads take fewer page faults for it. A third bitmap tracks frame headers.
@@ -23,7 +23,6 @@ use crate::format::frame;
 pub(crate) const SHORT_BYTES: u64 = 16;
 /// A part of at least this length uses the bitmap for long parts.
 const LONG_BYTES: u64 = 128;
-/// The number of bits in a word of a bitmap.
 const WORD_BITS: u64 = 64;
 
 /// The verified parts of a segment.

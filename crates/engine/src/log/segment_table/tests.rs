@@ -1,5 +1,5 @@
 //! Tests that an old address never refers to a different segment, however often segments are added and
-//! removed. An address names its segment by a *slot* of the segment table.
+//! removed. An address names its segment by a slot of the segment table.
 
 use std::collections::BTreeSet;
 use std::path::Path;

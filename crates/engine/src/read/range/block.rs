@@ -4,7 +4,7 @@
 //! The index supplies the address of the newest version of each key. For each address, one loop:
 //!
 //! 1. decodes the header of the entry;
-//! 2. decides whether the view sees it, and skips a *dead* key, which is deleted or expired;
+//! 2. decides whether the view sees it, and skips a dead key, which is deleted or expired;
 //! 3. verifies the value;
 //! 4. adds the location of the row to the block.
 //!
@@ -34,8 +34,8 @@ use crate::read::snapshot::PinnedView;
 use crate::state::log_entries::{any_header, fetch_in, plain_header};
 use crate::value::Value;
 
-/// After this many dead keys in a row the general path continues, because it records such an *empty span*
-/// without live keys, which later ranges can then skip.
+/// After this many dead keys in a row the general path continues, because it records an empty span, which
+/// later ranges can then skip.
 const DEAD_KEYS_MAX: usize = 4;
 const BLOCK_ROWS_MAX: usize = 25;
 /// A longer value has a block of its own, because the caller may stop before it.

@@ -5,8 +5,7 @@
 //! - [`Snapshot::estimate`] and [`Snapshot::parts`] use the positions of keys in the ordered index, which
 //!   also has old versions. So their results are approximate.
 //!
-//! A *hash-only* entry is stored under the hash of a key, without the key. It counts in `len`, but lies in no
-//! range.
+//! A hash-only entry counts in `len`, but lies in no range.
 
 use std::ops::{Bound, ControlFlow, RangeBounds};
 

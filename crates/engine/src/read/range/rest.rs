@@ -1,7 +1,7 @@
 //! [`Rest`]: the bounds of the keys that a range has not returned yet.
 //!
-//! A range has two *ends*. The forward end moves the lower bound, and the backward end moves the upper bound.
-//! The current bound of an end is the first of these that exists:
+//! The forward end moves the lower bound, and the backward end moves the upper bound. The current bound of an
+//! end is the first of these that exists:
 //!
 //! 1. the key of the last lent row, excluded, if this end has lent it;
 //! 2. the bound that a returned row or a seek has stored in `lower` or `upper`;
@@ -83,7 +83,6 @@ impl Rest {
         (borrowed(lower), borrowed(upper))
     }
 
-    /// The current bounds.
     #[inline]
     pub(super) fn bounds(&self) -> BorrowedBounds<'_> {
         let (whole_lower, whole_upper) = &self.whole;

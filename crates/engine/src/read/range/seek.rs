@@ -1,8 +1,8 @@
 //! Reports and moves the bounds of a range, for cursors and transactions.
 //!
-//! A range has two *ends*: the forward end moves its lower bound, and the backward end its upper bound. Each
-//! end reads either by the *fast path*, which prepares a few rows ahead, or from a queue of rows that the
-//! general path has fetched. A new search in the index is expensive, so a move keeps these rows where it can:
+//! Each end of a range reads either by the *fast path*, which prepares a few rows ahead, or from a queue of
+//! rows that the general path has fetched. A new search in the index is expensive, so a move keeps these rows
+//! where it can:
 //!
 //! - [`Range::restart`] sets new bounds. It keeps the fast path if the new first key is among the prepared
 //!   rows.

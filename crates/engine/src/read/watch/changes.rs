@@ -1,8 +1,7 @@
 //! Reads the changes of a commit from the log, as one event for a watch.
 //!
 //! 1. It walks over the frame of the commit, and collects the entries of the watched keys.
-//! 2. It merges in the keys that range tombstones deleted, which the frame records in *lists of deleted
-//!    keys*.
+//! 2. It merges in the keys that range tombstones deleted, which the frame records in lists of deleted keys.
 //! 3. It reads the values, and the previous values if the watch asks for them.
 //!
 //! A program's watch gets each commit as one event, so that it can resume after any event. A range tombstone
@@ -50,7 +49,6 @@ pub(super) struct EventOptions {
     pub(super) with_previous: bool,
 }
 
-/// The result of the lookup of a commit.
 #[derive(Debug)]
 pub(super) enum CommitLookup {
     /// The commit or its last part, and the position at which to look for the next commit first.
@@ -244,8 +242,8 @@ impl StoreState {
         })
     }
 
-    /// Adds the previous values to the changes of `commit`. Returns `false` if the *history*, the span of
-    /// recent commits whose replaced versions are kept, no longer reaches that commit.
+    /// Adds the previous values to the changes of `commit`. Returns `false` if the history no longer reaches
+    /// that commit.
     fn add_previous(
         &self,
         keyspace: Keyspace,

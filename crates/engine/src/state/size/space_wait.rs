@@ -10,8 +10,7 @@
 //!    without that, it gives up, unless the last gain is younger than `RELEASE_NS`: other processes may still
 //!    hold the replaced files.
 //!
-//! A commit waits with `SpaceWait`, and a stream with `StreamWait`. The *reserve* is the disk space that the
-//! store sets aside for deletes and compactions.
+//! A commit waits with `SpaceWait`, and a stream with `StreamWait`.
 //!
 //! Invariant: a write waits at most [`WAIT_NS_MAX`], and only while compactions free space.
 
@@ -121,8 +120,7 @@ impl SpaceWait {
     }
 }
 
-/// The wait of one *stream*, a long value that is written to its own file before its commit. The limit on the
-/// wait covers all writes of the stream. The default never waits.
+/// The wait of one stream. The limit on the wait covers all writes of the stream. The default never waits.
 #[derive(Debug, Default)]
 pub(crate) struct StreamWait {
     /// Empty unless the store waits for space. A stream must not keep its store open.

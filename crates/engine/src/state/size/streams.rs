@@ -1,4 +1,4 @@
-//! Adds up the bytes of the live *streams*, the long values that lie in files of their own.
+//! Adds up the bytes of the live streams.
 //!
 //! For a stream, the index knows only the short entry that refers to the file. So this module keeps a list of
 //! the keys that may have a stream. Each call of `stream_bytes` first adds the keys from the frames that it
@@ -30,7 +30,6 @@ pub(super) struct StreamKeys {
 
 /// The current value of a listed key.
 enum ListedValue {
-    /// A stream of this length.
     Stream(u64),
     /// The key is absent, or its value is not a stream.
     NoStream,

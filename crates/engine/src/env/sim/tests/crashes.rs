@@ -1,4 +1,4 @@
-//! Tests what a power cut (a *cut*) of the simulated disk removes and preserves.
+//! Tests what a power cut, or cut for short, of the simulated disk removes and preserves.
 //!
 //! Most tests make some changes without a sync, and then crash the disk with many seeds. Some seed must lose
 //! what may be lost, and no seed may lose what was synced. The tests use these helpers:

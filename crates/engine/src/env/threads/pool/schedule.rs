@@ -1,8 +1,7 @@
 //! The tasks of the thread pool, their run queues and their timers. The pool calls this file under its lock.
 //! This file starts no thread and reads no clock.
 //!
-//! A task is a closure, its *work*. Each *lane*, a group of worker threads, has its own run queue. A task
-//! moves through these states:
+//! Each lane has its own run queue. A task moves through these states:
 //!
 //! ```text
 //! Asleep  -> Ready     by a wakeup

@@ -1,7 +1,6 @@
 //! The threads of the pool that runs background tasks: the workers of each lane, and one timer thread.
 //!
-//! A task is a closure, its *work*. A *lane* is a group of workers with its own run queue. To *call* a worker
-//! is to unpark an idle one, or to start a new one. A task gets to run like this:
+//! To *call* a worker is to unpark an idle one, or to start a new one. A task gets to run like this:
 //!
 //! 1. A wakeup or a timer puts the task into the run queue of its lane.
 //! 2. The waking thread calls an idle worker. If there is none, it unparks the timer thread, which starts a

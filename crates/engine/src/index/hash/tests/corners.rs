@@ -1,9 +1,9 @@
 //! Corner cases of the hash table that random tests rarely reach: full pages, short fingerprints, unreadable
 //! entries, and stale hints.
 //!
-//! A slot stores 12 bits of its hash, the *fingerprint*. Each split of its page uses up one bit. A
-//! fingerprint of one bit is too short for a split, which then reads the hash from the log. So a table must
-//! grow beyond 2^11 pages before its oldest entries need that.
+//! A fingerprint begins with 12 bits. Each split of its page uses up one bit. A fingerprint of one bit is too
+//! short for a split, which then reads the hash from the log. So a table must grow beyond 2^11 pages before
+//! its oldest entries need that.
 //!
 //! A slice of hashes stands for the log here: the entry at address `n` has the hash `hashes[n - 1]`. `check`
 //! verifies the invariants of all pages.

@@ -1,6 +1,5 @@
-//! Tests of a *mapped* hash table: a table that was loaded from a checkpoint, and reads its pages in place
-//! until it changes them. A checkpoint stores the pages in groups. Keys are numbers here, and the address of
-//! a key is its number.
+//! Tests of a mapped hash table: a table that was loaded from a checkpoint, and reads its pages in place
+//! until it changes them. Keys are numbers here, and the address of a key is its number.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

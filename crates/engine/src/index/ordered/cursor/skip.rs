@@ -1,12 +1,12 @@
 //! Moves a cursor past records that a scan does not need, without visiting each of them.
 //!
 //! The cursor yields the versions of each key newest first. The scan looks for the first version that its
-//! view includes, which *decides* the key. It skips in three cases:
+//! view includes, which decides the key. It skips in three cases:
 //!
 //! - A version is too new for the view: `skip_newer` searches the following versions by bisection.
 //! - A version has decided the key: `skip_older` drops the remaining versions.
-//! - A long key has lost its entry to compaction: `skip_gone` passes its dead neighbours too. A run stores
-//!   only the first 127 bytes of a *long* key, so such a key cannot be read any more.
+//! - A long key has lost its entry to compaction: `skip_gone` passes its dead neighbours too. Such a key
+//!   cannot be read any more.
 //!
 //! Invariant: no skip passes the version that decides a key.
 

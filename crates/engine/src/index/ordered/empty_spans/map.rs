@@ -1,4 +1,4 @@
-//! A bounded set of *spans*: key ranges without a live key, which scans jump over.
+//! A bounded set of empty spans.
 //!
 //! A span includes its start and excludes its end. Scans insert spans, and writes cut them:
 //!

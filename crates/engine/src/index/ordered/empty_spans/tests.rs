@@ -10,7 +10,6 @@ use crate::numbers::{LogOffset, Sequence, Timestamp};
 /// The model has the one-byte keys below this number.
 const KEYS: u8 = 40;
 
-/// The view of the commit with this number.
 fn view(commit: u64) -> View {
     View { sequence: Sequence(commit), tail: LogOffset(commit), time: Timestamp(commit) }
 }

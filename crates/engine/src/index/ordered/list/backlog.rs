@@ -1,8 +1,7 @@
-//! The backlog of a list of runs: the records that no run has yet. Commits append them to the *write buffer*,
-//! unsorted. A *flush* sorts the buffer into a new run.
+//! The backlog of a list of runs: the records that no run has yet. They wait in the write buffer for a flush.
 //!
-//! The aim is that the *writer*, the thread that commits, does not sort, and that scans never wait for a long
-//! sort. So the size of the buffer decides who sorts it:
+//! The aim is that the writer does not sort, and that scans never wait for a long sort. So the size of the
+//! buffer decides who sorts it:
 //!
 //! - Up to 256 records (`SHORT`): the next scan sorts the new records in, and reads the buffer in place. The
 //!   writer copies a buffer that a scan still holds.

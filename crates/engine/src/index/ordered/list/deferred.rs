@@ -1,9 +1,8 @@
 //! Defers the runs of a checkpoint until their first use, because loading a run verifies all its bytes.
 //!
 //! An open creates an empty list that knows only the lengths of the checkpoint's runs. Commits add new runs
-//! to that list as usual. The first scan, or any other call that needs all runs, loads the *deferred* runs
-//! and appends them to the list. Reads of the newest version of a key use the hash index, and do not need
-//! them.
+//! to that list as usual. The first scan, or any other call that needs all runs, loads the deferred runs and
+//! appends them to the list. Reads of the newest version of a key use the hash index, and do not need them.
 //!
 //! Invariant: deferred runs are older than all runs in the list. So no merge drops a tombstone or writes a
 //! history run before they are loaded.

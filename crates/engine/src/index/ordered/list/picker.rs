@@ -10,9 +10,9 @@
 //!
 //! The pauses exist because a large merge takes seconds, and a bulk load adds dozens of runs meanwhile.
 //!
-//! The list is newest first: the current runs, and then the history runs, which only old views need. A run is
-//! *reserved* if it is damaged or part of a running merge, and otherwise *free*. A *budget* is the number of
-//! records that a merge may write to speed up scans.
+//! The list is newest first: the current runs, and then the history runs. A run is *reserved* if it is
+//! damaged or part of a running merge, and otherwise *free*. A *budget* is the number of records that a merge
+//! may write to speed up scans.
 //!
 //! Invariant: the picked runs are adjacent and free.
 

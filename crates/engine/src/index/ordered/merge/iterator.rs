@@ -1,5 +1,5 @@
-//! The merging iterator: yields the keys of several *sources* in order, each with all its versions. A source
-//! is a sorted run or the write buffer. Scans and merges both use this iterator.
+//! The merging iterator: yields the keys of several sources in order, each with all its versions. Scans and
+//! merges both use this iterator.
 //!
 //! The algorithm is a k-way merge. Each source has a *head*, which stands at its next key. The heads lie in a
 //! short sorted array. Each call of `next` takes three steps:
@@ -24,8 +24,8 @@
 //! aa dd aa          column 1, dd   third, because dd > cc
 //! ```
 //!
-//! A run stores only the first 127 bytes of a *long* key. If heads tie in all these bytes, the iterator reads
-//! their whole keys from the log. If that fails, `next` reports the key alone as an `UnreadableKey`.
+//! If heads tie in the whole stored part of their long keys, the iterator reads their whole keys from the
+//! log. If that fails, `next` reports the key alone as an `UnreadableKey`.
 //!
 //! Before each `next`, a scan may ask for a *streak*: many keys of one source that precede those of all other
 //! sources. The scan then reads these records itself, and the iterator continues after them.
@@ -282,8 +282,8 @@ impl MergingIterator {
         }
     }
 
-    /// Takes a *streak*: the records of one run that come before the next key of every other source. Returns
-    /// `None` unless that streak is probably long enough to pay for a seek.
+    /// Takes a streak from one run. Returns `None` unless that streak is probably long enough to pay for a
+    /// seek.
     #[inline]
     pub(crate) fn streak(&mut self, sources: &Sources) -> Option<Slice> {
         self.advance(sources);

@@ -1,5 +1,5 @@
-//! Merges adjacent runs into two new runs. The *current run* gets the versions that new readers need. The
-//! *history run* gets those that only views before its *cutoff view* need. Versions that no view needs are
+//! Merges adjacent runs into two new runs. The current run gets the versions that new readers need. The
+//! history run gets those that only views before its cutoff view need. Versions that no view needs are
 //! dropped. A [`MergeFilter`] tells the merge which views see a version: `Nobody`, only the `Older` views
 //! before the cutoff, or also the `Current` views from the cutoff on.
 //!
@@ -134,8 +134,8 @@ struct Output<'a, F> {
     history: RunBuilder,
     /// The versions of one key, newest first.
     kept: Vec<KeptVersion<'a>>,
-    /// A direct-mapped cache of the segments that still exist. An address names its segment by a number, the
-    /// *segment slot*. `usize::MAX` marks an empty entry.
+    /// A direct-mapped cache of the segments that still exist, by segment slot. `usize::MAX` marks an empty
+    /// entry.
     live_slots: [usize; 256],
 }
 

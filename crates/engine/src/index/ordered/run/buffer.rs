@@ -103,7 +103,6 @@ impl WriteBuffer {
         }
     }
 
-    /// The key of the record with this number.
     #[inline]
     fn key(&self, number: u16) -> &[u8] {
         let (key, ..) = &self.records[usize::from(number)];
@@ -152,7 +151,6 @@ impl WriteBuffer {
         kind
     }
 
-    /// The record with this number.
     #[inline]
     fn record_by_number(&self, number: usize) -> Record<&[u8]> {
         let (key, address, kind) = &self.records[number];

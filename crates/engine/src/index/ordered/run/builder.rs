@@ -3,10 +3,10 @@
 //!
 //! A run consists of three arrays:
 //!
-//! - The keys, in *blocks* of 16 records. They are *front-coded*: a key omits the bytes that it shares with
+//! - The keys, in blocks of 16 records. They are *front-coded*: a key omits the bytes that it shares with
 //!   the previous key, except at the start of a block. Only the first 127 bytes of a key are stored.
 //! - The offset of each block in the keys.
-//! - The *entry pointer* of each record: its address in the log, with a few flags.
+//! - The entry pointer of each record.
 //!
 //! The builder collects one block at a time, and then appends it to these arrays.
 //!

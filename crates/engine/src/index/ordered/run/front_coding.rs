@@ -1,9 +1,8 @@
 //! Encodes and decodes the keys of a sorted run, with *front coding*: a key omits the bytes that it shares
 //! with the previous key. After `user:17`, the key `user:20` is stored as 5 shared bytes and the suffix `20`.
 //!
-//! The first key in each *block* of 16 records omits nothing, so decoding can begin at any block.
-//! [`CodedKeys`] holds the bytes, and a [`KeyDecoder`] restores one key after another. Only the first 127
-//! bytes of a key are kept, its *stored part*. A key that fills them is *long*.
+//! The first key in each block omits nothing, so decoding can begin at any block. [`CodedKeys`] holds the
+//! bytes, and a [`KeyDecoder`] restores one key after another. Only the stored part of a key is kept.
 //!
 //! A coded key has these fields:
 //!
@@ -113,7 +112,6 @@ impl<'a> Coded<'a> {
     }
 }
 
-/// The keys of a run.
 #[derive(Debug, Default)]
 pub(super) struct CodedKeys {
     /// The coded keys, padded to whole words.

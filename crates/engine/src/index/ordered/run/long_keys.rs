@@ -1,8 +1,8 @@
 //! Reads long keys from the log, and searches among them.
 //!
-//! A run stores only the first 127 bytes of a key, its *stored part*, so a record takes at most about 140
-//! bytes. A key that fills the stored part is *long*. To order two long keys with the same stored part, the
-//! index reads them from their entries in the log. That is slow in a store that exceeds the memory.
+//! A run has only the stored part of a key, so a record takes at most about 140 bytes. To order two long keys
+//! with the same stored part, the index reads them from their entries in the log. That is slow in a store
+//! that exceeds the memory.
 //!
 //! Such a key is *unreadable* if none of its versions in the run can be read. There are two causes:
 //!

@@ -1,16 +1,15 @@
 //! Searches a sorted run: for a position, for the records of a key or a range, and for the record that
 //! compaction relocates.
 //!
-//! A *seek* finds the first record after a [`Target`], in three steps:
+//! A seek finds the first record after a [`Target`], in three steps:
 //!
 //! 1. `approach` compares the target with the first and the last key of the run.
-//! 2. `descend` goes down the *separators*, a small search tree, to a *block* of 16 records. Each call takes
-//!    one level.
+//! 2. `descend` goes down the separators to a block. Each call takes one level.
 //! 3. `seek_in_block` passes over the keys of that block. They are front-coded: each key has the number of
 //!    bytes that it shares with the previous key, and its suffix.
 //!
-//! A run keeps only the first 127 bytes of a key, its *stored part*, and a seek compares only these. For a
-//! *long* key, which fills the stored part, a binary search in the log then picks among the matching records.
+//! A seek compares only the stored parts of keys. For a long key, a binary search in the log then picks among
+//! the matching records.
 //!
 //! Invariant: only a search for a long key reads the log.
 
@@ -82,7 +81,6 @@ pub(crate) enum Approach {
     End,
 }
 
-/// The result of a seek.
 #[derive(Clone, Copy, Debug)]
 struct SeekResult {
     /// The first record after the target.
@@ -207,7 +205,6 @@ impl Run {
         SeekResult::at(end)
     }
 
-    /// The records with the stored part of `key`.
     fn with_stored_part(&self, key: &[u8]) -> Range<usize> {
         let key = stored(key);
         let start = self.seek(Target { key, is_after: false });

@@ -1,4 +1,4 @@
-//! The separators of a run: a static B-tree that leads a seek to the right *block* of 16 records. It is built
+//! The separators of a run: a static B-tree that leads a seek to the right block of 16 records. It is built
 //! from the first key of each block, and lives only in memory.
 //!
 //! A node has up to 16 children, which are nodes or, on the lowest level, blocks. It stores no keys. For each

@@ -1,15 +1,11 @@
-//! A sorted run: an immutable array with one *record* for each version of a key. The ordered index is a list
-//! of runs. This file has the type and the access to its records by number; its neighbours build and search
-//! runs.
+//! A sorted run. This file has the type and the access to its records by number; its neighbours build and
+//! search runs.
 //!
 //! A record has two parts, which lie in separate arrays, because a scan of one run needs only the second:
 //!
-//! - The first 127 bytes of the key, its *stored part*, and the deadline if there is one. The keys are
-//!   front-coded: each omits the bytes that it shares with the previous key.
-//! - The *entry pointer*: the address of the entry in the log, with flags. When compaction moves the entry, a
-//!   *relocation* changes that address in place.
-//!
-//! A *history run* holds versions that only old views need. Every other run is a *current run*.
+//! - The stored part of the key, and the deadline if there is one. The keys are front-coded: each omits the
+//!   bytes that it shares with the previous key.
+//! - The entry pointer. A relocation changes its address in place.
 //!
 //! Invariants:
 //! - The records are in the order of their whole keys. The versions of a key come newest first, and all but
@@ -125,7 +121,6 @@ impl Run {
         all
     }
 
-    /// The addresses of all records.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = Address> {
         (0..self.len()).map(|record| self.pointer(record).address())
     }

@@ -1,11 +1,10 @@
 //! One interface to the sorted records of the write buffer and of the runs, so that cursors and merges treat
 //! both alike.
 //!
-//! A reader holds a snapshot, the [`Sources`], and names each *source* by a number: 0 is the write buffer,
-//! and the runs follow from 1, newest first. Within a source, it names a record by its position in key order.
+//! A reader holds a snapshot, the [`Sources`], and names each source by its number. Within a source, it names
+//! a record by its position in key order.
 //!
-//! The buffer has whole keys. A run has only the first 127 bytes of a key, its *stored part*. A key that
-//! fills the stored part is *long*.
+//! The buffer has whole keys. A run has only their stored parts.
 //!
 //! Invariant: a source with a lower number has newer versions.
 
@@ -35,7 +34,6 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
-    /// The source with this number.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn get(&self, number: usize) -> Source<'_> {
         match &self.buffer {
@@ -44,7 +42,6 @@ impl Sources {
         }
     }
 
-    /// The runs with their numbers.
     #[inline]
     pub(crate) fn numbered_runs(&self) -> impl Iterator<Item = (usize, &Arc<Run>)> {
         (1..).zip(self.runs.iter())

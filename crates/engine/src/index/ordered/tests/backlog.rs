@@ -1,8 +1,8 @@
 //! Tests of the backlog, the records that wait in the write buffer: who sorts it, how long it gets, and that
 //! readers find all of it.
 //!
-//! A *flush* sorts the buffer into a run. In a store, a background task flushes when the buffer exceeds
-//! `BufferSize::DUE`. Here the tests play that task, by calling `flush_if_due`.
+//! In a store, a background task flushes when the buffer exceeds `BufferSize::DUE`. Here the tests play that
+//! task, by calling `flush_if_due`.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;

@@ -2,9 +2,7 @@
 //! stale cursors, and the size of records.
 //!
 //! A `Pair` is a list of runs together with a model, and its `check` methods compare the two. `Log` is a fake
-//! log that holds only keys. A run stores the first 127 bytes of a key, so the tests use *long* keys where
-//! the index must read the log. A *relocation* gives a record the new address of its entry, as compaction
-//! does.
+//! log that holds only keys. The tests use long keys where the index must read the log.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -192,7 +190,7 @@ fn records_of_removed_segments_are_skipped_and_dropped() {
     assert!(runs.size().records < 300, "a merge that reads the entries notices: {:?}", runs.size());
 }
 
-/// Relocations reach only the runs in the list. A cursor is *stale* if its runs were merged and an entry then
+/// Relocations reach only the runs in the list. A cursor is stale if its runs were merged and an entry then
 /// moved.
 #[test]
 fn a_cursor_reports_that_it_is_stale_and_rechecks_a_row() {

@@ -2,8 +2,7 @@
 //! compactor that moves entries and removes the old entries.
 //!
 //! The writer only overwrites existing keys. So every scan must return all keys, each once and in order. A
-//! scan must cope with a *stale* cursor: a merge has replaced the runs of that cursor, and an entry that they
-//! point to has moved since.
+//! scan must cope with a stale cursor.
 
 use std::ops::Bound;
 use std::sync::Mutex;

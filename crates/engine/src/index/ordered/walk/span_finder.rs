@@ -1,11 +1,11 @@
 //! Follows a walk over the ordered index: records the spans that the walk passes, and notices when the walk
 //! has entered a known span.
 //!
-//! A *span* is a cached range of keys that scans can jump over. There are two kinds:
+//! It finds both [kinds of span](crate::index::ordered::empty_spans):
 //!
-//! - A *shared* span has only *dead* keys: they are deleted or expired at the view, and have no later
-//!   version. Later views can use this span too.
-//! - A *private* span has only *absent* keys: the view does not see them, though later commits may have
+//! - A shared span has only dead keys: they are deleted or expired at the view, and have no later version.
+//!   Later views can use this span too.
+//! - A private span has only *absent* keys: the view does not see them, though later commits may have
 //!   written them. Only this view can use the span.
 //!
 //! The walk reports its rows with `pass_live`, `pass_dead` and `pass_too_new`. The finder keeps two
@@ -13,8 +13,7 @@
 //! both stretches, and a row that is too new ends the dead stretch. A stretch that is long enough becomes a
 //! span.
 //!
-//! A *position* is a point between keys. It lies just before the key that names it, so the position after a
-//! key is named by `successor(key)`, the next possible key.
+//! The position after a key is named by `successor(key)`, the next possible key.
 //!
 //! Invariant: a shared span covers only keys that one cursor has passed. That cursor can therefore confirm
 //! that no write has entered the range since.
