@@ -45,7 +45,12 @@ fn three_hundred_idle_stores_have_two_threads_that_sleep() {
         readers.push((watched.watch(WatchFilter::All, None).unwrap(), watched.snapshot().unwrap()));
         watched.put("key", "new").unwrap();
     }
-    let wakeups = || switches().values().sum::<u64>();
+    // A worker ends after a while without work, and `/proc` then forgets it. Its switches must still count.
+    let mut all_threads = BTreeMap::new();
+    let mut wakeups = || {
+        all_threads.extend(switches());
+        all_threads.values().sum::<u64>()
+    };
     let wakeups_max = wakeups() + LAST_RUNS * SWITCHES_PER_RUN_MAX * stores.len() as u64;
     until("the threads sleep", || {
         let before = switches();
