@@ -16,11 +16,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::load::{Intent, Role, begin_writes, check_end, identity_of, load, resume_and_publish};
+use super::directory::{Intent, identity_of};
+use super::load::{Role, check_end, load};
 use super::observe::{Observation, ReaderLock, map_bytes, observe};
 use super::open_store::OpenStore;
 use super::ranges::live_tombstones;
 use super::replayer::Replayer;
+use super::writer::{begin_writes, resume_and_publish};
 use crate::env::lock::Mutex;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::catalog_file;

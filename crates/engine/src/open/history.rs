@@ -13,8 +13,9 @@
 use std::sync::{Arc, TryLockError};
 use std::time::Duration;
 
+use super::directory::{Intent, identity_of};
 use super::follow::PinnedStore;
-use super::load::{Intent, Role, identity_of, load};
+use super::load::{Role, load};
 use super::open_store::OpenStore;
 use crate::env::Lock;
 use crate::error::Result;

@@ -14,11 +14,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use super::checkpoint::Replayed;
 use crate::error::{Error, Result};
 use crate::format::identity::{FormatVersion, Identity};
 use crate::format::range::{RangeId, RangeKey};
 use crate::index::{Index, RangeTombstone, View};
 use crate::log::commit_search::CommitSearch;
+use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::planted::{NewerBug, planted};
@@ -46,17 +48,16 @@ impl RangeLoader {
     pub(super) fn of_checkpoint(
         dir: &Path,
         identity: &Identity,
-        checkpoint_index: Option<&Index<LogEntries>>,
-        live_ids: &[RangeId],
-        skips_damage: bool,
+        replayed: &Replayed,
+        policy: &RecoveryPolicy,
     ) -> Result<Self> {
         let is_supported =
             identity.version >= FormatVersion::RANGE_TOMBSTONES && !planted(NewerBug::RangeForgotten);
-        let mut loader = Self { is_supported, skips_damage, ..Self::default() };
-        if let Some(index) = checkpoint_index {
+        let mut loader = Self { is_supported, skips_damage: policy.skips(), ..Self::default() };
+        if let Some(index) = &replayed.checkpoint_index {
             let keys = loader.read_keys(dir, index)?;
             loader.covered = keys.iter().map(|range| range.id).collect();
-            let live_ids = BTreeSet::from_iter(live_ids);
+            let live_ids = BTreeSet::from_iter(&replayed.live_ranges);
             loader.live_ranges = keys.into_iter().filter(|range| live_ids.contains(&range.id)).collect();
         }
         Ok(loader)

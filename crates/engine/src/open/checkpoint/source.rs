@@ -26,7 +26,7 @@ use crate::format::space::Space;
 use crate::index::{Entries, GroupBuilder, Groups, Run, Runs, TableHeader};
 use crate::log::checkpoint::reader::CheckpointFile;
 use crate::maintenance::mapped_runs::{SPACES, runs_of_checkpoint};
-use crate::open::load::with_advice;
+use crate::open::directory::with_advice;
 use crate::state::log_entries::LogEntries;
 
 /// The hash index and the runs in a checkpoint.
