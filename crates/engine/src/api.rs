@@ -1,4 +1,5 @@
-//! The public handle of a store. `store.rs` defines it, and each other file adds the methods of one topic.
+//! The public handle of a store. `store.rs` defines it, and [`handle`] decides how it is opened and where
+//! its commits go. Each other file adds the methods of one topic.
 //!
 //! The methods only check their arguments and call the folders below. The documentation lists the topics in the
 //! order of these declarations.
@@ -23,3 +24,5 @@ pub(crate) mod store;
 
 mod replica;
 mod serving;
+
+pub(crate) mod handle;

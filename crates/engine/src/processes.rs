@@ -1,14 +1,25 @@
 //! Many processes on one store: readers beside a writer, and several writers.
 //!
-//! Begin with [`handle`], which decides how a store is opened and where its commits go.
+//! `api/handle.rs` decides in which role a store is opened, and calls this folder:
 //!
 //! - Reads: a [`follower`] keeps its own indexes, and applies the log before each read. Its [`background`]
 //!   tasks do that between reads. Its [`stand_ins`] let watches outlast a new open of the store.
-//! - Writes: one [`member`] of a shared store is the *leader*. It holds the lock and runs a [`server`]. The
+//! - Writes: one [`member`] of a shared store is the leader. It holds the lock and runs a [`server`]. The
 //!   others send it [`request`]s, and one of them takes over when it ends. The leader also grants all [`turns`].
 //!   A [`watchdog`] ends the wait for a paused leader. The [`lock`] of an exclusive transaction moves to the next
 //!   leader in a [`handover`].
-//! - Clients: [`serving`] admits one network server, if the leader applies its options.
+//!
+//! The files of this folder share these terms:
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | head | A small mapped file, in which the writer publishes the end of the log. |
+//! | flag | An advisory lock that other processes can see, and that ends with its process. |
+//! | epoch | A number in the head that grows with each new writer. |
+//! | generation | One open of the store by a follower. |
+//! | slot | A number that no other living member has. The leader keeps the member's receipts under it. |
+//! | depose | To take over from a leader that is paused while idle. It goes on as an ordinary member. |
+//! | permit | The right to change files. While the leader holds one, nobody can depose it. |
 //!
 //! `docs/internals/processes.md` has the protocol and its reasons.
 //!
@@ -22,16 +33,14 @@
 //! | `open/observe.rs`, `open/replayer.rs`, `open/follow.rs` | a reader's open, its replay, and its promotion |
 //! | `processes/` | generations, members, the leader's server |
 
-mod background;
-mod follower;
-pub(crate) mod handle;
+pub(crate) mod background;
+pub(crate) mod follower;
 mod handover;
 mod head_reader;
 mod lock;
-mod member;
+pub(crate) mod member;
 pub(crate) mod request;
 mod server;
-mod serving;
 mod stand_ins;
 pub(crate) mod turns;
 mod watchdog;

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use pentad_core::reports::{CompactReport, VerifyReport};
 
+use super::handle::Route;
 use super::store::Store;
 use crate::check::locked_store::LockedStore;
 use crate::compression::Compression;
@@ -19,7 +20,6 @@ use crate::numbers::Sequence;
 use crate::open::follow::PinnedStore;
 use crate::open::verify::verify_closed;
 use crate::options::{Options, Retention, Warning};
-use crate::processes::handle::Route;
 use crate::processes::request::Command;
 use crate::progress::{Answer, Progress};
 

@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use pentad_core::reports::DiskSpace;
 
+use super::handle::CurrentState;
 use super::store::Store;
 use crate::check::scrub::ScrubStats;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{identity, names};
 use crate::log::segment::Segment;
 use crate::numbers::{LogOffset, Sequence};
-use crate::processes::handle::CurrentState;
 use crate::progress::Progress;
 
 /// Sizes and counts of an open store. Sizes are in bytes. Counters of work start at 0 when the store is

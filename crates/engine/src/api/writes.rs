@@ -15,9 +15,9 @@ use std::ops::RangeBounds;
 
 use bytes::Bytes;
 
+use super::handle::Handle;
 use super::store::Store;
 use crate::error::{Error, ErrorKind, Result};
-use crate::processes::handle::Handle;
 use crate::write::batch::{Batch, Expiry, Outcome, Payload};
 use crate::write::future::CommitFuture;
 use crate::write::job::Job;

@@ -37,7 +37,7 @@ const RELOAD_PAUSE_FACTOR: u64 = 4;
 const RETRY_NS: u64 = 1_000_000_000;
 
 #[derive(Debug)]
-pub(super) struct Tasks {
+pub(crate) struct Tasks {
     poll: Task,
     maintain: Task,
 }
@@ -45,7 +45,7 @@ pub(super) struct Tasks {
 impl Tasks {
     /// Starts the tasks, unless the store should have no threads. `member` is the writing half of a shared
     /// store. A read-only store passes an empty `Weak`.
-    pub(super) fn start(follower: &Arc<Follower>, member: Weak<Member>) {
+    pub(crate) fn start(follower: &Arc<Follower>, member: Weak<Member>) {
         if !follower.options.environment.background {
             return;
         }
@@ -66,7 +66,7 @@ impl Tasks {
     }
 
     /// Wakes the poll task.
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.poll.wake();
     }
 

@@ -63,12 +63,12 @@ use crate::state::store_state::{Followed, Generations, StoreState};
 /// The generations of a store.
 #[derive(Debug)]
 pub(crate) struct Follower {
-    pub(super) dir: PathBuf,
-    pub(super) options: Options,
+    pub(crate) dir: PathBuf,
+    pub(crate) options: Options,
     /// The flags of this handle on the directory, and the way to test those of other processes.
     pub(super) flags: Flags,
     /// Unset if the store has no background threads.
-    pub(super) tasks: OnceLock<Tasks>,
+    pub(crate) tasks: OnceLock<Tasks>,
     pub(super) clock: SystemClock,
     current: ArcSwap<Generation>,
     /// The earlier generations; `None` after the close. Held while the next generation is opened.
@@ -84,7 +84,7 @@ pub(crate) struct Follower {
 /// One open of the store.
 #[derive(Debug)]
 pub(crate) struct Generation {
-    pub(super) store: OpenStore,
+    pub(crate) store: OpenStore,
     source: Source,
     /// The epoch of the last writer whose commits this generation has.
     // Relaxed: a writer never changes it, and a reader holds the lock of `replayer`.
@@ -118,7 +118,7 @@ impl Generation {
         }
     }
 
-    pub(super) fn of_reader(pinned: PinnedStore) -> Result<Self> {
+    pub(crate) fn of_reader(pinned: PinnedStore) -> Result<Self> {
         let replayer = Mutex::new(Some(pinned.replayer()?));
         let epoch = u64::from(pinned.store.state.log.catalog.current().epoch).into();
         let source = Source::Other(HeadReader::new(pinned.head, pinned.version, pinned.may_become_stale));
@@ -126,19 +126,19 @@ impl Generation {
     }
 
     /// Whether this generation began as the writer. It may have been deposed since; see [`Self::is_leader`].
-    pub(super) fn is_writer(&self) -> bool {
+    pub(crate) fn is_writer(&self) -> bool {
         matches!(self.source, Source::Own(_))
     }
 
     /// Whether this generation can check a transaction against the commits after `snapshot`. The snapshot
     /// must belong to it, and it must have made every later commit itself.
-    pub(super) fn can_validate(&self, snapshot: &Snapshot) -> bool {
+    pub(crate) fn can_validate(&self, snapshot: &Snapshot) -> bool {
         Arc::ptr_eq(&self.store.state, &snapshot.pinned.state)
             && self.led_since.is_some_and(|since| since <= snapshot.sequence())
     }
 
     /// The right to change files; `None` unless this generation leads the store.
-    pub(super) fn permit(&self) -> Result<Option<Permit>> {
+    pub(crate) fn permit(&self) -> Result<Option<Permit>> {
         if self.is_writer() { self.store.state.permit() } else { Ok(None) }
     }
 
@@ -149,7 +149,7 @@ impl Generation {
     }
 
     /// A word of the head; 0 in a writer, and if the store has no head.
-    pub(super) fn word(&self, word: Word) -> u64 {
+    pub(crate) fn word(&self, word: Word) -> u64 {
         if let Source::Other(reader) = &self.source { reader.word(word) } else { 0 }
     }
 
@@ -185,7 +185,7 @@ impl Generation {
 }
 
 impl Follower {
-    pub(super) fn new(dir: PathBuf, options: Options, flags: Flags, first: Generation) -> Result<Arc<Self>> {
+    pub(crate) fn new(dir: PathBuf, options: Options, flags: Flags, first: Generation) -> Result<Arc<Self>> {
         let has_seen_writer = (options.follow || options.shared || flags.has_writer()?).into();
         Ok(Arc::new_cyclic(|this: &Weak<Self>| {
             let state = &first.store.state;
@@ -206,20 +206,20 @@ impl Follower {
     }
 
     /// The newest generation, which may lag.
-    pub(super) fn generation(&self) -> Arc<Generation> {
+    pub(crate) fn generation(&self) -> Arc<Generation> {
         self.current.load_full()
     }
 
     /// A generation with all acknowledged commits. If the follower cannot catch up, this returns a generation
     /// whose reads fail with the cause.
     #[cfg_attr(optimized, inline(always))]
-    pub(super) fn current(&self) -> Guard<Arc<Generation>> {
+    pub(crate) fn current(&self) -> Guard<Arc<Generation>> {
         let generation = self.current.load();
         if self.is_current(&generation) { generation } else { self.refresh(generation) }
     }
 
     /// The newest generation, if it has all acknowledged commits already. This never waits.
-    pub(super) fn try_current(&self) -> Option<Guard<Arc<Generation>>> {
+    pub(crate) fn try_current(&self) -> Option<Guard<Arc<Generation>>> {
         Some(self.current.load()).filter(|generation| self.is_current(generation))
     }
 
@@ -509,7 +509,7 @@ impl Follower {
     }
 
     /// Closes all generations.
-    pub(super) fn close(&self) -> Result<()> {
+    pub(crate) fn close(&self) -> Result<()> {
         if let Some(tasks) = self.tasks.get() {
             tasks.stop();
         }

@@ -63,7 +63,7 @@ const PAUSES_PER_BROKEN_CONNECTION: u32 = WRITE_PAUSES_MAX / 50;
 
 #[derive(Debug)]
 pub(crate) struct Member {
-    pub(super) follower: Arc<Follower>,
+    pub(crate) follower: Arc<Follower>,
     /// The commits that wait to be sent.
     queue: Queue<Job, JobResult>,
     /// Sends the commits of futures. Unset if the store has no background threads.
@@ -77,7 +77,7 @@ pub(crate) struct Member {
     /// The turns and writes of this process that wait in the leader.
     pub(super) waits: Waits,
     /// Takes over the locks that the previous leader has granted.
-    pub(super) handover: Arc<Handover>,
+    handover: Arc<Handover>,
     /// Whether this member has led the store, so that its close must sync.
     has_led: AtomicBool,
     is_closed: AtomicBool,
@@ -131,7 +131,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Member {
     /// Opens the store as its leader, or beside the leader.
-    pub(super) fn open(flags: Flags, options: Options) -> Result<Arc<Self>> {
+    pub(crate) fn open(flags: Flags, options: Options) -> Result<Arc<Self>> {
         let dir = flags.path.clone();
         let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
         let request = u128::from_le_bytes(new_nonce(&options.environment, &dir)?);
@@ -306,8 +306,14 @@ impl Member {
         Ok(())
     }
 
+    /// Whether this member leads, and holders of the previous leader's locks may still ask for them again.
+    #[inline]
+    pub(crate) fn is_handover_pending(&self) -> bool {
+        self.handover.is_pending()
+    }
+
     /// Runs a command in the leader. It has its own connection, so that commits do not wait for it.
-    pub(super) fn command(&self, command: &Command) -> Result<CompactReport> {
+    pub(crate) fn command(&self, command: &Command) -> Result<CompactReport> {
         self.check_writable()?;
         // A command needs no slot, because a repeat of it is harmless. The outer result is that of the
         // connection, and the inner one is the leader's.
@@ -449,7 +455,7 @@ impl Member {
     }
 
     /// Makes the commits of this member durable, and closes the store. A leader also ends its server.
-    pub(super) fn close(&self) -> Result<()> {
+    pub(crate) fn close(&self) -> Result<()> {
         self.queue.close(self);
 
         // 1. A leader syncs when it closes its store. Any other member that has written asks the leader to

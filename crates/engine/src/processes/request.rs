@@ -83,7 +83,7 @@ pub(crate) enum Command {
 
 impl Command {
     /// Runs the command. Only a compaction fills the report.
-    pub(super) fn run(&self, store: &OpenStore) -> Result<CompactReport> {
+    pub(crate) fn run(&self, store: &OpenStore) -> Result<CompactReport> {
         let OpenStore { state, committer, maintenance, .. } = store;
         match self {
             Self::CreateNamespace(name) => committer.create_namespace(name)?,

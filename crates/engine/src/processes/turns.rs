@@ -152,7 +152,7 @@ pub(crate) struct Turn {
 
 impl Turn {
     /// Wraps a ticket from a queue in this process.
-    pub(super) fn of(ticket: Ticket) -> Self {
+    pub(crate) fn of(ticket: Ticket) -> Self {
         Self { id: ticket.id(), guard: Box::new(ticket) }
     }
 }
@@ -198,7 +198,7 @@ fn first_request(jobs: &[Job]) -> &[Job] {
 
 impl Member {
     /// Runs a job. If a turn holds it back, waits for that turn and sends the job again.
-    pub(super) fn commit(self: &Arc<Self>, mut job: Job) -> JobResult {
+    pub(crate) fn commit(self: &Arc<Self>, mut job: Job) -> JobResult {
         let take_returned = allow_return(&mut job);
         let result = self.run(job);
         match take_returned() {
@@ -209,7 +209,7 @@ impl Member {
 
     /// Runs a job without blocking the thread. If a turn holds it back, waits for that turn and sends the job
     /// again.
-    pub(super) async fn submit(self: Arc<Self>, mut job: Job) -> JobResult {
+    pub(crate) async fn submit(self: Arc<Self>, mut job: Job) -> JobResult {
         let take_returned = allow_return(&mut job);
         let result = CommitFuture::new(self.clone(), job).await;
         let Some(batch) = take_returned() else { return result };
@@ -327,7 +327,7 @@ impl Member {
     }
 
     /// Runs `jobs`. They keep their order, so they wait together, and share no request with other jobs.
-    pub(super) fn commit_all(&self, jobs: &[Job]) -> Result<Vec<JobResult>> {
+    pub(crate) fn commit_all(&self, jobs: &[Job]) -> Result<Vec<JobResult>> {
         self.check_writable()?;
         // If this thread has a turn, that turn would hold the wait back.
         let mut admission = if turn_of_thread().is_some() { None } else { self.wait_for_keys_of(jobs)? };
@@ -391,7 +391,7 @@ impl Member {
     }
 
     /// Waits for a turn, first behind the other transactions of this process.
-    pub(super) fn turn_blocking(self: &Arc<Self>, claim: &Claim) -> Result<Option<Turn>> {
+    pub(crate) fn turn_blocking(self: &Arc<Self>, claim: &Claim) -> Result<Option<Turn>> {
         self.check_writable()?;
         // The local ticket lasts until the leader has answered. So only one transaction on each key asks at a
         // time.
@@ -404,7 +404,7 @@ impl Member {
 
     /// Waits for a turn without blocking the thread, first behind the other transactions of this process. If
     /// the future is dropped, the turn ends as soon as it begins.
-    pub(super) async fn turn(self: &Arc<Self>, claim: Claim) -> Result<Option<Turn>> {
+    pub(crate) async fn turn(self: &Arc<Self>, claim: Claim) -> Result<Option<Turn>> {
         self.check_writable()?;
         let local_ticket = self.own_turns.turn(&claim.clone().with_lease(None));
         if let Some(ticket) = &local_ticket {

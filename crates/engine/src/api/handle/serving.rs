@@ -15,7 +15,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::handle::Handle;
+use super::Handle;
 use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::head::{Flag, Flags, Word, WriterOptions};

@@ -17,6 +17,8 @@
 //!
 //! Invariant: the drop of a handle closes the store, except in a forked child.
 
+mod serving;
+
 use std::io;
 use std::ops::Deref;
 use std::path::Path;
@@ -26,11 +28,6 @@ use arc_swap::Guard;
 use pentad_core::reports::CompactReport;
 use pentad_core::turns::{Claim, Ticket, turn_of_thread};
 
-use super::background::Tasks;
-use super::follower::{Follower, Generation};
-use super::member::Member;
-use super::request::Command;
-use super::turns::Turn;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::likely::likely_ok;
@@ -41,6 +38,11 @@ use crate::open::directory::find_and_hold;
 use crate::open::follow::{PinnedStore, required_flags};
 use crate::open::open_store::OpenStore;
 use crate::options::Options;
+use crate::processes::background::Tasks;
+use crate::processes::follower::{Follower, Generation};
+use crate::processes::member::Member;
+use crate::processes::request::Command;
+use crate::processes::turns::Turn;
 use crate::read::snapshot::Snapshot;
 use crate::state::store_state::StoreState;
 use crate::write::batch::Batch;
@@ -235,7 +237,7 @@ impl Handle {
     pub(crate) fn can_validate(&self, snapshot: &Snapshot) -> bool {
         match self {
             Self::Following(follower, Some(member)) => {
-                follower.generation().can_validate(snapshot) && !member.handover.is_pending()
+                follower.generation().can_validate(snapshot) && !member.is_handover_pending()
             }
             Self::Locked(_) | Self::Following(_, None) => true,
         }
@@ -258,7 +260,7 @@ impl Handle {
         let mut permit = generation.permit()?;
         // So even the leader sends such jobs to its own server. It sends all jobs there during a handover,
         // because the server makes them wait for the locks that the previous leader has granted.
-        if permit.is_some() && (jobs.iter().any(needs_server) || member.handover.is_pending()) {
+        if permit.is_some() && (jobs.iter().any(needs_server) || member.is_handover_pending()) {
             permit = None;
         }
         // The reads of a transaction refer to a snapshot in this process, so only a local commit can check
