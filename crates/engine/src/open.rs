@@ -20,7 +20,7 @@
 mod checkpoint;
 pub(crate) mod directory;
 pub(crate) mod follow;
-mod history;
+pub(crate) mod history;
 mod load;
 pub(crate) mod namespaces;
 pub(crate) mod observe;

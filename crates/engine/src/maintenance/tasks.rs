@@ -55,6 +55,13 @@ pub(crate) struct Maintenance {
     pub(super) has_lacked_space: AtomicBool,
 }
 
+/// Whether expired keys make a sync marker due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expiries {
+    Record,
+    Postpone,
+}
+
 impl Maintenance {
     pub(crate) fn new(committer: Arc<Committer>, checkpoints: Checkpoints) -> Self {
         let state = Arc::clone(&committer.state);
@@ -108,8 +115,7 @@ impl Maintenance {
         self.committer.prepare_next_file()?;
         state.background_errors.record(RECORDING, self.committer.record_settings());
         self.sweep_receipts();
-        let record_expiries = true;
-        self.write_sync_marker_if_due(record_expiries)?;
+        self.write_sync_marker_if_due(Expiries::Record)?;
 
         // The index.
         let is_idle = limit == GarbageLimit::Idle;
@@ -136,20 +142,20 @@ impl Maintenance {
     /// Appends a sync marker in two cases:
     ///
     /// - No frame has recorded the last sync yet.
-    /// - `record_expiries` is set, and keys have expired since the log last recorded the time. This marker is
+    /// - With [`Expiries::Record`]: keys have expired since the log last recorded the time. This marker is
     ///   synced, so that the keys cannot return after a crash.
     ///
     /// Also frees the buffers that large groups of commits have left.
-    pub(super) fn write_sync_marker_if_due(&self, record_expiries: bool) -> Result<()> {
+    pub(super) fn write_sync_marker_if_due(&self, expiries: Expiries) -> Result<()> {
         let state = &self.state;
         if state.lifecycle.check_writable().is_err() {
             return Ok(());
         }
-        if record_expiries {
+        if expiries == Expiries::Record {
             state.note_expiries();
         }
         // The flag is cleared before the marker reads the time, so later expiries belong to the next marker.
-        let has_expiries = record_expiries && state.expiry_seen.swap(false, Ordering::AcqRel);
+        let has_expiries = expiries == Expiries::Record && state.expiry_seen.swap(false, Ordering::AcqRel);
         let mut has_unrecorded_sync = false;
         // If the log writer is busy with a commit, the frame of that commit records the durable watermark.
         if let Ok(mut guard) = self.committer.writer.try_lock()

@@ -28,6 +28,14 @@ use crate::state::store_state::StoreState;
 /// The pause between two attempts to take the compaction lock.
 const LOCK_PAUSE: Duration = Duration::from_millis(5);
 
+/// Who can change the files during a replay.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Writers {
+    /// This process has the lock of the directory.
+    ThisProcess,
+    AnyProcess,
+}
+
 /// The lock of a replayed state. It locks nothing, because the first state holds the lock of the store.
 #[derive(Debug)]
 struct BorrowedLock;
@@ -35,9 +43,8 @@ struct BorrowedLock;
 impl Lock for BorrowedLock {}
 
 impl OpenStore {
-    /// A state whose history includes the commit `sequence`. `has_lock` says whether only this process can
-    /// change the files.
-    pub(crate) fn replayed_state(&self, sequence: Sequence, has_lock: bool) -> Result<Arc<StoreState>> {
+    /// A state whose history includes the commit `sequence`.
+    pub(crate) fn replayed_state(&self, sequence: Sequence, writers: Writers) -> Result<Arc<StoreState>> {
         let state = &self.state;
         // The loop polls for the compaction lock. It repeats its checks once more after it has the lock,
         // because the last holder may have compacted or replayed.
@@ -63,7 +70,10 @@ impl OpenStore {
         }
         // Releases the cached state first, so that two replayed indexes need not be in memory together.
         state.replayed.release();
-        let replayed = if has_lock { self.replay_locked() } else { self.replay_pinned() }?;
+        let replayed = match writers {
+            Writers::ThisProcess => self.replay_locked()?,
+            Writers::AnyProcess => self.replay_pinned()?,
+        };
         state.cache_replayed(&replayed);
         Ok(replayed)
     }

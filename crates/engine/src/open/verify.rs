@@ -32,15 +32,15 @@ impl OpenStore {
             return Ok(report);
         }
         let checkpoint = newest_checkpoint(&*state.environment.disk, &state.dir)?;
-        let compared = self.verify_indexes(checkpoint.is_some(), &report, progress);
+        let compared = self.verify_indexes(checkpoint.as_deref(), &report, progress);
         let blamed_path = checkpoint.unwrap_or_else(|| state.dir.clone());
         with_finding(report, blamed_path, compared)
     }
 
-    /// Fails if the indexes disagree with the log, or if the store could not use its checkpoint.
+    /// Fails if the indexes disagree with the log, or if the store could not use its `checkpoint`.
     fn verify_indexes(
         &self,
-        has_checkpoint: bool,
+        checkpoint: Option<&Path>,
         report: &VerifyReport,
         progress: &mut OnProgress<'_>,
     ) -> Result<()> {
@@ -53,7 +53,7 @@ impl OpenStore {
         let concerns_file =
             |error: &Error| error.kind() == ErrorKind::Damaged || self.state.lifecycle.is_read_only();
         match self.maintenance.checkpoints.failure() {
-            Some(error) if has_checkpoint && concerns_file(&error) => Err(error),
+            Some(error) if checkpoint.is_some() && concerns_file(&error) => Err(error),
             _ => Ok(()),
         }
     }
@@ -69,9 +69,8 @@ pub(crate) fn verify_closed(mut store: LockedStore, progress: &mut OnProgress<'_
     let Some(file) = newest_checkpoint(&*store.options.environment.disk, &store.dir)? else {
         return Ok(report);
     };
-    let has_checkpoint = true;
     let compared = OpenStore::open_for_verify(store)
-        .and_then(|opened| opened.verify_indexes(has_checkpoint, &report, progress));
+        .and_then(|opened| opened.verify_indexes(Some(&file), &report, progress));
     with_finding(report, file, compared)
 }
 

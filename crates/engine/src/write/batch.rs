@@ -36,7 +36,7 @@ use crate::options::{Durability, Options};
 
 pub(crate) use self::encoding::{put_bounds, take_bound};
 pub(crate) use self::operation::{
-    Condition, Content, Contents, Operation, Span, StoreKeyspace, StoredValue, SystemValue,
+    Condition, Content, Contents, IfUnmet, Operation, Span, StoreKeyspace, StoredValue, SystemValue,
 };
 pub use self::payload::Payload;
 pub(crate) use self::payload::PayloadSource;
@@ -292,8 +292,7 @@ impl Batch {
     /// is not as expected before the commit. Conditions are checked in their order and atomically with the
     /// commit.
     pub fn ensure(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
-        let is_ensured = true;
-        self.contents.require(key.as_ref(), expect, is_ensured);
+        self.contents.require(key.as_ref(), expect, IfUnmet::Fail);
         self
     }
 
@@ -301,8 +300,7 @@ impl Batch {
     /// changes nothing, and sets [`Outcome::applied`] to false, so check that field. Use [`Batch::ensure`] to
     /// get an error instead.
     pub fn when(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
-        let is_ensured = false;
-        self.contents.require(key.as_ref(), expect, is_ensured);
+        self.contents.require(key.as_ref(), expect, IfUnmet::Skip);
         self
     }
 

@@ -32,7 +32,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::batch::{
-    Batch, Content, Contents, CountingRules, Expiry, Operation, Span, StoreKeyspace, StoredValue,
+    Batch, Content, Contents, CountingRules, Expiry, IfUnmet, Operation, Span, StoreKeyspace, StoredValue,
 };
 use super::committer::size_bound::{Candidate, Shortfall};
 use super::item::{Item, ItemKey, ItemValue};
@@ -277,7 +277,7 @@ impl<'g> Evaluation<'g> {
             self.enter(batch, condition.place, &[])?;
             let key = contents.bytes(condition.key);
             if !self.condition_holds(key, &condition.expect)? {
-                if condition.is_ensured {
+                if condition.if_unmet == IfUnmet::Fail {
                     return Err(current_state::condition_error(key, &condition.expect));
                 }
                 return Ok(false);

@@ -235,7 +235,8 @@ impl Committer {
         let steps = &mut steps[..job_count];
         // The job with the weakest claim on the disk reserve decides for the whole group.
         let purpose = jobs.iter().map(Job::purpose).min().unwrap_or(WritePurpose::Maintenance);
-        let group = Group::new(steps, evaluation.streams(), time, needs_sync, purpose);
+        let mut group = Group::new(steps, evaluation.streams(), time, purpose);
+        group.needs_sync = needs_sync;
         if must_be_quick && (evaluation.exceeds_read_limit() || !self.needs_only_a_write(writer, &group)) {
             std::hint::cold_path();
             buffers.keep_items(steps);

@@ -42,8 +42,15 @@ impl From<OwnedEntry> for EntryCopy<'_> {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CopyAs {
+    Itself,
+    /// A tombstone for the key of the entry.
+    Tombstone,
+}
+
 impl Maintenance {
-    /// Copies the entry at `address`. With `as_tombstone`, the copy is a tombstone for its key.
+    /// Copies the entry at `address`.
     ///
     /// `expected` is the *subject*, the key or key hash, under which the index lists the entry. An entry with
     /// a different subject counts as damaged. The segment of a damaged entry is added to `damaged`.
@@ -51,19 +58,19 @@ impl Maintenance {
     pub(super) fn copy_entry<'s>(
         &self,
         address: Address,
-        as_tombstone: bool,
+        form: CopyAs,
         expected: Option<Subject<'_>>,
         inputs: &'s Sources,
         damaged: &mut BTreeSet<SegmentId>,
     ) -> Result<EntryCopy<'s>> {
         let source = inputs.of(address).ok_or_else(|| unreadable(&self.state.dir, address))?;
-        if !as_tombstone
+        if form == CopyAs::Itself
             && let Some((header, value)) = short_copy(source, address)
             && expected.is_none_or(|subject| subject == header.subject)
         {
             return Ok(EntryCopy::Short(header, value));
         }
-        match self.owned_copy(source, address, as_tombstone, expected) {
+        match self.owned_copy(source, address, form, expected) {
             Ok(owned) => Ok(EntryCopy::Owned(owned)),
             Err(error) => {
                 note_damage(&error, source.segment.id, damaged);
@@ -77,7 +84,7 @@ impl Maintenance {
         &self,
         source: &Source,
         address: Address,
-        as_tombstone: bool,
+        form: CopyAs,
         expected: Option<Subject<'_>>,
     ) -> Result<OwnedEntry> {
         let damage = || unreadable(&source.segment.path, address);
@@ -87,7 +94,7 @@ impl Maintenance {
         }
         let Provenance { moved, revision } =
             source.provenance_of(address.offset(), &header).ok_or_else(damage)?;
-        if as_tombstone || header.is_tombstone() {
+        if form == CopyAs::Tombstone || header.is_tombstone() {
             return Ok(OwnedEntry::moved_tombstone(header.subject.into(), moved));
         }
         let subject = OwnedSubject::from(header.subject);

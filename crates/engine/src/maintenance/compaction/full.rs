@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use pentad_core::reports::CompactReport;
 
+use super::copy::CopyAs;
 use super::key_range::KeyRange;
 use super::output::{Origin, Output};
 use super::source::{Source, Sources, frames_of, note_damage, verified_header};
@@ -92,8 +93,7 @@ impl Maintenance {
         // The choice of the method and the walk both rely on the runs of the ordered index.
         self.state.index.verify_runs()?;
         if damaged.is_empty() && self.sort_is_faster(inputs) {
-            let keeps_tombstones = self.has_other_compacted(inputs);
-            return self.sort(inputs, keeps_tombstones, damaged, limiter);
+            return self.sort(inputs, self.older_entries(inputs), damaged, limiter);
         }
         self.report_start(inputs);
         let sources = self.read_sources(inputs, damaged, limiter)?;
@@ -305,10 +305,13 @@ impl RangeWriter<'_, '_, '_> {
                         continue;
                     }
                     // The buffer takes only short, intact values.
-                    None => {
-                        let as_tombstone = false;
-                        maintenance.copy_entry(address, as_tombstone, Some(subject), sources, self.damaged)?
-                    }
+                    None => maintenance.copy_entry(
+                        address,
+                        CopyAs::Itself,
+                        Some(subject),
+                        sources,
+                        self.damaged,
+                    )?,
                 };
                 self.output.add(copy, Origin::Indexed(address), self.limiter)?;
                 self.copied_bytes += bytes;

@@ -24,6 +24,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::scan::OlderEntries;
 use super::sort::SortState;
 use super::stepwise::garbage_bytes;
 use crate::error::Result;
@@ -361,11 +362,12 @@ impl Maintenance {
         }
     }
 
-    /// Whether a compacted segment exists outside `inputs`.
-    pub(super) fn has_other_compacted(&self, inputs: &[Arc<Segment>]) -> bool {
+    /// Where the older entries of the keys that `inputs` delete may be.
+    pub(super) fn older_entries(&self, inputs: &[Arc<Segment>]) -> OlderEntries {
         let table = self.state.log.segments.held();
         let mut compacted = table.all().filter(|segment| segment.kind == SegmentKind::Compacted);
-        compacted.any(|segment| inputs.iter().all(|input| input.id != segment.id))
+        let has_other = compacted.any(|segment| inputs.iter().all(|input| input.id != segment.id));
+        if has_other { OlderEntries::Anywhere } else { OlderEntries::InInputs }
     }
 
     /// Reports to the statistics how much a compaction of `inputs` will write.

@@ -286,8 +286,7 @@ impl Maintenance {
         limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
         let tombstone_rule = TombstoneRule {
-            // A compacted segment outside the inputs may hold older entries of the deleted keys.
-            keeps_tombstones: self.has_other_compacted(inputs),
+            older_entries: self.older_entries(inputs),
             oldest_snapshot: self.state.index.oldest_snapshot(),
         };
         self.compact_part_with(inputs, tombstone_rule, damaged, limiter)
@@ -330,13 +329,8 @@ impl Maintenance {
             for kept in chunk.drain(..) {
                 // The scan keeps no keys with which the entry could be compared.
                 let expected_subject = None;
-                let copy = self.copy_entry(
-                    kept.address,
-                    kept.as_tombstone,
-                    expected_subject,
-                    &scan.sources,
-                    damaged,
-                )?;
+                let copy =
+                    self.copy_entry(kept.address, kept.form(), expected_subject, &scan.sources, damaged)?;
                 output.add(copy, kept.origin(), limiter)?;
             }
         }

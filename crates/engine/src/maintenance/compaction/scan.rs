@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use super::copy::CopyAs;
 use super::output::Origin;
 use super::source::{Source, Sources, Visitor, note_damage};
 use crate::error::Result;
@@ -51,6 +52,10 @@ pub(super) struct KeptEntry {
 }
 
 impl KeptEntry {
+    pub(super) fn form(self) -> CopyAs {
+        if self.as_tombstone { CopyAs::Tombstone } else { CopyAs::Itself }
+    }
+
     pub(super) fn origin(self) -> Origin {
         if self.as_tombstone { Origin::Tombstone(self.address) } else { Origin::Indexed(self.address) }
     }
@@ -104,13 +109,20 @@ pub(super) struct Scan {
     kept: BTreeMap<Space, Vec<KeptEntry>>,
 }
 
+/// Where the older entries of a deleted key may be. Outside the inputs, only compacted segments can have them:
+/// compaction takes the log from its oldest segment on, so the remaining log has only newer entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OlderEntries {
+    /// They vanish with the inputs, so no tombstone must hide them.
+    InInputs,
+    /// Other segments may have some, which the tombstones must go on hiding.
+    Anywhere,
+}
+
 /// Decides which tombstones and expired entries a scan keeps.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TombstoneRule {
-    /// Whether segments outside the inputs may have older entries, which the tombstones must go on hiding.
-    /// Only compacted segments can have them: compaction takes the log from its oldest segment on, so the
-    /// remaining log has only newer entries.
-    pub(super) keeps_tombstones: bool,
+    pub(super) older_entries: OlderEntries,
     /// The oldest snapshot of the index at the start of the compaction. The index keeps the versions that
     /// this view or a later one sees. Tombstones that are newer than this view stay in any case.
     pub(super) oldest_snapshot: View,
@@ -120,7 +132,7 @@ pub(super) struct TombstoneRule {
 struct Scanner<'a> {
     state: &'a StoreState,
     /// The two parts of the `TombstoneRule`.
-    keeps_tombstones: bool,
+    older_entries: OlderEntries,
     oldest_snapshot: View,
     /// The input that is being read.
     segment: Arc<Segment>,
@@ -172,7 +184,7 @@ impl Scanner<'_> {
         if space.is_versioned() && !self.oldest_snapshot.includes(commit_position) {
             return true;
         }
-        if !self.keeps_tombstones {
+        if self.older_entries == OlderEntries::InInputs {
             return false;
         }
 
@@ -219,14 +231,14 @@ impl Scan {
         damaged: &mut BTreeSet<SegmentId>,
     ) -> Result<Self> {
         let Some(first) = inputs.first() else { return Err(state.lifecycle.closed_error()) };
-        let TombstoneRule { keeps_tombstones, oldest_snapshot } = rule;
+        let TombstoneRule { older_entries, oldest_snapshot } = rule;
         // Let the index drop the versions that no view needs, and prepare it for lookups by address.
         state.index.collect(oldest_snapshot, &mut |version| state.count_dead(version));
         state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
 
         let mut scanner = Scanner {
             state,
-            keeps_tombstones,
+            older_entries,
             oldest_snapshot,
             segment: Arc::clone(first),
             pending: Vec::new(),

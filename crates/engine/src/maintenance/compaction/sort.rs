@@ -38,7 +38,7 @@ use pentad_core::reports::CompactReport;
 use super::output::{Origin, Output};
 use super::picker::Sizes;
 use super::savings::Savings;
-use super::scan::{Scan, TombstoneRule};
+use super::scan::{OlderEntries, Scan, TombstoneRule};
 use super::sorted_run::SortedRun;
 use crate::compression::Compression;
 use crate::error::Result;
@@ -109,12 +109,10 @@ impl Maintenance {
         let Some(inputs) = self.choose_sort(sorts, &limiter)? else { return Ok(false) };
 
         let damaged_before = sorts.damaged.len();
-        // Segments outside the inputs may hold older entries.
-        let keeps_tombstones = true;
         // The hash index must be in memory before any segment is removed, as for every compaction.
         let sorted = state
             .copy_hash_index()
-            .and_then(|()| self.sort(&inputs, keeps_tombstones, &mut sorts.damaged, &limiter));
+            .and_then(|()| self.sort(&inputs, OlderEntries::Anywhere, &mut sorts.damaged, &limiter));
         state.counters.compaction_ended();
         let committed = sorted.and_then(|_report| self.commit_pending());
         state.log.reserve.replenish();
@@ -232,12 +230,12 @@ impl Maintenance {
         has_space && self.has_poor_locality()
     }
 
-    /// Sorts the inputs, and replaces them by the result. With `keeps_tombstones`, the runs keep the
-    /// tombstones that may hide entries in other segments. A sort without runs decides that by itself.
+    /// Sorts the inputs, and replaces them by the result. `older_entries` decides which tombstones the
+    /// runs keep. A sort without runs decides that by itself.
     pub(super) fn sort(
         &self,
         inputs: &[Arc<Segment>],
-        keeps_tombstones: bool,
+        older_entries: OlderEntries,
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
@@ -250,7 +248,7 @@ impl Maintenance {
         self.write(inputs, None, damaged, limiter, |output, damaged| {
             let mut runs = Vec::new();
             let merged = self
-                .write_runs(inputs, keeps_tombstones, &mut runs, damaged, limiter)
+                .write_runs(inputs, older_entries, &mut runs, damaged, limiter)
                 .and_then(|()| self.merge_runs(&runs, output, limiter));
             for run in &runs {
                 run.discard();
@@ -264,7 +262,7 @@ impl Maintenance {
     fn write_runs<'c>(
         &'c self,
         inputs: &[Arc<Segment>],
-        keeps_tombstones: bool,
+        older_entries: OlderEntries,
         runs: &mut Vec<Output<'c>>,
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
@@ -276,7 +274,7 @@ impl Maintenance {
         let is_memory_short = !state.log.segments.now().fits_in_memory();
         // All runs use the same view: a tombstone must stay if an earlier run has kept an older version of
         // its key.
-        let rule = TombstoneRule { keeps_tombstones, oldest_snapshot: state.index.oldest_snapshot() };
+        let rule = TombstoneRule { older_entries, oldest_snapshot: state.index.oldest_snapshot() };
         state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
         for input in inputs {
             let part = std::slice::from_ref(input);

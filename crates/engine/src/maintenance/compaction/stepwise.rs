@@ -32,7 +32,7 @@ use pentad_core::reports::CompactReport;
 
 use super::picker::count_fitting;
 use super::savings::Savings;
-use super::scan::TombstoneRule;
+use super::scan::{OlderEntries, TombstoneRule};
 use crate::compression::Compression;
 use crate::error::{ErrorKind, Result};
 use crate::format::frame;
@@ -282,10 +282,13 @@ impl Pass<'_, '_> {
             .filter(|segment| segment.kind == SegmentKind::Compacted && segment.id < self.first_new);
         let has_older_outside = older.any(|segment| inputs.iter().all(|input| input.id != segment.id));
         if has_older_outside {
-            TombstoneRule { keeps_tombstones: true, oldest_snapshot: state.index.oldest_snapshot() }
+            TombstoneRule {
+                older_entries: OlderEntries::Anywhere,
+                oldest_snapshot: state.index.oldest_snapshot(),
+            }
         } else {
             // Earlier steps may have kept versions for this snapshot, so the tombstones after it must stay.
-            TombstoneRule { keeps_tombstones: false, oldest_snapshot: self.snapshot_at_start }
+            TombstoneRule { older_entries: OlderEntries::InInputs, oldest_snapshot: self.snapshot_at_start }
         }
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use super::delay::{self, NextRun, SECOND};
 use crate::env::Trigger;
-use crate::maintenance::tasks::Maintenance;
+use crate::maintenance::tasks::{Expiries, Maintenance};
 use crate::numbers::LogOffset;
 use crate::state::store_state::StoreState;
 use crate::write::settings::RECORDING;
@@ -69,7 +69,8 @@ impl Marker {
         self.ticks_left = self.ticks_left.saturating_sub(1);
         let is_last_tick = self.ticks_left == 0;
         // Only the marker of the last tick records expiries.
-        let marked = maintenance.write_sync_marker_if_due(is_last_tick);
+        let expiries = if is_last_tick { Expiries::Record } else { Expiries::Postpone };
+        let marked = maintenance.write_sync_marker_if_due(expiries);
         let is_marked = state.background_errors.succeeded("writing a sync marker", marked);
         if !is_last_tick {
             return Some(TICK);

@@ -22,7 +22,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use super::{
-    Batch, Content, Contents, Expect, Expiry, Operation, Payload, StoreKeyspace, StoredValue, SystemValue,
+    Batch, Content, Contents, Expect, Expiry, IfUnmet, Operation, Payload, StoreKeyspace, StoredValue,
+    SystemValue,
 };
 use crate::error::{Error, Result};
 use crate::format::keyspace::Keyspace;
@@ -101,7 +102,7 @@ impl Batch {
             output
                 .option(condition.place, put_place)?
                 .blob(contents.bytes(condition.key))?
-                .flag(condition.is_ensured)?;
+                .flag(condition.if_unmet == IfUnmet::Fail)?;
             put_expect(output, &condition.expect)
         })?;
         output.list(&contents.range_conditions, |output, condition| {
@@ -167,9 +168,9 @@ impl Batch {
 fn take_condition<R: Read>(input: &mut R, contents: &mut Contents) -> io::Result<()> {
     contents.place = input.option(take_place)?;
     let key = input.blob()?;
-    let is_ensured = input.flag()?;
+    let if_unmet = if input.flag()? { IfUnmet::Fail } else { IfUnmet::Skip };
     let expect = take_expect(input)?;
-    contents.require(&key, expect, is_ensured);
+    contents.require(&key, expect, if_unmet);
     Ok(())
 }
 

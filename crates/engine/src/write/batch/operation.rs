@@ -90,8 +90,16 @@ pub(crate) struct Condition {
     pub(crate) place: Option<StoreKeyspace>,
     pub(crate) key: Span,
     pub(crate) expect: Expect,
-    /// Whether the commit fails if the condition does not hold. Otherwise it is only not applied.
-    pub(crate) is_ensured: bool,
+    pub(crate) if_unmet: IfUnmet,
+}
+
+/// What becomes of a commit whose condition does not hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IfUnmet {
+    /// It fails with an error.
+    Fail,
+    /// It succeeds, but is not applied.
+    Skip,
 }
 
 /// One step of a batch. It applies to the keyspace of the last `Enter` before it, or else to that of the
@@ -446,9 +454,8 @@ impl Contents {
         self.operations.push(Operation::SetExpiry { key, expiry });
     }
 
-    /// Adds a condition on a key. If it does not hold, the commit fails if `is_ensured`, and is otherwise
-    /// only not applied.
-    pub(super) fn require(&mut self, key: &[u8], expect: Expect, is_ensured: bool) {
+    /// Adds a condition on a key.
+    pub(super) fn require(&mut self, key: &[u8], expect: Expect, if_unmet: IfUnmet) {
         let expected_value_bytes = match &expect {
             Expect::Value(value) => value.len(),
             Expect::Absent | Expect::Present | Expect::Unmodified(_) => 0,
@@ -457,7 +464,7 @@ impl Contents {
         self.summary.reads_state = true;
         // The lower limit of a store does not apply, because the store may have longer keys from before.
         let key = if key.len() > KEY_BYTES_MAX { self.copy_key(key) } else { self.copy(key) };
-        self.conditions.push(Condition { place: self.place, key, expect, is_ensured });
+        self.conditions.push(Condition { place: self.place, key, expect, if_unmet });
     }
 
     /// Adds the condition that `bounds` hold exactly `keys` live keys, and that no commit after `since` has

@@ -22,16 +22,24 @@ pub(super) struct Group<'s> {
 }
 
 impl<'s> Group<'s> {
+    /// A group that needs no sync.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn new(
         steps: &'s [Step<'s>],
         streams: &'s [Arc<StreamFile>],
         time: Timestamp,
-        needs_sync: bool,
         purpose: WritePurpose,
     ) -> Self {
-        let mut group =
-            Self { steps, streams, time, needs_sync, purpose, bytes: 0, entries: 0, features: [None; 3] };
+        let mut group = Self {
+            steps,
+            streams,
+            time,
+            needs_sync: false,
+            purpose,
+            bytes: 0,
+            entries: 0,
+            features: [None; 3],
+        };
         for step in steps {
             group.bytes += step.bytes_max();
             group.entries += step.items().len();

@@ -42,7 +42,7 @@ impl Committer {
                 steps.push(Step::Commit(plan));
             }
             std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
-            let group = Group::new(&steps, evaluation.streams(), time, false, purpose);
+            let group = Group::new(&steps, evaluation.streams(), time, purpose);
             self.write_group(writer, &group, &mut buffers)?;
             buffers.keep_items(&mut steps);
             buffers.keep_steps(steps);

@@ -168,20 +168,21 @@ mod tests {
     #[test]
     fn spins_become_rare_while_they_fail_and_constant_once_they_succeed() {
         let mut linger = Linger::default();
-        let mut spins_in = |groups: usize, does_job_come: bool| {
+        let mut spins_in = |groups: usize, does_job_come: fn() -> bool| {
             let mut spins = 0;
             for _ in 0..groups {
                 linger.after_group(|| {
                     spins += 1;
-                    does_job_come
+                    does_job_come()
                 });
             }
             spins
         };
-        let job_comes = true;
-        // The gaps double up to 64 groups. That makes six spins, and then one in 65 groups.
-        assert!(spins_in(1_000, !job_comes) < 25);
-        // The last gap has at most 64 groups left. After it, the task spins after every group.
-        assert!(spins_in(1_000, job_comes) >= 1_000 - 64);
+        let no_job_comes = || false;
+        let a_job_comes = || true;
+        // The pauses between spins double up to 64 groups. That makes six spins, and then one in 65 groups.
+        assert!(spins_in(1_000, no_job_comes) < 25);
+        // The last pause has at most 64 groups left. After it, the task spins after every group.
+        assert!(spins_in(1_000, a_job_comes) >= 1_000 - 64);
     }
 }

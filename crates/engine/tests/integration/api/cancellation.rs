@@ -70,18 +70,25 @@ fn give_up_after(mut future: CommitFuture, polls: u32) -> Option<Result<Outcome>
     None
 }
 
-fn environment(disk: &SimDisk, background: bool) -> Environment {
+/// Whether the store has background threads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Threads {
+    On,
+    Off,
+}
+
+fn environment(disk: &SimDisk, threads: Threads) -> Environment {
     Environment {
         disk: Arc::new(disk.clone()),
         clock: Arc::new(SimClock::new(1_000_000_000)),
         random: Arc::new(SimRandom::new(7)),
-        background,
+        background: threads == Threads::On,
     }
 }
 
-fn open(disk: &SimDisk, background: bool, queue_bytes_max: u64) -> Store {
+fn open(disk: &SimDisk, threads: Threads, queue_bytes_max: u64) -> Store {
     let options = Options::new().segment_bytes(64 << 10).queue_bytes_max(queue_bytes_max);
-    options.environment(environment(disk, background)).open("/store").unwrap()
+    options.environment(environment(disk, threads)).open("/store").unwrap()
 }
 
 const WIDTH: u32 = 5;
@@ -121,10 +128,10 @@ fn in_time(what: &str, work: impl FnOnce() + Send + 'static) {
 }
 
 /// Drops futures after 0, 1, 2 … polls, between others that are completed.
-fn give_up_between(background: bool, queue_bytes_max: u64) {
+fn give_up_between(threads: Threads, queue_bytes_max: u64) {
     in_time("commits beside ones that were given up", move || {
         let disk = SimDisk::new(1);
-        let store = open(&disk, background, queue_bytes_max);
+        let store = open(&disk, threads, queue_bytes_max);
         let mut known = Vec::new();
         for round in 0..60u32 {
             let first = round * 10;
@@ -142,7 +149,7 @@ fn give_up_between(background: bool, queue_bytes_max: u64) {
             known.extend([(first + 8, Some(true)), (first + 9, Some(true))]);
         }
         store.close().unwrap();
-        let store = open(&disk.kill(), false, 1 << 20);
+        let store = open(&disk.kill(), Threads::Off, 1 << 20);
         let mut count = 0;
         for (number, certain) in known {
             let there = is_there(&store, number);
@@ -156,25 +163,25 @@ fn give_up_between(background: bool, queue_bytes_max: u64) {
 
 #[test]
 fn cancelled_commits_are_whole_or_absent_with_a_commit_thread() {
-    give_up_between(true, 256 << 20);
+    give_up_between(Threads::On, 256 << 20);
 }
 
 #[test]
 fn cancelled_commits_are_whole_or_absent_without_a_thread() {
-    give_up_between(false, 256 << 20);
+    give_up_between(Threads::Off, 256 << 20);
 }
 
 #[test]
 fn cancelled_commits_are_whole_or_absent_when_the_queue_is_always_full() {
-    give_up_between(true, 1);
-    give_up_between(false, 1);
+    give_up_between(Threads::On, 1);
+    give_up_between(Threads::Off, 1);
 }
 
 #[test]
 fn commits_cancelled_by_many_threads_at_once_block_no_others() {
     in_time("threads that give up", || {
         let disk = SimDisk::new(2);
-        let store = open(&disk, true, 2000);
+        let store = open(&disk, Threads::On, 2000);
         std::thread::scope(|scope| {
             for thread in 0..4u32 {
                 let store = store.clone();
@@ -201,7 +208,7 @@ fn commits_cancelled_by_many_threads_at_once_block_no_others() {
 fn a_store_dropped_while_commits_are_under_way_finishes_them() {
     in_time("the last handle goes", || {
         let disk = SimDisk::new(3);
-        let store = open(&disk, true, 1 << 20);
+        let store = open(&disk, Threads::On, 1 << 20);
         let mut futures: Vec<CommitFuture> = (0..20).map(|number| store.submit(wide(number))).collect();
         let never_polled = store.submit(wide(99));
         let mut ready = Vec::new();
@@ -214,7 +221,7 @@ fn a_store_dropped_while_commits_are_under_way_finishes_them() {
             assert!(drive(future).unwrap().applied, "what was let in is done");
         }
         assert_eq!(drive(never_polled).unwrap_err().kind(), ErrorKind::Closed);
-        let store = open(&disk, false, 1 << 20);
+        let store = open(&disk, Threads::Off, 1 << 20);
         assert!((0..20).all(|number| is_there(&store, number)));
         assert!(!is_there(&store, 99));
     });
@@ -225,7 +232,7 @@ fn closing_answers_everyone_who_commits_meanwhile() {
     in_time("a close among commits", || {
         for round in 0..20 {
             let disk = SimDisk::new(round);
-            let store = open(&disk, true, 600);
+            let store = open(&disk, Threads::On, 600);
             let acknowledged: Vec<u32> = std::thread::scope(|scope| {
                 let writers: Vec<_> = (0..4u32)
                     .map(|thread| {
@@ -254,7 +261,7 @@ fn closing_answers_everyone_who_commits_meanwhile() {
                 store.close().unwrap();
                 writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
             });
-            let store = open(&disk, false, 1 << 20);
+            let store = open(&disk, Threads::Off, 1 << 20);
             assert!(acknowledged.iter().all(|&number| is_there(&store, number)));
             assert_eq!(store.sequence(), Sequence(acknowledged.len() as u64), "no more, no fewer");
         }
@@ -286,7 +293,8 @@ fn f25_a_panic_of_the_commit_thread_is_an_error_for_all_and_poisons() {
     in_time("a panic under the leader", || {
         let disk = SimDisk::new(4);
         let trap = Arc::new(PanickingClock { clock: SimClock::new(1_000_000_000), armed: false.into() });
-        let environment = Environment { clock: Arc::clone(&trap) as Arc<_>, ..environment(&disk, true) };
+        let environment =
+            Environment { clock: Arc::clone(&trap) as Arc<_>, ..environment(&disk, Threads::On) };
         let store = Options::new().segment_bytes(64 << 10).environment(environment).open("/store").unwrap();
         assert!(drive(store.submit(wide(1))).unwrap().applied);
         trap.armed.store(true, std::sync::atomic::Ordering::SeqCst);
@@ -299,7 +307,7 @@ fn f25_a_panic_of_the_commit_thread_is_an_error_for_all_and_poisons() {
         assert!(store.stats().poisoned);
         assert!(is_there(&store, 1), "reads go on");
         assert_eq!(store.close().unwrap_err().kind(), ErrorKind::Poisoned);
-        let store = open(&disk, false, 1 << 20);
+        let store = open(&disk, Threads::Off, 1 << 20);
         assert_eq!([1, 2, 3, 4].map(|number| is_there(&store, number)), [true, false, false, false]);
     });
 }
@@ -307,7 +315,7 @@ fn f25_a_panic_of_the_commit_thread_is_an_error_for_all_and_poisons() {
 #[test]
 fn f07_after_a_failed_sync_nothing_is_written_or_synced_any_more() {
     let disk = SimDisk::new(5);
-    let store = open(&disk, false, 1 << 20);
+    let store = open(&disk, Threads::Off, 1 << 20);
     store.commit(wide(1)).unwrap();
     disk.inject(Fault::error(Op::Sync, 1, std::io::ErrorKind::Other));
     assert_eq!(drive(store.submit(wide(2))).unwrap_err().kind(), ErrorKind::Poisoned);

@@ -86,8 +86,7 @@ fn f02_bytes_lost_below_a_later_frame_are_damage() {
     for at in written.range.clone() {
         let cut = edited(&image, &written.file, |bytes| bytes[at..written.range.end].fill(0));
         let context = format!("zeros from {at} to the end of {written:?}");
-        refusals +=
-            u32::from(react(&world, &cut, &written.file, &world.past, true, &context) == Reaction::Refused);
+        refusals += u32::from(react(&world, &cut, &written.file, &world.past, &context) == Reaction::Refused);
     }
     assert!(refusals > 0, "a frame without its header was opened every time");
 }

@@ -189,7 +189,7 @@ fn f11_leftovers_do_not_pile_up() {
 fn f11_f12_readers_keep_their_view_over_compaction_and_prune() {
     each_seed("f11_rearranging::f11_f12_readers_keep_their_view_over_compaction_and_prune", 150, |seed| {
         let mut world = World::opened(seed);
-        let mix = Mix { os_per_mille: 300, time: 10, streams: 3, maintenance: 14, views: 16 };
+        let mix = Mix { os_per_mille: 300, time: 10, streams: 3, maintenance: 14, readers: 16 };
         for _ in 0..80 {
             step(&mut world, mix).unwrap_or_else(|stop| panic!("seed {seed}: {stop}"));
         }

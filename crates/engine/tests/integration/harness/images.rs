@@ -83,27 +83,18 @@ pub(crate) enum Reaction {
 
 /// Opens a store in which bytes of `file` were changed, and checks that it returns nothing wrong. Each entry
 /// must agree with the history, or its read must fail as `Damaged` and name the file. `verify` must find the
-/// damage, unless `found_by_verify` is off (for bytes without acknowledged data).
-pub(crate) fn react(
-    world: &World,
-    image: &Image,
-    file: &Path,
-    past: &History,
-    verified: bool,
-    context: &str,
-) -> Reaction {
+/// damage.
+pub(crate) fn react(world: &World, image: &Image, file: &Path, past: &History, context: &str) -> Reaction {
     let disk = SimDisk::from_image(0, image);
     let options = world.options_on(&disk);
     let name = file.file_name().expect("files have names").to_string_lossy().into_owned();
     let report = pentad_engine::verify(Path::new(STORE), &options, &mut |_| {});
-    if verified {
-        match &report {
-            Ok(report) => assert!(
-                report.damage.iter().any(|damage| damage.file.ends_with(&name)),
-                "{context}: verify did not find it: {report:?}"
-            ),
-            Err(error) => assert_damage(error, &name, context),
-        }
+    match &report {
+        Ok(report) => assert!(
+            report.damage.iter().any(|damage| damage.file.ends_with(&name)),
+            "{context}: verify did not find it: {report:?}"
+        ),
+        Err(error) => assert_damage(error, &name, context),
     }
     assert_eq!(disk.image(), *image, "{context}: verify changed a file");
     let store = match options.open(STORE) {

@@ -7,9 +7,9 @@ use pentad_engine::{Durability, Store, key_hash};
 use super::check::check_some_range;
 use super::collisions::colliding_key;
 use super::historical_reads::state_at;
+use super::readers::Reader;
 use super::request::{Bytes, Change, Condition, End, Request};
 use super::stop::Stop;
-use super::views::View;
 use super::watcher::Follower;
 use super::world::World;
 
@@ -25,12 +25,12 @@ pub(crate) struct Mix {
     /// Prunes, compactions, and closing and reopening the store.
     pub(crate) maintenance: u64,
     /// Snapshots, partly read ranges and held values.
-    pub(crate) views: u64,
+    pub(crate) readers: u64,
 }
 
 impl Mix {
     /// Some of everything.
-    pub(crate) const ALL: Self = Self { os_per_mille: 400, time: 6, streams: 3, maintenance: 5, views: 4 };
+    pub(crate) const ALL: Self = Self { os_per_mille: 400, time: 6, streams: 3, maintenance: 5, readers: 4 };
 }
 
 /// The keys that programs use: few, so that operations often meet on the same key, and with all the edge
@@ -146,7 +146,7 @@ pub(crate) fn step(world: &mut World, mix: Mix) -> Result<(), Stop> {
 
 fn step_with(world: &mut World, mix: Mix, rng: &mut Rng) -> Result<(), Stop> {
     let now = world.store().now().0;
-    let total = 20 + mix.time + mix.streams + mix.maintenance + mix.views;
+    let total = 20 + mix.time + mix.streams + mix.maintenance + mix.readers;
     let mut draw = rng.below(total);
     let mut is = |weight: u64| {
         let hit = draw < weight;
@@ -294,22 +294,22 @@ fn random_read(world: &mut World, rng: &mut Rng) -> Result<(), Stop> {
                 let prefix: &[u8] = [&b""[..], b"user:", b"a"][rng.index(3)];
                 world.followers.push(Follower::new(next, prefix));
             }
-            world.check_views();
+            world.check_readers();
         }
         6 => {
             if let Some(oldest) = world.store().oldest_readable() {
                 let sequence = oldest.0 + rng.below(world.past.sequence() + 1 - oldest.0);
-                let view = View::at(world.store(), sequence, state_at(&world.past, sequence))?;
-                world.views.push(view);
+                let reader = Reader::at(world.store(), sequence, state_at(&world.past, sequence))?;
+                world.readers.push(reader);
             }
         }
         0 | 1 => {
-            let view = View::snapshot(world.store(), world.past.sequence(), world.state())?;
-            world.views.push(view);
+            let reader = Reader::snapshot(world.store(), world.past.sequence(), world.state())?;
+            world.readers.push(reader);
         }
         2 => {
-            let view = View::range(world.store(), world.state(), rng.index(4));
-            world.views.push(view);
+            let reader = Reader::range(world.store(), world.state(), rng.index(4));
+            world.readers.push(reader);
         }
         3 => {
             let live: Vec<_> =
@@ -317,7 +317,7 @@ fn random_read(world: &mut World, rng: &mut Rng) -> Result<(), Stop> {
             if let Some((key, expected)) = live.get(rng.index(live.len())) {
                 let value = world.store().get(key)?.expect("a live key has a value");
                 let expected = expected.clone();
-                world.views.push(View::Value { value, expected });
+                world.readers.push(Reader::Value { value, expected });
             }
         }
         4 => {
@@ -326,13 +326,13 @@ fn random_read(world: &mut World, rng: &mut Rng) -> Result<(), Stop> {
             check_some_range(world.store(), world.state(), &keys(), rng, &context);
             faults.into_iter().for_each(|fault| world.disk.inject(fault));
         }
-        _ => world.check_views(),
+        _ => world.check_readers(),
     }
     // Keep at most three readers.
-    if world.views.len() > 3 {
-        world.check_views();
-        let at = rng.index(world.views.len());
-        world.views.swap_remove(at);
+    if world.readers.len() > 3 {
+        world.check_readers();
+        let at = rng.index(world.readers.len());
+        world.readers.swap_remove(at);
     }
     Ok(())
 }

@@ -47,7 +47,7 @@ pub(crate) fn shape(world: &mut World) -> Mix {
         0 => Mix { os_per_mille: 0, ..all },
         1 => Mix { os_per_mille: 900, ..all },
         2 => Mix { time: 30, maintenance: 12, ..all },
-        3 => Mix { views: 20, maintenance: 15, ..all },
+        3 => Mix { readers: 20, maintenance: 15, ..all },
         4 => Mix { streams: 15, ..all },
         _ => all,
     }
@@ -229,7 +229,7 @@ pub(crate) fn after_failure(world: &mut World) {
     let store = world.store().clone();
     assert_eq!(store.sequence().0, world.past.sequence(), "{context}: sequence");
     check_points(&store, world.state(), store.now().0, &keys(), &context);
-    world.check_views();
+    world.check_readers();
     let poisoned = store.stats().poisoned;
     let request = Request::put(Durability::Disk, "after", b"v");
     if !poisoned {
@@ -324,7 +324,7 @@ pub(crate) fn cut_after_close(seed: u64) {
         world.commit(&later).unwrap_or_else(|stop| panic!("{}: {stop}", world.context()));
         let context = format!("seed {seed}, frame {written:?} zero from {at}, with one behind it");
         let torn = edited(&world.disk.image(), &written.file, |bytes| bytes[at..written.range.end].fill(0));
-        react(&world, &torn, &written.file, &world.past, true, &context);
+        react(&world, &torn, &written.file, &world.past, &context);
     }
 }
 
@@ -345,7 +345,7 @@ pub(crate) fn bit_flips(seed: u64) {
         let bit = world.rng.below(8);
         let context = format!("seed {seed}, bit {bit} of byte {at} of {written:?} flipped");
         let corrupt = edited(&image, &written.file, |bytes| bytes[at] ^= 1 << bit);
-        react(&world, &corrupt, &written.file, &world.past, true, &context);
+        react(&world, &corrupt, &written.file, &world.past, &context);
     }
 }
 
@@ -370,7 +370,7 @@ pub(crate) fn corrupt_checkpoint(seed: u64) {
             let (at, bit) = (world.rng.index(used), world.rng.below(8));
             let context = format!("seed {seed}, bit {bit} of byte {at} of {} flipped", file.display());
             let corrupt = edited(&image, file, |bytes| bytes[at] ^= 1 << bit);
-            react(&world, &corrupt, file, &world.past, true, &context);
+            react(&world, &corrupt, file, &world.past, &context);
         }
     }
 }

@@ -13,9 +13,9 @@ use pentad_engine::{Compression, Durability, Error, Options, Outcome, Retention,
 use super::check::{check_all, check_feature_flags, check_sound, check_touched};
 use super::history::{Commit, History};
 use super::model::{Entry, State, Verdict};
+use super::readers::Reader;
 use super::request::Request;
 use super::stop::Stop;
-use super::views::View;
 use super::watcher::Follower;
 
 type Work = fn(&Store) -> Result<(), Error>;
@@ -38,7 +38,7 @@ pub(crate) struct World {
     pub(crate) disk: SimDisk,
     pub(crate) clock: SimClock,
     pub(crate) past: History,
-    pub(crate) views: Vec<View>,
+    pub(crate) readers: Vec<Reader>,
     pub(crate) followers: Vec<Follower>,
     /// How many commits the batch log keeps.
     pub(crate) window: u64,
@@ -76,7 +76,7 @@ impl World {
             disk: SimDisk::new(seed),
             clock: SimClock::new(START_NS),
             past: History::starting_at(START_NS),
-            views: Vec::new(),
+            readers: Vec::new(),
             followers: Vec::new(),
             window: u64::MAX,
             segment_bytes: 4096,
@@ -377,9 +377,9 @@ impl World {
         self.log_step(|| format!("close at {now}: {closed:?}"));
         let context = format!("{}, closed", self.context());
         self.followers.iter_mut().for_each(Follower::rest);
-        self.views.retain(|view| matches!(view, View::Value { .. }));
-        for view in &mut self.views {
-            view.check(false, &context);
+        self.readers.retain(|reader| matches!(reader, Reader::Value { .. }));
+        for reader in &mut self.readers {
+            reader.check(&context);
         }
         closed?;
         self.past.raise();
@@ -396,7 +396,7 @@ impl World {
     pub(crate) fn check(&mut self) {
         let context = format!("{}, in between", self.context());
         check_all(self.store(), &self.past, self.window, &self.probes, &context);
-        self.check_views();
+        self.check_readers();
     }
 
     /// Powers the machine off after this many more operations.
@@ -434,7 +434,7 @@ impl World {
         if let Some(store) = &self.store {
             self.past.latest_ns = self.past.latest_ns.max(store.now().0);
         }
-        self.views.clear();
+        self.readers.clear();
         self.followers.iter_mut().for_each(Follower::rest);
         self.store = None;
         self.log.extend(self.disk.trace());

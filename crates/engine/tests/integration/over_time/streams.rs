@@ -10,9 +10,13 @@ use pentad_engine::{Batch, Options, Retention, Store, WatchFilter};
 
 const STREAM_BYTES: usize = 4 << 20;
 
-fn options(clock: &Arc<SimClock>, background: bool) -> Options {
+fn without_threads(clock: &Arc<SimClock>) -> Environment {
+    Environment { clock: clock.clone(), background: false, ..Environment::real() }
+}
+
+fn options(environment: Environment) -> Options {
     Options::new()
-        .environment(Environment { clock: clock.clone(), background, ..Environment::real() })
+        .environment(environment)
         .segment_bytes(1 << 20)
         .retention(Retention::Bytes(1 << 20))
         .history_bytes(1 << 20)
@@ -33,7 +37,7 @@ fn streams_after_maintenance(store: &Store) -> u64 {
 #[test]
 fn f33_old_streams_leave_the_disk() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(SimClock::new(1)));
-    let store = options(&clock, false).open(dir.path()).unwrap();
+    let store = options(without_threads(&clock)).open(dir.path()).unwrap();
     for key in ["renamed", "expired", "deleted"] {
         put_stream(&store, key);
     }
@@ -60,7 +64,7 @@ fn f33_old_streams_leave_the_disk() {
 fn f33_old_streams_stay_for_a_watch_and_for_the_retention() {
     for (retention, left) in [(Retention::All, 6), (Retention::Bytes(0), 5)] {
         let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(SimClock::new(1)));
-        let store = options(&clock, false).retention(retention).open(dir.path()).unwrap();
+        let store = options(without_threads(&clock)).retention(retention).open(dir.path()).unwrap();
         let mut watch = store.watch(WatchFilter::All, None).unwrap().with_previous();
         (0..6).for_each(|_| put_stream(&store, "key"));
         assert_eq!(streams_after_maintenance(&store), 6);
@@ -72,7 +76,8 @@ fn f33_old_streams_stay_for_a_watch_and_for_the_retention() {
 
 #[test]
 fn f33_a_short_run_frees_the_stream_that_it_deletes() {
-    let (dir, options) = (tempfile::tempdir().unwrap(), options(&Arc::new(SimClock::new(1)), true));
+    let dir = tempfile::tempdir().unwrap();
+    let options = options(Environment { clock: Arc::new(SimClock::new(1)), ..Environment::real() });
     put_stream(&options.open(dir.path()).unwrap(), "key");
     options.open(dir.path()).unwrap().delete("key").unwrap();
     assert_eq!(options.open_read_only(dir.path()).unwrap().stats().stream_bytes, 0);

@@ -248,9 +248,10 @@ fn a_sort_with_runs_merges_inputs_with_different_dictionaries() {
             assert_eq!(inputs.iter().filter(|input| input.dictionary_bytes() > 0).count(), 4);
             locked.state.copy_hash_index().unwrap();
             let limiter = RateLimiter::new(&locked.state, None);
-            let keeps_tombstones = true;
-            let report =
-                locked.maintenance.sort(&inputs, keeps_tombstones, &mut BTreeSet::new(), &limiter).unwrap();
+            let report = locked
+                .maintenance
+                .sort(&inputs, super::OlderEntries::Anywhere, &mut BTreeSet::new(), &limiter)
+                .unwrap();
             locked.maintenance.commit_pending().unwrap();
             report
         };

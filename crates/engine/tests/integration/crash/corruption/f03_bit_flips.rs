@@ -58,7 +58,7 @@ fn f03_f04_a_flip_in_every_byte_of_a_closed_store_is_found_and_never_returned() 
             let bit = rng.below(8);
             let context = format!("bit {bit} of byte {at} of {}", file.display());
             let corrupt = edited(&image, file, |bytes| bytes[at] ^= 1 << bit);
-            match react(&world, &corrupt, file, &world.past, true, &context) {
+            match react(&world, &corrupt, file, &world.past, &context) {
                 Reaction::Refused => refused += 1,
                 Reaction::ReadFailed => read_failed += 1,
                 Reaction::Unharmed => {}
@@ -85,7 +85,7 @@ fn f03_every_bit_of_a_payload_fails_its_read_alone() {
         let at = start + bit / 8;
         let context = format!("bit {} of byte {at} of {}", bit % 8, file.display());
         let corrupt = edited(&image, file, |bytes| bytes[at] ^= 1 << (bit % 8));
-        let reaction = react(&world, &corrupt, file, &world.past, true, &context);
+        let reaction = react(&world, &corrupt, file, &world.past, &context);
         assert_eq!(reaction, Reaction::ReadFailed, "{context}");
         let disk = SimDisk::from_image(0, &corrupt);
         let store = world.options_on(&disk).open(STORE).unwrap();
@@ -117,7 +117,7 @@ fn f03_a_flip_below_the_last_frame_of_a_killed_store_is_found_and_never_returned
         let context = format!("byte {at} of {}, which {end} bytes are synced of", file.display());
         let corrupt = edited(&image, file, |bytes| bytes[at] ^= 0x10);
         // The padding before the last frame is covered by a checksum too, so no change goes unnoticed.
-        react(&world, &corrupt, file, &world.past, true, &context);
+        react(&world, &corrupt, file, &world.past, &context);
     }
 }
 
@@ -135,7 +135,7 @@ fn f03_nothing_that_looks_like_a_length_is_believed() {
                 }
                 let context = format!("bytes {at} to {end} of {} are {fill:#x}", file.display());
                 let hostile = edited(&image, file, |bytes| bytes[at..end].fill(fill));
-                react(&world, &hostile, file, &world.past, true, &context);
+                react(&world, &hostile, file, &world.past, &context);
             }
         }
     }

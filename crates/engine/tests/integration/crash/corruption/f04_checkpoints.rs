@@ -76,7 +76,7 @@ fn f03_f04_a_flip_in_every_byte_of_a_store_with_a_checkpoint_is_found_and_never_
             let bit = rng.below(8);
             let context = format!("bit {bit} of byte {at} of {}", file.display());
             let corrupt = edited(&image, file, |bytes| bytes[at] ^= 1 << bit);
-            let reaction = react(&world, &corrupt, file, &world.past, true, &context);
+            let reaction = react(&world, &corrupt, file, &world.past, &context);
             if is_checkpoint(file) {
                 assert_eq!(reaction, Reaction::Unharmed, "{context}: the log has everything");
                 of_checkpoint += 1;

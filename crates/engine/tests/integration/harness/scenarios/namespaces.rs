@@ -153,7 +153,7 @@ impl Past {
 }
 
 /// A snapshot of one namespace, and the rows that it must show while it is held.
-type View = (Snapshot, Rows);
+type HeldSnapshot = (Snapshot, Rows);
 
 fn maintenance(store: &Store, rng: &mut Rng) -> Result<(), Error> {
     match rng.below(4) {
@@ -168,7 +168,7 @@ fn maintenance(store: &Store, rng: &mut Rng) -> Result<(), Error> {
 /// Works with a store until it is interrupted. Returns the number of durable commits.
 fn live(store: &Store, past: &mut Past, rng: &mut Rng, context: &str) -> usize {
     let mut durable = past.0.len() - 1;
-    let mut views: Vec<View> = Vec::new();
+    let mut views: Vec<HeldSnapshot> = Vec::new();
     for _ in 0..25 {
         let step = Step::random(rng);
         let number = past.0.len();

@@ -4,9 +4,9 @@ use pentad_engine::{Durability, Store};
 
 use super::{accept_fault, after_failure, finish, random_fault, world_of};
 use crate::harness::program::{Mix, step};
+use crate::harness::readers::Reader;
 use crate::harness::request::{Change, End, Request};
 use crate::harness::stop::Stop;
-use crate::harness::views::View;
 use crate::harness::world::{Cut, World};
 
 /// Fills an open store, so that the next maintenance sorts it in several runs. The log deletes a key of a
@@ -36,8 +36,8 @@ pub(crate) fn sorting(seed: u64) {
     must(world.open());
     must(scatter(&mut world));
     must(
-        View::snapshot(world.store(), world.past.sequence(), world.state())
-            .map(|view| world.views.push(view))
+        Reader::snapshot(world.store(), world.past.sequence(), world.state())
+            .map(|reader| world.readers.push(reader))
             .map_err(Stop::from),
     );
     let doomed = world.state().keyed.keys().rev().step_by(30).map(|key| Change::Delete { key: key.clone() });

@@ -11,13 +11,20 @@ use super::world::World;
 
 /// A reader, and the content that it must keep showing.
 #[derive(Debug)]
-pub(crate) enum View {
+pub(crate) enum Reader {
     Snapshot { snapshot: Snapshot, sequence: u64, state: Box<State>, now: u64 },
     Range { range: Box<Range>, rest: VecDeque<(Vec<u8>, Bytes)> },
     Value { value: Value, expected: Bytes },
 }
 
-impl View {
+/// The end of a range from which a row is read.
+#[derive(Clone, Copy)]
+enum End {
+    Front,
+    Back,
+}
+
+impl Reader {
     pub(crate) fn snapshot(store: &Store, sequence: u64, state: &State) -> pentad_engine::Result<Self> {
         let snapshot = store.snapshot()?;
         Ok(Self::Snapshot { snapshot, sequence, state: Box::new(state.clone()), now: store.now().0 })
@@ -34,34 +41,34 @@ impl View {
     pub(crate) fn range(store: &Store, state: &State, taken: usize) -> Self {
         let now = store.now().0;
         let rest = state.rows(now).map(|(key, entry)| (key.clone(), entry.value.clone())).collect();
-        let mut view = Self::Range { range: Box::new(store.range::<&[u8]>(..)), rest };
+        let mut reader = Self::Range { range: Box::new(store.range::<&[u8]>(..)), rest };
         for at in 0..taken {
-            view.read_row(at % 2 == 0, "a range just begun");
+            reader.read_row(if at % 2 == 0 { End::Front } else { End::Back }, "a range just begun");
         }
-        view
+        reader
     }
 
-    fn read_row(&mut self, front: bool, context: &str) {
+    fn read_row(&mut self, end: End, context: &str) {
         let Self::Range { range, rest } = self else { return };
-        let (row, expected) =
-            if front { (range.next(), rest.pop_front()) } else { (range.next_back(), rest.pop_back()) };
+        let (row, expected) = match end {
+            End::Front => (range.next(), rest.pop_front()),
+            End::Back => (range.next_back(), rest.pop_back()),
+        };
         let row = row.map(|row| row.unwrap_or_else(|error| panic!("{context}: row: {error}")));
         let seen = row.as_ref().map(|(key, value)| (&key[..], &value[..]));
         let expected = expected.as_ref().map(|(key, value)| (&key[..], &value[..]));
         assert_eq!(seen, expected, "{context}: a range held over other operations");
     }
 
-    /// Compares the view with its expected content. `open` says whether the store is still open; after a
-    /// close only held values are guaranteed.
-    pub(crate) fn check(&mut self, open: bool, context: &str) {
+    /// Compares the reader with its expected content. After a close, only a value may be checked.
+    pub(crate) fn check(&mut self, context: &str) {
         match self {
             Self::Value { value, expected } => {
                 assert_eq!(value[..], expected[..], "{context}: a value held over other operations");
             }
-            _ if !open => {}
             Self::Range { .. } => {
-                self.read_row(true, context);
-                self.read_row(false, context);
+                self.read_row(End::Front, context);
+                self.read_row(End::Back, context);
             }
             Self::Snapshot { snapshot, sequence, state, now } => {
                 assert_eq!(snapshot.sequence().0, *sequence, "{context}: sequence of a snapshot");
@@ -88,14 +95,14 @@ impl View {
 
 impl World {
     /// Checks every held reader, and lets the followers catch up.
-    pub(crate) fn check_views(&mut self) {
+    pub(crate) fn check_readers(&mut self) {
         let context = self.context();
         let faults = self.disk.take_faults();
         if let Some(store) = &self.store {
             self.followers.iter_mut().for_each(|follower| follower.follow(store, &self.past, &context));
         }
-        for view in &mut self.views {
-            view.check(true, &context);
+        for reader in &mut self.readers {
+            reader.check(&context);
         }
         faults.into_iter().for_each(|fault| self.disk.inject(fault));
     }
