@@ -10,8 +10,18 @@
 //!
 //! - A *local* backup reads the files of a store that is open in this process.
 //! - A *received* backup gets its bytes from a sender, which *lends* its files for the time of the transfer.
-//! - A *continuous* backup begins with a full backup, its *base*. Each later *round* adds the new log. A
+//! - A *continuous* backup begins with a full backup, its *base*. Each later round adds the new log. A
 //!   restore can then choose any state since the base.
+//!
+//! The files of this folder also share these terms:
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | part | A range of bytes of a segment that the store must send. |
+//! | nonce | A random value that the store draws when it begins a segment. It tells apart two segments with one id. |
+//! | incarnation | A random id of a store. A restored copy has the same owner as the original, but a new incarnation. |
+//! | history | A series of backups that continue each other: those of one cluster, or of one incarnation of a store. |
+//! | timeline | A series of backups of a cluster between which no commit was lost. |
 //!
 //! Begin with `take`, which shows the steps of a local backup.
 //!

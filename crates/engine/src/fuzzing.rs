@@ -7,6 +7,8 @@
 //! [`decoders`] tests every decoder of the format. [`store_image`] builds the files of a store from its input
 //! and applies every operation of a store; [`record_log_image`] does the same for a record log. Other targets
 //! use [`Source`] and [`Mutator`] too.
+//!
+//! A *seed* is one of several valid stores. Its *image* maps each path to the bytes of that file.
 
 mod checksums;
 mod decoders;

@@ -1,11 +1,8 @@
 //! [`Options`]: the settings with which a store is opened, and their defaults.
 //!
-//! Each field has a builder method, whose documentation explains it. The store *records* a few settings in
-//! its log: the retention, the limit on the history, the size bound and the compression. Their fields are
+//! Each field has a builder method, whose documentation explains it. The store records a few settings in its
+//! log: the retention, the limit on the history, the size bound and the compression. Their fields are
 //! `Option`s, and `None` keeps the recorded value.
-//!
-//! The *batch log* is the end of the log whose commits programs and watches can still read by sequence. The
-//! *history* is the older versions of keys that the store keeps for reads at past sequences.
 //!
 //! This file also delivers warnings, and repeats an open while the store is locked.
 //!

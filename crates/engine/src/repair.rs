@@ -2,11 +2,11 @@
 //!
 //! The public function `repair` takes these steps:
 //!
-//! 1. It opens the damaged store, the *source*, and skips the parts that cannot be read.
-//! 2. It creates the new store, the *target*, under a temporary name beside the destination.
+//! 1. It opens the damaged store, the source, and skips the parts that cannot be read.
+//! 2. It creates the new store, the target, under a temporary name beside the destination.
 //! 3. It visits all entries of the source in the order of the files, and selects the live ones.
-//! 4. It copies the live entries in batches, in the order in which they were written. The *system entries*,
-//!    which a store keeps about itself, come first, because they register the namespaces.
+//! 4. It copies the live entries in batches, in the order in which they were written. The system entries come
+//!    first, because they register the namespaces.
 //! 5. It closes the target, which makes it durable, and renames it to the destination.
 //!
 //! Steps 3 and 4 each sort the locations of the entries: `all_locations` by their place in the files, and
@@ -535,7 +535,6 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// The file that contains an entry.
     fn file_of(&self, entry: &Entry) -> PathBuf {
         let state = &self.source.state();
         state.segment_of(&entry.version).map_or_else(|| state.dir.clone(), |segment| segment.path.clone())

@@ -14,6 +14,18 @@
 //! record log has written. [`range_tombstones`] and [`settings`] track the store's own system entries.
 //! [`wire`] and [`receipt`] serve the commits of other processes, and [`leader::recorded`] those of a replica.
 //! [`planted`] holds the bugs that the crash tests must catch.
+//!
+//! The files of this folder share these terms:
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | job | A commit, a sync, or a prune, which drops the oldest commits from the batch log. |
+//! | step | An evaluated job. The step of a commit has a *plan*, with one *item* for each entry to write. |
+//! | overlay | The changes of the earlier commits of a group, which the index lacks. |
+//! | subject | The name of an entry in the whole store: its key or a hash alone, with its namespace. |
+//! | plain put | A put whose value is in the memory of the batch, and not in a store or a stream. |
+//! | receipt | A system entry that records the result of a commit, for a repeat of its request. |
+//! | poison | To make the store refuse all writes until it is opened again. |
 
 pub(crate) mod batch;
 pub(crate) mod committer;

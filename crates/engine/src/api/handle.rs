@@ -4,16 +4,13 @@
 //! | role | reads | writes |
 //! | --- | --- | --- |
 //! | the only writer, or a reader under a lock | its own open store | its own commit queue, if it may write |
-//! | a reader beside a writer | a *follower*, which applies the writer's log | are refused |
-//! | a *member* of a shared store | a follower | its own queue as the *leader*, or else the leader's socket |
+//! | a reader beside a writer | a follower, which applies the writer's log | are refused |
+//! | a member of a shared store | a follower | its own queue as the leader, or else the leader's socket |
 //!
-//! A read calls [`Handle::current`]. A write calls [`Handle::route`], and commits locally under a *permit*,
+//! A read calls [`Handle::current`]. A write calls [`Handle::route`], and commits locally under a permit,
 //! which keeps other members from taking over meanwhile.
 //!
-//! A *turn* is a short lease on some keys, with which a contended transaction can finish. Writes to those
-//! keys wait for it. The process that commits keeps the queue of turns, and a *ticket* is a place in that
-//! queue. The turn of an exclusive transaction is a *lock*. After a change of the leader, a *handover* is
-//! pending until the holders of the old leader's locks have them again.
+//! The process that commits also keeps the queue of turns.
 //!
 //! Invariant: the drop of a handle closes the store, except in a forked child.
 
@@ -79,7 +76,6 @@ impl Deref for Current<'_> {
     }
 }
 
-/// The state of a [`Current`].
 pub(crate) struct CurrentState<'a>(pub(crate) Current<'a>);
 
 impl Deref for CurrentState<'_> {
@@ -254,8 +250,7 @@ impl Handle {
             return Ok(Route::Local(self.maybe_stale(), Permit::default()));
         };
         let generation = follower.generation();
-        // A *spool* is a stream that was written without the lock. Only the server can copy it into the
-        // store.
+        // Only the server can copy a spool into the store.
         let needs_server = |job: &Job| job.batch().is_some_and(Batch::has_spool);
         let mut permit = generation.permit()?;
         // So even the leader sends such jobs to its own server. It sends all jobs there during a handover,
@@ -331,7 +326,6 @@ impl Handle {
         let committer = &store.committer;
         committer.check_writable()?;
         let keys = || written_keys(&committer.state, jobs.iter().filter_map(Job::batch));
-        // A *fence* is a condition that lets a commit succeed only under an intact lock (`write/turns.rs`).
         let has_fence = false;
         let ticket = committer.turns.write(turn_of_thread(), has_fence, keys);
         wait_for_turns(&ticket, &store.state.options)?;

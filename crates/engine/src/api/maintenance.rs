@@ -1,9 +1,9 @@
 //! The methods of `Store` that run maintenance on request: compaction, checkpoints and verification. The
 //! function `verify` also checks a store that is not open.
 //!
-//! These methods only pass the work on. Several processes may share a store, and only one of them, the
-//! *leader*, changes its files. `Handle::command` runs a command in that process. `Handle::route` tells
-//! whether that process is this one, which matters for work with a progress callback.
+//! These methods only pass the work on. In a shared store, only the leader changes the files.
+//! `Handle::command` runs a command in that process. `Handle::route` tells whether that process is this one,
+//! which matters for work with a progress callback.
 
 use std::path::Path;
 

@@ -1,9 +1,7 @@
 //! The methods of `Store` that create, find and drop namespaces.
 //!
-//! A *keyspace* is a separate set of keys within a store. Every store has its own keyspace, and a *namespace*
-//! is a further one with a name. The store gives each namespace a number, and records the name and the number
-//! in a *registration*. A handle of a namespace is a [`Store`] that reads and writes the keyspace with that
-//! number.
+//! The store gives each namespace a number, and records the name and the number in a registration. A handle
+//! of a namespace is a [`Store`] that reads and writes the keyspace with that number.
 
 use super::store::Store;
 use crate::error::{Error, ErrorKind, Result, escape_key};

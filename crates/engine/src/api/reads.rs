@@ -1,13 +1,11 @@
 //! The methods of `Store` that read: single keys, many keys, ranges, pages and snapshots. They are thin, and
 //! the folder `read` does the work.
 //!
-//! A *view* is the state of the store after one commit, at one time. The read of a single key takes the
-//! present view with `PointReader::now`. A read of many keys or of a range *pins* its view with
-//! `self.pinned()`, so that the store keeps the versions that the view sees. A value *in place* points into
-//! the mapped file, and is no copy.
+//! The read of a single key takes the present view with `PointReader::now`. A read of many keys or of a range
+//! pins its view with `self.pinned()`, so that the store keeps the versions that the view sees. A value *in
+//! place* points into the mapped file, and is no copy.
 //!
-//! An entry may be *hash-only*: stored under the hash of a key, without the key. So point reads come in three
-//! families:
+//! An entry may be hash-only, so point reads come in three families:
 //!
 //! | methods | `Target` | finds |
 //! | --- | --- | --- |

@@ -1,8 +1,8 @@
 //! The methods of `Store` for programs that replicate a store, such as `pentad-cluster-backend`.
 //!
 //! They give out read-only handles, read system entries, identify the store, and report positions in its log.
-//! A *system entry* is a key and a value that a batch writes beside the user's keys. Ordinary reads and
-//! counts do not see it, so a replica can record its own progress in the same commit as the data.
+//! Ordinary reads and counts do not see system entries, so a replica can record its own progress in the same
+//! commit as the data.
 
 use bytes::Bytes;
 

@@ -1,7 +1,7 @@
 //! The methods of `Store` that report its size and its size bound.
 //!
-//! A store with a *size bound* keeps its live data below a limit. At the limit it either refuses writes, or
-//! *evicts*: it deletes its oldest entries, except those in *protected* namespaces and those with a lease.
+//! At its size bound, a store either refuses writes, or evicts: it deletes its oldest entries, except those
+//! in protected namespaces and those with a lease.
 //!
 //! A single store does that by itself. In a cluster the leader decides for all replicas. It uses the hidden
 //! methods of this file to choose the entries, and to keep the statistics of its store up to date.

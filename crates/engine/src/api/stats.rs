@@ -2,14 +2,6 @@
 //!
 //! `Store::stats` adds up the sizes of all segments, and reads the counters of the other parts of the store.
 //! Commits go on meanwhile, so the numbers need not belong to one moment.
-//!
-//! The fields use these terms:
-//!
-//! - The *batch log* is the end of the log, whose commits programs can still read by sequence.
-//! - The *history* is the series of recent commits at which `Store::at` can read the store.
-//! - A *checkpoint* is a file with both indexes. It saves the next open from reading the whole log.
-//! - A *stream segment* is a file with one long value.
-//! - A *linked* segment is a file of a record log, in which entries of the store have their values.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

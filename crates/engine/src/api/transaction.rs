@@ -2,11 +2,10 @@
 //! nothing that it read has changed.
 //!
 //! 1. `Store::transaction` takes a snapshot.
-//! 2. Each call goes to the selected *scope*. A transaction has one scope for each *keyspace* that it uses:
-//!    the store's own keys, or a namespace. A scope holds the snapshot and a *draft*, which buffers the
-//!    writes and records the keys and ranges that were read. The commit *depends* on these reads.
-//! 3. `commit` turns the drafts into one batch. The group leader, the thread that commits for all waiting
-//!    callers, validates the reads and applies the writes in one step.
+//! 2. Each call goes to the selected *scope*. A transaction has one scope for each keyspace that it uses. A
+//!    scope holds the snapshot and a draft. The commit *depends* on the reads in that draft.
+//! 3. `commit` turns the drafts into one batch. The group leader validates the reads and applies the writes
+//!    in one step.
 //!
 //! This is validation at commit ("On Optimistic Methods for Concurrency Control", Kung and Robinson, 1981),
 //! with the group leader as its critical section. `Store::transact` repeats the steps after a conflict.
@@ -122,7 +121,6 @@ impl Transaction {
         })
     }
 
-    /// The scope that is selected.
     #[inline]
     fn scope(&mut self) -> &mut Scope {
         &mut self.scopes[self.selected]
@@ -154,8 +152,8 @@ impl Transaction {
     /// writes fails with [`ErrorKind::KeyNotFound`] if the namespace was dropped. A namespace that was
     /// dropped and made again since the transaction began is a conflict.
     pub fn in_namespace(&mut self, handle: &Store) -> &mut Self {
-        // A *place* is a keyspace together with the *incarnation* of its store, a random id that tells the
-        // store from all others, even from its restored copies.
+        // A `Place` is a keyspace together with the incarnation of its store, which tells the store from all
+        // others, even from its restored copies.
         let place = handle.place();
         let home = self.scopes[HOME_SCOPE].place();
         // An unknown keyspace gets the next free position, at which its scope is then pushed.

@@ -113,11 +113,10 @@ impl Store {
     #[cfg_attr(optimized, inline(always))]
     fn job_of(&self, mut batch: Box<Batch>) -> Job {
         batch.keyspace = self.keyspace;
-        // A *full key* has the prefix of its namespace. Building these keys in the caller's thread spares the
-        // group leader that work.
+        // Building the full keys in the caller's thread spares the group leader that work.
         batch.contents.prepare_full_keys(self.keyspace);
-        // A transaction that has a *turn* holds back other writes to its keys. A write by the thread that
-        // runs the transaction must not wait for that turn, so the batch names it.
+        // A transaction that has a turn holds back other writes to its keys. A write by the thread that runs
+        // the transaction must not wait for that turn, so the batch names it.
         let turn = batch.admission.turn.or_else(pentad_core::turns::turn_of_thread);
         batch.in_turn(turn);
         Job::Commit(batch)

@@ -1,10 +1,10 @@
 //! `ArrivingBackup`: writes the parts of one backup into the repository, and then its manifest.
 //!
 //! Every kind of backup ends here: a local one, a received one, and each round of a continuous one. A `Round`
-//! names the *manifests* to write, each of which lists the files of one backup. There is one manifest, or two
-//! if a continuous backup ends and its successor begins. The checks of files use the first.
+//! names the manifests to write. There is one manifest, or two if a continuous backup ends and its successor
+//! begins. The checks of files use the first.
 //!
-//! 1. `new` plans the *parts*, the byte ranges of segments that the store must send.
+//! 1. `new` plans the parts that the store must send.
 //! 2. The caller passes the bytes of each part to `write`, in order. A part may begin with bytes that the
 //!    repository has already. These are compared, and the others are verified and written.
 //! 3. A complete part is synced, and its file gets its final name. A part that could not be verified during
@@ -17,13 +17,13 @@
 //! `Extension` appends to the file of an earlier backup, and `Comparison` only reads such a file.
 //!
 //! Two kinds of parts wait for step 4. A resumed copy may begin in the middle of a frame, where no check can
-//! begin. A *linked* segment, a file of a record log with values of the store, has its checksums in the
-//! store's log. That kind is unrelated to `link`, with which a local backup replaces step 2 by a hard link.
+//! begin. A linked segment has its checksums in the store's log. That kind is unrelated to `link`, with which
+//! a local backup replaces step 2 by a hard link.
 //!
 //! Invariants: a file gets its name after its new bytes are verified and durable. The manifest is written
 //! last, so a backup exists completely or not at all. If a file of the repository causes a failure, the next
-//! attempt does without it: a partial file is removed, and any other file gets a *marker*, an empty file that
-//! names it as damaged or abandoned. `reject_mismatch` has the one exception.
+//! attempt does without it: a partial file is removed, and any other file gets a marker, which names it as
+//! damaged or abandoned. `reject_mismatch` has the one exception.
 
 use std::ops::ControlFlow;
 use std::path::Path;

@@ -1,12 +1,11 @@
 //! `Round`: decides which manifests one run of a backup writes, and which segments it needs for them.
 //!
-//! A single backup is one round with one new manifest. A *continuous* backup begins in the same way, with a
-//! full copy that is called its *base*. Each later round adds the new log with its streams, and replaces the
-//! manifest. It never adopts a compaction, so every state since the base is a prefix of its log.
+//! A single backup is one round with one new manifest. A continuous backup begins in the same way, with its
+//! base. Each later round adds the new log with its streams, and replaces the manifest. It never adopts a
+//! compaction, so every state since the base is a prefix of its log.
 //!
-//! A *history* is a series of backups that continue each other: those of one cluster, or of one *incarnation*
-//! of a store, which a restore changes. Each replica of a cluster has its own incarnation and its own files.
-//! The *sender* is the store or the replica that is backed up in this round.
+//! Each replica of a cluster has its own incarnation and its own files. The *sender* is the store or the
+//! replica that is backed up in this round.
 //!
 //! `Round::continuous` takes the first of these cases that applies:
 //!
@@ -52,7 +51,6 @@ const BASE_PERIOD: Duration = Duration::from_secs(3_600);
 /// A round may always copy this much of the next base.
 const BASE_BYTES_PER_ROUND_MIN: u64 = 64 << 20;
 
-/// The work of one round.
 #[derive(Debug)]
 pub(super) struct Round {
     /// The manifest that this round extends, as it was before.
@@ -226,8 +224,7 @@ fn can_bridge(backups: &Backups, markers: &Markers, previous: &Manifest, base: &
     Ok(is_same_timeline && bridge::reaches_back_to(&base.catalog, previous.catalog.last_sequence))
 }
 
-/// The segment of `manifest` that has the same file as `segment`: the same id, nonce and length. The *nonce*
-/// is a random value that tells apart two segments with the same id.
+/// The segment of `manifest` that has the same file as `segment`: the same id, nonce and length.
 fn same_file<'a>(manifest: &'a Manifest, segment: &SegmentDescription) -> Option<&'a SegmentDescription> {
     let candidate = manifest.catalog.segment(segment.id)?;
     let is_same = candidate.nonce == segment.nonce && length_of(candidate) == length_of(segment);

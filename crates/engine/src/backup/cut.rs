@@ -10,12 +10,11 @@
 //! 3. `finish` records the new end of the log in the catalog.
 //!
 //! The backup has none of the compactions after its start, and one kind of frame relies on them. A store
-//! removes a *range tombstone*, the entry that deletes a range of keys, once compaction has dropped these
-//! keys. In the backup the keys would come back. So `read` notes such removals, and `finish` writes the
-//! tombstones again.
+//! removes a range tombstone once compaction has dropped its keys. In the backup the keys would come back. So
+//! `read` notes such removals, and `finish` writes the tombstones again.
 //!
-//! Invariant: no frame is changed or added in a copied segment. Its *nonce*, the random value that identifies
-//! the segment, thus still stands for the same contents. The tombstones get a new segment.
+//! Invariant: no frame is changed or added in a copied segment. Its nonce thus still stands for the same
+//! contents. The tombstones get a new segment.
 
 use std::collections::BTreeSet;
 use std::path::Path;

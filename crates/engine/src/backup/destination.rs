@@ -1,7 +1,6 @@
 //! `Destination`: the place of a restored store, a new directory or an empty one such as a mount point.
 //!
-//! A restore calls `prepare`, builds the store in a *staging* directory, and then calls `commit` or
-//! `discard`.
+//! A restore calls `prepare`, builds the store in a staging directory, and then calls `commit` or `discard`.
 //!
 //! - For a new directory, the staging directory is a sibling, and one rename commits it.
 //! - An existing directory has the staging directory inside. The commit moves the files *up* one by one. The

@@ -1,9 +1,8 @@
 //! `FileCheck`: reads the files of a backup and verifies them, in the repository or still in the store.
 //!
 //! Most segments carry their own checksums, so the check feeds the file to a `SegmentCheck`, piece by piece.
-//! A *linked* segment is different. It is a file of a record log in which the store has values, and only the
-//! entries in the store's log have the checksums of these values. So the check first collects these entries
-//! from the log, and then reads each value.
+//! A linked segment is different: only the entries in the store's log have the checksums of its values. So
+//! the check first collects these entries from the log, and then reads each value.
 //!
 //! `Reader` and `read_into` also serve the code that copies or scrubs files.
 //!
@@ -55,7 +54,6 @@ impl Reader {
         Ok(&self.buffer)
     }
 
-    /// The checksum of the bytes from `start` to `end`.
     fn checksum(&mut self, start: u64, end: u64) -> CheckResult<u32> {
         let mut hasher = checksum::new_hasher();
         let mut at = start;

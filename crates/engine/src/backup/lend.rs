@@ -5,7 +5,7 @@
 //! 3. The sender `read`s these parts, and the receiver writes them into its repository.
 //!
 //! `BackupSource` lends the files of a store that another process writes. It cannot stop that process's
-//! compactions, so it *pins* each segment instead: it raises a flag that keeps the writer from removing the
+//! compactions, so it pins each segment instead: it raises a flag that keeps the writer from removing the
 //! file.
 
 use std::collections::{HashMap, HashSet};
@@ -57,7 +57,6 @@ pub struct BackupPosition {
     pub segment: u64,
     /// The length of that segment.
     length: u64,
-    /// The last frame.
     frame: FrameNumber,
 }
 
@@ -71,8 +70,7 @@ impl BackupPosition {
         decode_sent(manifest).map(|manifest| Self::of(&manifest))
     }
 
-    /// Whether the log has gained nothing but *sync markers* since `earlier`. These are frames without a
-    /// commit, which record the time and how far the log is durable.
+    /// Whether the log has gained nothing but sync markers since `earlier`.
     ///
     /// A continuous backup needs no round for these. Otherwise it would never rest: each round syncs the log
     /// of a server, and the server then writes another marker.
@@ -132,7 +130,7 @@ impl Store {
 }
 
 impl LentBackup {
-    /// A backup of the store in `dir`. All segments in `catalog` must be *sealed*: the catalog gives their
+    /// A backup of the store in `dir`. All segments in `catalog` must be sealed: the catalog gives their
     /// lengths, even that of the active segment.
     pub(super) fn new(dir: &Path, catalog: Catalog, environment: Environment) -> Self {
         let segments = HashMap::from_iter(catalog.segments.iter().map(|segment| {

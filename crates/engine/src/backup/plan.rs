@@ -8,12 +8,12 @@
 //! 3. It has the partial file of a failed backup: resume that copy.
 //! 4. Copy the whole segment.
 //!
-//! The name of a file has the id of its segment, its length, and its *nonce*, a random value that the store
-//! draws when it begins the segment. Yet a name does not prove the contents of a log segment: a store that is
-//! set back to an older copy writes other frames into the same segment. So the plan also requests the end of
-//! the log that the repository has, in order to compare it. An extension or a resumption begins with such an
-//! *overlap*, and a reused log gets a part that only compares. Earlier segments need no comparison, because
-//! the store drew the nonce of their successor after it had sealed them.
+//! The name of a file has the id of its segment, its length, and its nonce. Yet a name does not prove the
+//! contents of a log segment: a store that is set back to an older copy writes other frames into the same
+//! segment. So the plan also requests the end of the log that the repository has, in order to compare it. An
+//! extension or a resumption begins with such an *overlap*, and a reused log gets a part that only compares.
+//! Earlier segments need no comparison, because the store drew the nonce of their successor after it had
+//! sealed them.
 //!
 //! For example, the repository has 500 KiB of a log segment that has grown to 800 KiB. The part is an
 //! extension that requests 436 to 800 KiB, and its `known` is 500 KiB. It begins earlier if the last frame in

@@ -1,7 +1,7 @@
 //! `BackupPoint`: captures the point at which a backup of an open store ends.
 //!
 //! The point is the catalog that the store would have if it were closed now. The catalog of a running store
-//! gives no length for the active segment. So the capture copies the catalog, and *seals* that segment in the
+//! gives no length for the active segment. So the capture copies the catalog, and seals that segment in the
 //! copy: it records the segment's present length, last frame and last commit. The store itself goes on
 //! writing there.
 //!
@@ -64,8 +64,8 @@ impl BackupPoint {
             note();
             let mut catalog = state.log.catalog.current().clone();
             writer.record_state(&mut catalog);
-            // The *retention watermark* is the oldest commit that programs can still read by sequence. Read
-            // it now, before later commits can move it beyond the end of the backup.
+            // Read the retention watermark now, before later commits can move it beyond the end of the
+            // backup.
             catalog.retention_watermark = catalog.retention_watermark.max(state.batches.oldest_or_next());
             let active = &writer.active;
             let sealed = Sealed {
@@ -122,9 +122,8 @@ impl BackupPoint {
 
 /// Records in `catalog` that each linked segment ends after its last value.
 ///
-/// A *linked* segment is a file of a record log in which entries of the store have their values. Each log
-/// segment knows where its last such value ends. The record log has synced these bytes, and never changes
-/// them.
+/// Each log segment knows where its last value in a linked segment ends. The record log has synced these
+/// bytes, and never changes them.
 fn measure_linked(state: &StoreState, catalog: &mut Catalog) {
     let segments = state.log.segments.held();
     for log in segments.logs().iter().filter(|log| log.linked_end() > 0) {

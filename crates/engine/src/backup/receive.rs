@@ -1,17 +1,17 @@
 //! Begins to receive a backup from a sender, such as a server or a replica of a cluster.
 //!
-//! The sender *lends* its files, and sends the *manifest* that lists them. `Backups::begin` then takes these
+//! The sender lends its files, and sends the manifest that lists them. `Backups::begin` then takes these
 //! steps:
 //!
 //! 1. It decides who owns the repository, a store or a cluster, and opens or creates the directory.
 //! 2. It locks the repository, and gives the manifest the next free number.
-//! 3. For a cluster, it records the *timeline*, which tells whether commits were lost since the last backup.
+//! 3. For a cluster, it records the timeline, which tells whether commits were lost since the last backup.
 //! 4. It plans a single backup or a round of a continuous backup, and returns an `ArrivingBackup`. The caller
 //!    writes the missing bytes into that.
 //!
-//! The argument `cluster_id` also serves a *plain* store, one that is no replica. Its sender passes the
-//! store's *incarnation*, the random id that tells it from its restored copies. `former_ids` are the ids that
-//! a cluster had before an operator recovered it, which gives it a new id.
+//! The argument `cluster_id` also serves a plain store, one that is no replica. Its sender passes the store's
+//! incarnation. `former_ids` are the ids that a cluster had before an operator recovered it, which gives it a
+//! new id.
 //!
 //! Invariant: file names are computed from the numbers in the manifest, never taken from the sender.
 

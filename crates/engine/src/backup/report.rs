@@ -1,7 +1,7 @@
 //! The public descriptions of backups, and the results of taking, verifying and restoring them.
 //!
-//! A *single* backup has one state of the store. A *continuous* backup has followed the log, and has every
-//! state between its first and its last commit. `RestorePoint` names one such state.
+//! A single backup has one state of the store. A continuous backup has followed the log, and has every state
+//! between its first and its last commit. `RestorePoint` names one such state.
 
 use pentad_core::reports::Damage;
 

@@ -1,9 +1,6 @@
-//! `Backups`: a *repository*, the directory that has the backups of one store or cluster. This file opens and
-//! locks it, and reads and writes its manifests.
+//! `Backups`: opens and locks a repository, and reads and writes its manifests.
 //!
-//! Each backup has a *manifest*, `NNNNNNNN.backup`, which lists its files in the directory `segments`. A
-//! *history* is a series of backups that continue each other. A restored copy of a store has the same owner
-//! as the original, but another *incarnation*, a random id. So it begins another history.
+//! The manifest of a backup, `NNNNNNNN.backup`, lists its files in the directory `segments`.
 //!
 //! Invariants: a segment is complete and durable before a manifest refers to it. Segments without a manifest
 //! are leftovers. Manifests change atomically, so readers need not exclude a new backup. Writers lock the
@@ -153,7 +150,6 @@ impl Backups {
         Self { dir: self.dir.clone(), owner: self.owner, options: self.options.clone() }
     }
 
-    /// The names in a directory.
     pub(super) fn names_in(&self, dir: &Path) -> Result<BTreeSet<String>> {
         let names = self.disk().list(dir).map_err(|e| Error::io("list", dir, &e))?;
         Ok(names.into_iter().filter_map(|name| name.into_string().ok()).collect())
@@ -167,7 +163,6 @@ impl Backups {
         Ok(numbers)
     }
 
-    /// The number for the next backup.
     pub(super) fn next_number(&self) -> Result<u64> {
         let number = self.numbers()?.last().map_or(1, |last| last + 1);
         if number < NUMBERS_END {
@@ -218,7 +213,6 @@ impl Backups {
         synced
     }
 
-    /// The directory of the segments.
     pub(super) fn segments_dir(&self) -> PathBuf {
         self.dir.join(names::BACKED_UP)
     }

@@ -1,9 +1,9 @@
 //! Restores a store from a backup. Each public method sets up a `Restore`, which takes these steps:
 //!
 //! 1. It keeps removals out of the repository, and chooses the backup.
-//! 2. It copies the segments into a *staging* directory. The log of a continuous backup is cut at the
-//!    requested point.
-//! 3. It writes the catalog, and an identity with a new *incarnation*, which tells the copy from its source.
+//! 2. It copies the segments into a staging directory. The log of a continuous backup is cut at the requested
+//!    point.
+//! 3. It writes the catalog, and an identity with a new incarnation.
 //! 4. It verifies the whole new store.
 //! 5. It moves the store into its place. After an error it removes the staging directory instead.
 //!

@@ -6,8 +6,7 @@
 //! 2. Under a rule, it verifies the newest remaining backup, and stops if that backup is damaged.
 //! 3. It removes the manifests, and then every file that no remaining manifest lists.
 //!
-//! The rules apply to each *history* separately. The backups of a store are one history, and those of each
-//! restored copy of the store are another.
+//! The rules apply to each history separately.
 //!
 //! A removal needs two locks. `lock`, the lock of the repository, keeps out new backups and other removals
 //! during all steps. `lock_segments` keeps out restores and verifications, and is held only while step 3

@@ -1,6 +1,6 @@
 //! `BackupScrub`: rereads a repository in small steps, between the rounds of a continuous backup.
 //!
-//! A *pass* reads each file of all backups once. The caller spreads it over many calls of `step`, which does
+//! A pass reads each file of all backups once. The caller spreads it over many calls of `step`, which does
 //! this:
 //!
 //! 1. If no pass is running, it queues all files. A pass begins at a random file, so that a program that

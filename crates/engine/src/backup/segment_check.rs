@@ -48,7 +48,6 @@ impl CheckError {
         Self::Damage(Box::new(Damage::at(file, offset, what)))
     }
 
-    /// Damage in the value of `key`.
     pub(super) fn of_value(file: &Path, offset: u64, key: Option<Bytes>) -> Self {
         Self::Damage(Box::new(Damage::of_value(file, offset, key)))
     }
@@ -100,7 +99,6 @@ pub(super) struct LinkedValue {
     pub(super) key: Option<Bytes>,
 }
 
-/// The verification of one segment.
 #[derive(Debug)]
 pub(super) struct SegmentCheck {
     pub(super) path: PathBuf,

@@ -8,10 +8,10 @@
 //! - If the writer was killed, or the store is a replica with values in its record log, it opens the store
 //!   (`lend_by_opening`).
 //!
-//! The source talks to the writer through *flags*, which are locks that other processes can see:
+//! The source talks to the writer through flags:
 //!
-//! - A *pin* (`Flag::Pin`) keeps the writer from removing the file of a segment.
-//! - A *hold* (`Flag::Backup`) asks the writer not to compact the log from a segment on. The writer may
+//! - A pin (`Flag::Pin`) keeps the writer from removing the file of a segment.
+//! - A hold (`Flag::Backup`) asks the writer not to compact the log from a segment on. The writer may
 //!   overrule it.
 //! - `Flag::Reader` keeps a recovery from moving frames, and `Flag::FrequentBackup` announces that the next
 //!   round comes soon.

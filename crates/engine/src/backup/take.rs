@@ -2,8 +2,8 @@
 //!
 //! 1. It opens and locks the repository, and keeps compaction from removing files. Commits continue.
 //! 2. It captures the *backup point*: the catalog and the end of the log between two commits.
-//! 3. An `ArrivingBackup` plans the *parts* of segments that the repository lacks. `LocalBackup` provides
-//!    each part as a hard link if it can, and otherwise as bytes.
+//! 3. An `ArrivingBackup` plans the parts of segments that the repository lacks. `LocalBackup` provides each
+//!    part as a hard link if it can, and otherwise as bytes.
 //! 4. The `ArrivingBackup` writes the manifest, which makes the backup valid.
 //!
 //! If a file in the repository turns out to be unusable, it is marked or removed, and steps 3 and 4 run
@@ -92,8 +92,8 @@ impl Store {
         self.writable()?.command(&Command::SealSegment).map(drop)
     }
 
-    /// For a node on a full disk: frees a part of the *reserve*, the blocks that the store has set aside, so
-    /// that a snapshot fits. The part stays free until the result is dropped. Puts are refused meanwhile.
+    /// For a node on a full disk: frees a part of the reserve, so that a snapshot fits. The part stays free
+    /// until the result is dropped. Puts are refused meanwhile.
     #[doc(hidden)]
     pub fn lend_reserve(&self) -> Result<Box<dyn Send>> {
         self.handle.with_files(|store| {

@@ -1,8 +1,7 @@
 //! Verifies backups without restoring them: [`Backups::verify`]. The repository is only read.
 //!
-//! A backup consists of a *manifest*, which lists its segments, and of one file for each segment. Backups
-//! share the files that they have in common. The verification loads the manifests first, and then reads each
-//! file.
+//! A backup consists of a manifest, and of one file for each segment. Backups share the files that they have
+//! in common. The verification loads the manifests first, and then reads each file.
 
 use std::collections::HashMap;
 use std::path::PathBuf;

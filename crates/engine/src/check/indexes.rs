@@ -7,7 +7,7 @@
 //!    that is deleted or expired.
 //!
 //! The comparison covers neither older versions nor the count of keys. In the writer's own process it also
-//! omits *system entries*, the entries in which the store keeps its own data.
+//! omits system entries.
 //!
 //! Invariant: a store whose indexes are wrong stops, because its next compaction could remove live keys.
 

@@ -62,7 +62,6 @@ pub struct ScrubStats {
     pub findings: Vec<Damage>,
 }
 
-/// The state of the scrub.
 #[derive(Debug)]
 pub(crate) struct Scrub {
     state: Arc<StoreState>,
@@ -108,7 +107,6 @@ struct Findings {
 }
 
 impl Passes {
-    /// Replaces the findings of one segment.
     fn replace(&mut self, segment: Option<SegmentId>, mut damage: Vec<Damage>) {
         self.found.remove(&segment);
         if damage.is_empty() {

@@ -5,8 +5,7 @@
 //! function returns the [`Damage`] that it finds, and nothing for a sound part. Its `path` only names the
 //! file in that finding.
 //!
-//! The *description* of a segment is its description in the catalog. A *streamed value* is a long value that
-//! has a segment of its own, without frames.
+//! A *streamed value* is a long value that has a segment of its own, without frames.
 
 use std::io;
 use std::path::Path;

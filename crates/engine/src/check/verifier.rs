@@ -1,9 +1,9 @@
 //! Reads segments with `pread` and verifies every acknowledged byte, for `verify` and for the scrub. These
 //! callers decide which segments to read, how fast, and when to stop.
 //!
-//! The *description* of a segment is its description in the catalog. For each description, the verifier
-//! checks that the file exists, has the right header and is long enough. A log segment must also continue the
-//! previous one. The rest depends on the kind of the segment:
+//! For each segment in the catalog, the verifier checks that the file exists, has the right header and is
+//! long enough. A log segment must also continue the previous one. The rest depends on the kind of the
+//! segment:
 //!
 //! | segment | check |
 //! | --- | --- |
@@ -126,7 +126,6 @@ impl<'a> Verifier<'a> {
         Ok(self.report)
     }
 
-    /// Verifies one segment.
     pub(super) fn run_one(mut self, description: &SegmentDescription) -> Result<VerifyReport> {
         self.verify_segment(description)?;
         Ok(self.report)

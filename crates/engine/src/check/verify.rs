@@ -1,8 +1,8 @@
 //! Verifies the files of a whole store on request. [`verify_open`] takes an open store. [`verify_locked`]
 //! takes a locked directory, and so also works on a store that refuses to open.
 //!
-//! Both first check the small files: the *identity*, which names the store and its format, the two copies of
-//! the catalog, and the checkpoints. They then run a [`Verifier`] over all segments, and return one report.
+//! Both first check the small files: the identity, the two copies of the catalog, and the checkpoints. They
+//! then run a [`Verifier`] over all segments, and return one report.
 //!
 //! The two differ in which segments they read. An open store knows its segments and their ends. A locked
 //! directory may be as a crash has left it, so `verify_locked` first works out which catalog an open would
@@ -79,13 +79,12 @@ pub(crate) fn verify_locked(store: &mut LockedStore, progress: &mut OnProgress<'
 
 /// The catalog that an open would use after a crash.
 ///
-/// A writer begins a new segment before the catalog lists it, so a crash can leave *unlisted* segments. Only
+/// A writer begins a new segment before the catalog lists it, so a crash can leave unlisted segments. Only
 /// recovery can tell which of them continue the log. Recovery runs here without a checkpoint, and only its
 /// catalog is kept.
 ///
-/// The result also has the latest known *durable watermark*: the frame up to which the log was synced. The
-/// verifier needs the watermark, because a bad frame below it is damage, and one above it may be a torn
-/// write.
+/// The result also has the latest known durable watermark. The verifier needs it, because a bad frame below
+/// it is damage, and one above it may be a torn write.
 fn with_unlisted_segments(
     disk: &Arc<dyn Disk>,
     dir: &Path,

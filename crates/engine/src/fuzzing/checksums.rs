@@ -151,7 +151,7 @@ impl Sums {
     }
 }
 
-/// The *salt* of the frame with this header at `offset`: the values that tie its checksums to that position.
+/// The salt of the frame with this header at `offset`: the values that tie its checksums to that position.
 pub(super) fn salt_of(header: &[u8], nonce: Nonce, offset: u64) -> Salt {
     Salt { nonce, epoch: u32_at(header, EPOCH_AT), number: FrameNumber(u64_at(header, NUMBER_AT)), offset }
 }

@@ -1,8 +1,7 @@
 //! Changes to the files of a store, selected by the input of a fuzz target.
 //!
-//! A target starts from a *seed*, a valid store whose *image* maps each path to the bytes of that file. Each
-//! call of `edit` takes a file and an action from the input. The action removes, copies, renames or exchanges
-//! the file, or changes its bytes.
+//! A target starts from the image of a seed. Each call of `edit` takes a file and an action from the input.
+//! The action removes, copies, renames or exchanges the file, or changes its bytes.
 //!
 //! The numbers of the actions, and the order in which they read the input, give the saved corpus its meaning.
 

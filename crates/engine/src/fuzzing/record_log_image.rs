@@ -1,4 +1,4 @@
-//! The fuzz target for a *record log*, a log of numbered records such as the Raft log of a node.
+//! The fuzz target for a record log.
 //!
 //! The input edits the files of a valid log, and selects the checksums that are corrected afterwards. The
 //! target opens the result on a simulated disk. If that succeeds, it appends, closes, opens again, truncates

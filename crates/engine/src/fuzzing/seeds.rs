@@ -28,7 +28,6 @@ const SEEDS: [&[(&str, &[u8])]; 4] = [
 const RECORD_LOG: &[(&str, &[u8])] = image!("v1-record-log": "identity" "lock" "catalog.0" "catalog.1"
     "0000000000000001.log" "0000000000000002.log" "0000000000000003.log");
 
-/// The number of seeds.
 pub(super) const COUNT: usize = SEEDS.len();
 
 /// The files of a seed.

@@ -1,8 +1,7 @@
 //! The fuzz target for a whole store.
 //!
-//! The input chooses a *seed*, one of several valid stores. It edits the *image* of that store, a map from
-//! paths to the bytes of files, and selects the checksums that are corrected afterwards. Four checks follow,
-//! each on a fresh simulated disk with that image:
+//! The input chooses a seed. It edits the image of that store, and selects the checksums that are corrected
+//! afterwards. Four checks follow, each on a fresh simulated disk with that image:
 //!
 //! 1. Verify the store, and open it as a damaged one.
 //! 2. Open it for reading.

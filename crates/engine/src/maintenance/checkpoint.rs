@@ -1,15 +1,15 @@
 //! Decides when to write a checkpoint, and writes it.
 //!
-//! A *checkpoint* is a file with both indexes. It *covers* the log up to some frame, so an open replays only
-//! the newer frames. A store writes one at close, after a requested compaction or a sort, when its log has
-//! grown enough, and when it is idle. The steps are:
+//! A checkpoint covers the log up to some frame, so an open replays only the newer frames. A store writes one
+//! at close, after a requested compaction or a sort, when its log has grown enough, and when it is idle. The
+//! steps are:
 //!
 //! 1. Freeze the index between two groups of commits. Commits wait only for this step. It is quick, because
 //!    runs are immutable, and the hash index saves the old contents of a slot before it changes the slot.
 //! 2. Write the frozen index to a temporary file, and then verify the source of the copy.
 //! 3. Sync the covered frames and the file, and give the file its name.
 //! 4. Commit the [pending compactions](super::pending) to the catalog. These have replaced their inputs only
-//!    in memory, because the previous checkpoint still needs those *obsolete* segments.
+//!    in memory, because the previous checkpoint still needs those obsolete segments.
 //! 5. Thaw the index, and remove the previous checkpoint.
 //!
 //! In one case the store removes its checkpoint instead of writing one. An index from a checkpoint lacks the
@@ -98,7 +98,6 @@ struct Summary {
 
 /// The frozen state that a checkpoint records.
 struct Frozen {
-    /// The header of the file.
     header: Header,
     image: FrozenIndex,
     /// The segments with frames, each with its entry for the table of the checkpoint.
@@ -500,7 +499,6 @@ impl Maintenance {
         write_segment_sections(segments, writer)
     }
 
-    /// Removes all checkpoints but `kept`.
     pub(crate) fn remove_checkpoints(&self, kept: Option<&PathBuf>) -> Result<()> {
         let disk = &*self.state.environment.disk;
         for (_, path) in checkpoint::reader::list(disk, &self.state.dir)? {

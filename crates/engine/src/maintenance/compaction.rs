@@ -19,6 +19,15 @@
 //! With compression, [`dictionaries`] chooses a dictionary for each new segment from a [`sample`] of the values.
 //! [`savings`] finds the cold segments that still need one, and a sort takes them too.
 //!
+//! The files of this folder share these terms:
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | inputs | The segments that one compaction replaces. |
+//! | cold | A segment that a compaction may take, because none of its commits is in the batch log. |
+//! | provenance | The commit that wrote an entry, and its key revision. |
+//! | run | In a sort: one input, rewritten in key order as a temporary output. |
+//!
 //! In memory, a compaction needs 32 bytes per kept entry, 16 per moved entry, and about 6 per entry of an
 //! input from the log.
 

@@ -7,7 +7,7 @@
 //!
 //! 1. The compaction replaces its inputs in memory only, and is then *pending*. The catalog on disk still
 //!    lists the inputs, which are *obsolete*. A crash undoes the compaction: the open removes its outputs.
-//! 2. The next checkpoint covers the outputs. One catalog generation then *commits* all pending compactions,
+//! 2. The next checkpoint covers the outputs. One catalog generation then commits all pending compactions,
 //!    and the obsolete segments are removed.
 //!
 //! A checkpoint is due when the obsolete segments take twice the bytes that the log may grow between two
@@ -43,7 +43,6 @@ pub(super) enum CheckpointOutcome {
 }
 
 impl Maintenance {
-    /// Whether a compaction is pending.
     pub(super) fn has_pending(&self) -> bool {
         !self.state.log.catalog.obsolete().is_empty()
     }

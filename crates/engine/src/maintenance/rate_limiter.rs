@@ -29,14 +29,12 @@ const PAUSE_NS_MAX: u64 = 250_000_000;
 /// The clock is read after this many bytes of work, about ten times per slice.
 const CLOCK_READ_BYTES: u64 = 16 << 10;
 
-/// The rate limiter of one task.
 pub(crate) struct RateLimiter<'a> {
     state: &'a StoreState,
     /// Sleeps for a pause, and returns `false` if the task must stop. `None` if the limiter never pauses.
     wait: Option<&'a Wait<'a>>,
     /// Receives the progress, and can cancel the work.
     progress: Option<RefCell<&'a mut OnProgress<'a>>>,
-    /// Whether pauses are skipped.
     skips_pauses: Cell<bool>,
     /// The monotonic time at which the current slice began.
     slice_start_ns: Cell<u64>,
@@ -74,7 +72,6 @@ impl<'a> RateLimiter<'a> {
         self.wait.is_none()
     }
 
-    /// Skips the pauses, or stops skipping them.
     pub(super) fn set_skips_pauses(&self, skips_pauses: bool) {
         self.skips_pauses.set(skips_pauses);
     }

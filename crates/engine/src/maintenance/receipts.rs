@@ -1,16 +1,16 @@
 //! Removes the receipts of requests: after ten minutes, or earlier if they take too much space.
 //!
-//! A *receipt* is a system entry that records the result of a request. A client that repeats the request gets
-//! this result, and the store does not apply the request twice. A background task calls
-//! `Maintenance::sweep_receipts`, which walks all receipts of requests and removes two kinds:
+//! A client that repeats a request gets the result from its receipt, and the store does not apply the request
+//! twice. A background task calls `Maintenance::sweep_receipts`, which walks all receipts of requests and
+//! removes two kinds:
 //!
 //! - A receipt that is ten minutes old has *expired*.
 //! - A younger receipt may be *evicted*. Each time 32 MiB of new receipts have come, the sweep evicts the
 //!   receipts that were written before the previous eviction.
 //!
 //! Only a receipt whose id consists of a client and a request number can be evicted. The same commit raises
-//! the client's *watermark*, a system entry with the highest evicted number. A request up to that number that
-//! has no receipt fails with an unknown outcome. A watermark expires ten minutes after it was last written.
+//! the client's watermark to that number (`write/receipt.rs`). A request up to that number that has no
+//! receipt fails with an unknown outcome. A watermark expires ten minutes after it was last written.
 //!
 //! Invariant: no request applies twice within ten minutes.
 

@@ -14,9 +14,9 @@
 //!
 //! More than sixteen nearly empty log segments also make a compaction due, whatever their garbage.
 //!
-//! Two cases raise the debt. A run that writes to a store with long *streams*, values in files of their own,
-//! owes four more partial compactions. A run that has replayed the whole log while a range delete can still
-//! be undone compacts without a limit, because a later run may have to wait for that undo.
+//! Two cases raise the debt. A run that writes to a store with long streams owes four more partial
+//! compactions. A run that has replayed the whole log while a range delete can still be undone compacts
+//! without a limit, because a later run may have to wait for that undo.
 //!
 //! Invariant: a run that crosses no boundary does no work at its close, unless it writes to a store with long
 //! streams, or has replayed the whole log for [an undo](super::undo).

@@ -3,8 +3,8 @@
 //! Dropping a namespace or deleting a long range only hides the entries. A later *sweep* removes them from
 //! the index, and counts their bytes as garbage. The compactor task sweeps before it compacts.
 //!
-//! A *range tombstone* is the system entry that hides a deleted range. Its field `covered` says where the
-//! hidden entries may remain, and goes through these states:
+//! The field `covered` of a range tombstone says where the hidden entries may remain, and goes through these
+//! states:
 //!
 //! 1. `InIndex`: the index still has the entries, until a sweep finds that no view in use sees them.
 //! 2. `InGarbageQueue(commit)`: keys of the range may have been overwritten before the sweep. Their replaced

@@ -4,11 +4,7 @@
 //! background threads call the tasks on a schedule. [`Maintenance::maintain`] runs each of them once on the
 //! caller's thread, for `Store::maintain`.
 //!
-//! A *sync marker* is a frame without entries. Like every frame, it records the store time and the *durable
-//! watermark*, the position up to which the log has been synced. It is written when no commit records them.
-//!
-//! Invariant: a task that fails leaves the store unchanged or poisons it. A *poisoned* store refuses all
-//! writes until it is opened again.
+//! Invariant: a task that fails leaves the store unchanged or poisons it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};

@@ -1,7 +1,7 @@
 //! Starts and stops the background tasks of a store. The open calls [`Threads::start`], and the close calls
 //! [`Threads::join`].
 //!
-//! The tasks run on the thread pool of the process. A *lane* is a group of its threads. The urgent lane grows
+//! The tasks run on the thread pool of the process. A lane is a group of its threads. The urgent lane grows
 //! as needed, while the index lane and the bulk lane have a bounded number of threads.
 //!
 //! A task is a closure that does some work, and returns the delay until its next run, or `None` to sleep.
@@ -30,9 +30,9 @@
 //!
 //! A read-only store has at most the last two tasks.
 //!
-//! In a shared store, other processes may *depose* the writer and take over. So a task that changes files
-//! needs a *permit*, which a deposed writer does not get; see [`with_permit`]. The sealer task and the task
-//! for the next file take none, because the writer of a shared store does their work itself.
+//! In a shared store, other processes may depose the writer and take over. So a task that changes files needs
+//! a permit, which a deposed writer does not get; see [`with_permit`]. The sealer task and the task for the
+//! next file take none, because the writer of a shared store does their work itself.
 //!
 //! The tasks of a store run periodically until about two seconds after its last change. Then they sleep.
 //!

@@ -1,7 +1,7 @@
 //! Finds the checkpoint for an open, and builds an index from it.
 //!
-//! A *checkpoint* is a file that holds the indexes as they were at one point of the log. It *covers* the log
-//! up to that point, and consists of *sections*, such as the hash index and each sorted run. An open calls:
+//! A checkpoint holds the indexes as they were at one point of the log. It consists of sections, such as the
+//! hash index and each sorted run. An open calls:
 //!
 //! 1. [`find`], which picks the newest checkpoint that matches the segments in the catalog.
 //! 2. [`recover_from`], which replays the log after that checkpoint, and builds an index on the map of the
@@ -66,8 +66,7 @@ pub(super) struct Replayed {
     /// The checkpoint that was used, and its index.
     pub(super) checkpoint: Option<Arc<IndexSource>>,
     pub(super) checkpoint_index: Option<Index<LogEntries>>,
-    /// The range tombstones that hide entries in `checkpoint_index`. A *range tombstone* deletes all older
-    /// keys of a range, which stay in the index until a sweep removes them.
+    /// The range tombstones that hide entries in `checkpoint_index`.
     pub(super) live_ranges: Vec<RangeId>,
 }
 
@@ -172,7 +171,7 @@ pub(super) fn recover_from(
                 live_ranges: Vec::new(),
             });
         };
-        // An address names its segment by a *slot* in the segment table. The addresses in the checkpoint must
+        // An address names its segment by a slot in the segment table. The addresses in the checkpoint must
         // stay valid, so the covered segments get their old slots before the others get new ones.
         segments.set_next_slot(file.header.next_slot);
         recovered.segments.sort_by_key(|segment| segment.known_slot().is_none());
@@ -240,8 +239,7 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
         }
     }
     let buckets = file.tuples(SectionKind::Collisions)?;
-    // A *collision bucket* holds the keys that have the same hash. Each of its entries takes two pairs of
-    // words, and no pair may be left over.
+    // Each entry of a collision bucket takes two pairs of words, and no pair may be left over.
     let (buckets, []) = buckets.as_chunks::<2>() else { return None };
     let deadlines = match file.of_kind(SectionKind::Deadlines).next() {
         Some(section) => {
@@ -281,8 +279,7 @@ fn tombstones_of(file: &CheckpointFile) -> Option<Vec<(u64, Address)>> {
     file.tuples(SectionKind::Tombstones)?.into_iter().map(tombstone).collect()
 }
 
-/// Decodes an entry of a collision bucket, which takes two pairs of words. Its *rank* is its place in the
-/// order of writes: its commit, and its position in that commit.
+/// Decodes an entry of a collision bucket, which takes two pairs of words.
 fn bucket_entry([[hash, address], [sequence, ordinal]]: &[[u64; 2]; 2]) -> Option<BucketEntry> {
     let rank = (Sequence(*sequence), u32::try_from(*ordinal).ok()?);
     Some(BucketEntry { hash: *hash, address: Address::checked(*address)?, rank })

@@ -1,15 +1,11 @@
 //! Opens a store for reading beside its writer, and changes the role of an open store.
 //!
-//! The *follower* of `processes/` reads a store that another process writes. It calls:
+//! The follower of `processes/` reads a store that another process writes. It calls:
 //!
-//! - [`PinnedStore::open`], to load the store without its lock. A *pin* is a flag that keeps the writer from
-//!   removing the file of a segment.
+//! - [`PinnedStore::open`], to load the store without its lock.
 //! - [`PinnedStore::replayer`], to apply the writer's later commits.
 //! - [`OpenStore::promote`], when this process takes over as the writer.
-//! - [`OpenStore::demote`], when another process has *deposed* this writer and taken over.
-//!
-//! The *head* is a small mapped file in which the writer publishes the end of the log. Each new writer of a
-//! store has a higher *epoch*.
+//! - [`OpenStore::demote`], when another process has deposed this writer and taken over.
 //!
 //! Invariant: a promoted store has the state that an open for writing would have built.
 

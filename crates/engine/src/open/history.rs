@@ -1,8 +1,8 @@
 //! Reads a commit that the log still retains, but whose versions the index no longer has.
 //!
-//! The index keeps old versions only for its *history*, a span of recent commits. For an older commit,
-//! `Store::at` calls [`OpenStore::replayed_state`]. That opens the store a second time, read-only, and builds
-//! a second index from the whole log. The snapshot belongs to this *replayed state*, which is cached.
+//! The index keeps old versions only for its history. For an older commit, `Store::at` calls
+//! [`OpenStore::replayed_state`]. That opens the store a second time, read-only, and builds a second index
+//! from the whole log. The snapshot belongs to this *replayed state*, which is cached.
 //!
 //! The first state counts those older versions as garbage, so a compaction ends such reads. Compaction waits
 //! only for the versions that the undo of a range delete needs.

@@ -5,7 +5,7 @@
 //!
 //! | prefix | rest of the key | value |
 //! | --- | --- | --- |
-//! | `NAMES`, a *registration* | the name | the number |
+//! | `NAMES`, a registration | the name | the number |
 //! | `DROPPED` | the number | the commit that dropped the namespace |
 //!
 //! If a registration is damaged, the store refuses to look up unknown names and to create namespaces, because

@@ -1,15 +1,13 @@
 //! Finds a consistent state of a store without its lock, while writers may run, start and die.
 //!
-//! A reader beside a writer calls [`observe`] before it loads the store, and so does a backup. Processes
-//! signal to each other in two ways. A *flag* states a fact about a living process, and ends with it. The
-//! *head* is a small mapped file, in whose *words* the writer publishes the end of the log. One attempt has
-//! these steps:
+//! A reader beside a writer calls [`observe`] before it loads the store, and so does a backup. `log/head.rs`
+//! explains the head and the flags. One attempt has these steps:
 //!
 //! 1. Raise the flags of a reader. `Reader` forbids recovery to move frames, `Scanning` forbids any change of
 //!    the active segment, and `Polling` makes a new writer wait before its first commit.
 //! 2. Test whether a writer runs. It raises `Changing` when it begins to change files, and `Publishing` once
 //!    the head is valid. Between the two it recovers the log, and the attempt fails.
-//! 3. Read the catalog, and *pin* its segments with flags, so that the writer keeps their files.
+//! 3. Read the catalog, and pin its segments with flags, so that the writer keeps their files.
 //! 4. If a writer runs, take the last frame from the head. Otherwise the caller must scan for the end of the
 //!    log.
 //!
@@ -52,7 +50,6 @@ impl Drop for ReaderLock {
     }
 }
 
-/// The result of [`observe`].
 #[derive(Debug)]
 pub(crate) struct Observation {
     /// The catalog and the last frame; `None` if both copies of the catalog are lost.

@@ -9,8 +9,8 @@
 //! 5. Stop the background tasks, unmap the files, and truncate those that could not be truncated while
 //!    mapped.
 //!
-//! A *short run* is a program that closes the store soon after its open. Its background tasks have had little
-//! time to compact, so it *owes* compactions in proportion to its writes.
+//! If a program closes the store soon after its open, the background tasks have had little time to compact.
+//! Such a short run owes compactions in proportion to its writes.
 //!
 //! A reader skips the first three steps, and so does a writer that another process has replaced. A *retired*
 //! store has stopped its tasks, and its drop closes nothing, because snapshots or a new owner still use its
@@ -42,7 +42,6 @@ use crate::write::settings::RECORDING;
 pub(crate) struct OpenStore {
     /// Answers reads.
     pub(crate) state: Arc<StoreState>,
-    /// Runs commits.
     pub(crate) committer: Arc<Committer>,
     /// Compacts, writes checkpoints and scrubs.
     pub(crate) maintenance: Arc<Maintenance>,

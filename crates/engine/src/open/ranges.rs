@@ -1,7 +1,7 @@
 //! Loads the range tombstones from the system entries at open.
 //!
-//! A *range tombstone* is a system entry that deletes all older keys in a range. The index must know it, to
-//! hide those keys until a sweep removes them. The open uses a [`RangeLoader`] in three steps:
+//! The index must know each range tombstone, to hide the older keys of its range until a sweep removes them.
+//! The open uses a [`RangeLoader`] in three steps:
 //!
 //! 1. `of_checkpoint` reads the tombstones that the checkpoint covers.
 //! 2. `restore` gives the index of the checkpoint those of them that still hide entries in it.

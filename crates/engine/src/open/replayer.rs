@@ -1,10 +1,10 @@
 //! Keeps a read-only store up to date: applies the frames that another process appends.
 //!
-//! The writer publishes its last frame in the *head*, a small mapped file. When the head has changed, the
-//! follower of `processes/` calls [`Replayer::catch_up`], which takes these steps:
+//! The writer publishes its last frame in the head. When the head has changed, the follower of `processes/`
+//! calls [`Replayer::catch_up`], which takes these steps:
 //!
 //! 1. If the writer has a new segment or a new catalog, read the catalog and map the new segments.
-//! 2. Read the new frames, and collect their entries in a *group*.
+//! 2. Read the new frames, and collect their entries in a group.
 //! 3. Apply the group to the indexes, and publish it to the readers of this process. A long backlog takes
 //!    several groups.
 //!
@@ -12,7 +12,7 @@
 //! recovery.
 //!
 //! The replayer does not follow compactions. It keeps the maps of their inputs, and reports that it is
-//! *outdated*. The follower then opens the store again.
+//! outdated. The follower then opens the store again.
 //!
 //! Invariants: commits become visible whole and in order. After an error the store keeps its last published
 //! state, and the replayer must be dropped.
@@ -97,9 +97,8 @@ struct Group {
     /// The keys of the entries that change a namespace or a setting, or delete a range. A frame with such an
     /// entry is the last one of its group.
     system_keys: Vec<Vec<u8>>,
-    /// The other segments in which the entries have their values. A *stream* is a file with one value, and a
-    /// *linked segment* is a hard link to a segment of a record log. The number is the end of the value in a
-    /// linked segment, and 0 for a stream.
+    /// The other segments in which the entries have their values. Each is a stream or a linked segment. The
+    /// number is the end of the value in a linked segment, and 0 for a stream.
     references: Vec<(SegmentId, u64)>,
 }
 
@@ -143,8 +142,8 @@ impl Replay for Group {
 impl Replayer {
     /// Continues a store that was loaded up to `log`.
     ///
-    /// Lowers the pins of its mapped segments. A *pin* keeps the writer from removing a file, and a mapped
-    /// file stays readable without one.
+    /// Lowers the pins of its mapped segments. A pin keeps the writer from removing a file, and a mapped file
+    /// stays readable without one.
     pub(super) fn new(
         state: Arc<StoreState>,
         flags: Arc<Flags>,
@@ -193,7 +192,7 @@ impl Replayer {
     }
 
     /// Lowers the flags that delay a writer while this reader has no reliable map of the head. Until then the
-    /// reader polls the file, and trusts each look for a short time, a *lease* (`processes/head_reader.rs`).
+    /// reader polls the file, and trusts each look for a short time, a lease (`processes/head_reader.rs`).
     pub(crate) fn end_leases(&self) -> Result<()> {
         self.flags.lower(Flag::Scanning)?;
         self.flags.lower(Flag::Polling)
@@ -335,8 +334,8 @@ impl Replayer {
         }
     }
 
-    /// Adds the group to the indexes, and makes its commits visible. Then applies the *retention*: this
-    /// reader forgets the commits that the writer has pruned.
+    /// Adds the group to the indexes, and makes its commits visible. Then applies the retention: this reader
+    /// forgets the commits that the writer has pruned.
     fn apply(&mut self) -> Result<()> {
         self.check_references()?;
         self.state.time.raise(self.log.time);

@@ -137,7 +137,7 @@ impl SizeBound {
         (self.bytes / 64).min(1 << 20)
     }
 
-    /// The most bytes of an evicting store that may be *protected* from eviction, as leases and table types
+    /// The most bytes of an evicting store that may be protected from eviction, as leases and table types
     /// are. The last quarter of the bound always takes puts.
     #[doc(hidden)]
     pub fn protected_bytes_max(self) -> u64 {

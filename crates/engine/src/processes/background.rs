@@ -1,15 +1,15 @@
-//! The two background tasks of a *follower*, an open store that reads the log of another process.
+//! The two background tasks of a follower.
 //!
 //! Each read catches up with the log by itself. These tasks do the work that no read does:
 //!
 //! - The *poll task* applies new commits, which wakes the watches. In a shared store, it also takes over when
 //!   the leader has ended.
-//! - The *maintenance task* merges the runs of the index. After a compaction, it opens the next *generation*,
-//!   a new open of the store, so that the space of the compacted segments is freed.
+//! - The *maintenance task* merges the runs of the index. After a compaction, it opens the next generation,
+//!   so that the space of the compacted segments is freed.
 //!
-//! While the writer is busy, the poll task polls the *head*, the mapped file in which the writer publishes
-//! its commits. The pauses grow while nothing changes. At last the task subscribes to changes of the
-//! directory and sleeps. So the writer makes no system call for its readers.
+//! While the writer is busy, the poll task polls the head. The pauses grow while nothing changes. At last the
+//! task subscribes to changes of the directory and sleeps. So the writer makes no system call for its
+//! readers.
 //!
 //! Invariant: the poll task subscribes before its last check, and does not sleep while the writer is writing
 //! a group of commits.

@@ -1,24 +1,19 @@
 //! [`Follower`]: an open store that reads the log of another process, and may become the writer itself.
 //!
-//! Read-only stores and the members of a shared store use it. The writer publishes its commits in the *head*,
-//! a small mapped file. Each read calls [`Follower::current`], which tries three things in order:
+//! Read-only stores and the members of a shared store use it. Each read calls [`Follower::current`], which
+//! tries three things in order:
 //!
 //! 1. If the head has not changed, the read goes ahead. This is the fast path.
-//! 2. Otherwise the *replayer* applies the new frames to the indexes.
+//! 2. Otherwise the replayer applies the new frames to the indexes.
 //! 3. If the replayer cannot go on, the follower opens the store again.
 //!
-//! A *generation* is one open of the store. The follower also opens the next generation when a compaction has
-//! *outdated* the present one, so that the space of the old segments returns. Snapshots and ranges keep the
-//! generation in which they began.
+//! The follower also opens the next generation when a compaction has *outdated* the present one, so that the
+//! space of the old segments returns. Snapshots and ranges keep the generation in which they began.
 //!
-//! In a shared store, a generation can be the writer, or *leader*. It stays the leader until another process
-//! *deposes* it. Each new writer has a higher *epoch*, which the head shows.
+//! In a shared store, a generation can be the leader, until another process deposes it.
 //!
-//! A reader may have no *reliable head*, which is a map that shows every later writer: the file may not exist
-//! yet, or its map may become stale, as on overlayfs. `HeadReader::head` is then `None`. Such a reader looks
-//! at the file itself. If no writer has come, it gets a *lease*, and takes the fast path for the next 10 ms.
-//! That is safe, because its *flags*, locks that other processes can see, delay the first commit of a writer.
-//! Once a writer has come, the reader maps the head again, or opens the next generation.
+//! A reader may have no reliable head, which is a map that shows every later writer. It then takes the fast
+//! path only during a lease, as `head_reader.rs` explains.
 //!
 //! So a generation is in one of these states:
 //!

@@ -1,9 +1,9 @@
 //! [`Handover`]: lets the locks of exclusive transactions outlive the leader that has granted them.
 //!
-//! In a shared store, the *leader* process grants these locks to the other processes, the *members*. A holder
-//! raises the flag `Lock` with the *epoch*, the number of that leader. When the leader ends:
+//! The holder of a lock raises the flag `Lock` with the epoch of the leader that grants it. When that leader
+//! ends:
 //!
-//! 1. The new leader calls `begin`. If the flag of the previous epoch is raised, a handover is *pending*.
+//! 1. The new leader calls `begin`. If the flag of the previous epoch is raised, a handover is pending.
 //! 2. Each holder asks for its lock again, which reaches `resume`. It then lowers the old flag.
 //! 3. Every write and every new turn first calls `finish`, which waits until the old flag is gone, and ends
 //!    the handover.

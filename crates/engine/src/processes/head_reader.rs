@@ -1,8 +1,8 @@
 //! Tells a reader whether another process has committed.
 //!
-//! The *head* is a small file in which the writer changes a *version* before it acknowledges a commit.
-//! Usually the reader has a *trusted* map of that file, and compares the version there with the one that it
-//! has applied. In two cases it has no such map:
+//! The writer changes the version in the head before it acknowledges a commit. Usually the reader has a
+//! *trusted* map of the head, and compares the version there with the one that it has applied. In two cases
+//! it has no such map:
 //!
 //! - The store has no head yet, and a reader creates nothing.
 //! - The reader has opened the store on overlayfs without a writer. overlayfs copies a file to its upper
@@ -26,7 +26,7 @@ use crate::env::{Clock, SystemClock};
 use crate::log::head::{Flags, Head, LEASE, Word};
 use crate::open::replayer::Replayer;
 
-/// The view of the head that one open of the store has.
+/// The head, as one generation reads it.
 #[derive(Debug)]
 pub(super) struct HeadReader {
     /// A map that shows every change by any writer.

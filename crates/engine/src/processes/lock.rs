@@ -1,8 +1,8 @@
-//! The lock of an exclusive transaction in a *member*, a process that writes to a shared store.
+//! The lock of an exclusive transaction in a member of a shared store.
 //!
-//! The *leader*, the process that commits for all, grants the lock and ends it if the transaction stays idle.
+//! The leader grants the lock and ends it if the transaction stays idle.
 //!
-//! 1. The member raises the flag `Lock` with the leader's *epoch*, and asks for the lock on a new connection.
+//! 1. The member raises the flag `Lock` with the leader's epoch, and asks for the lock on a new connection.
 //! 2. A thread, the [`Keeper`], sends a renewal on that connection every 100 ms. A renewal says whether the
 //!    transaction has been active, and the answer says whether the lock still holds.
 //! 3. If the connection breaks, the keeper asks the next leader to *resume* the lock. The flag makes that

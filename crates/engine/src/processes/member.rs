@@ -1,20 +1,12 @@
 //! [`Member`]: a process that writes to a shared store.
 //!
-//! One member, the *leader*, holds the lock of the store and commits for all. The other members read through
-//! their followers, and send their commits to the leader's socket:
+//! The leader holds the lock of the store and commits for all. The other members read through their
+//! followers, and send their commits to the leader's socket:
 //!
 //! 1. The threads and futures of a process share one commit queue. Each group in it becomes one request.
 //! 2. [`Member::call`] connects, sends the request, and waits for the answer.
 //! 3. If no leader answers, the member tries to take the lock. With it, the member becomes the leader, starts
 //!    a server, and sends the request to that server.
-//!
-//! The leader stores the result of each commit in a *receipt*, under the id of the request and the member's
-//! *slot*, a number that no other living member has. A leader that is paused while idle can be *deposed*:
-//! another member takes over, and the former leader goes on as an ordinary member.
-//!
-//! Members learn of each other through *flags*, advisory locks that end with their process, and through the
-//! *head*, a small mapped file. The head shows the *epoch*, a number that grows with each new leader. A
-//! *turn* is a short lease on some keys for a contended transaction; `turns.rs` has the waits for it.
 //!
 //! Invariant: a request whose connection breaks is repeated with the same id. Its receipts then keep the
 //! leader from executing a commit twice. A request to a paused leader is abandoned. It keeps its slot busy in
@@ -323,7 +315,7 @@ impl Member {
     }
 
     /// Sends one request. A job has no result if the leader has not run it, because a transaction has its
-    /// *turn*, a short lease, on one of its keys.
+    /// turn on one of its keys.
     pub(super) fn send_jobs(&self, jobs: &[Job]) -> Result<Vec<Option<JobResult>>> {
         let Follower { options, flags, .. } = &*self.follower;
         let Session { slot, connection, request, needs_sync } = &mut *lock(&self.session);
@@ -459,7 +451,7 @@ impl Member {
         self.queue.close(self);
 
         // 1. A leader syncs when it closes its store. Any other member that has written asks the leader to
-        // sync. A leader gets a *permit* here, which keeps others from deposing it until the close has ended.
+        // sync. A leader gets a permit here, which keeps others from deposing it until the close has ended.
         let permit = self.follower.generation().permit();
         let has_written = self.has_led.load(Ordering::Acquire) || lock(&self.session).needs_sync;
         let has_other_leader = matches!(permit, Ok(None));

@@ -122,7 +122,6 @@ pub(super) struct Grant {
     pub(super) epoch: u64,
 }
 
-/// A received request.
 #[derive(Debug)]
 pub(super) enum Request {
     Jobs {

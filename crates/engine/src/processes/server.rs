@@ -1,4 +1,4 @@
-//! The socket server of the *leader*, the process that commits for all members of a shared store.
+//! The socket server of the leader.
 //!
 //! One thread accepts connections, and each connection gets a thread that joins the commit queue like any
 //! other thread. So the commits of all processes share their syncs, and a stalled member delays nobody.
@@ -10,17 +10,10 @@
 //! 3. After [`Server::drain`] connections wait again. The drop then closes the socket, and the members turn
 //!    to the next leader.
 //!
-//! Each member has a *slot*, a number that no other living member has. Its commits store their results under
-//! that number, as *receipts*. If the member repeats a request, the server answers from the receipts.
-//!
-//! A *turn* is a short lease on some keys, with which a contended transaction can finish. A write of those
-//! keys takes a *ticket* in the queue of turns, and waits. The turn of an exclusive transaction is called a
-//! *lock*.
-//!
 //! All commits of a member share one connection, so a commit should not wait there. The member therefore lets
-//! the server *return* a batch that a turn holds back: the server answers without a result, and the member
-//! waits on another connection, with a *claim*, and sends the batch again. `run_once` returns such batches
-//! one by one. The other batches of a request, such as those of `commit_all`, share one ticket, for which
+//! the server return a batch that a turn holds back: the server answers without a result, and the member
+//! waits on another connection, with a claim, and sends the batch again. `run_once` returns such batches one
+//! by one. The other batches of a request, such as those of `commit_all`, share one ticket, for which
 //! `pass_turns` waits.
 //!
 //! Invariant: at most one connection uses a slot at a time. So the late request of a dead member cannot
@@ -276,7 +269,6 @@ impl Shared {
             return self.handover.resume(grant.epoch, resume).filter(Ticket::is_intact);
         }
         self.handover.finish();
-        // A *fence* is a condition that lets a commit succeed only under an intact lock (`write/turns.rs`).
         let has_fence = false;
         let ticket = match purpose {
             Purpose::Write => turns.write(None, has_fence, || claim.keys().clone()),

@@ -1,10 +1,5 @@
 //! How the writes and transactions of a member wait for turns.
 //!
-//! A *member* is a process that sends its commits to the *leader* of a shared store. A *turn* is a short
-//! lease on keys, which the leader grants to a transaction so that it can finish under contention. Other
-//! writes to those keys must wait until the turn ends. A *claim* names the keys of a turn or of a waiting
-//! write.
-//!
 //! All commits of a member share one connection, so no commit may wait there. A write takes these steps:
 //!
 //! 1. The member sends the batch. If a turn holds it back, the leader *returns* it without a result.
@@ -14,8 +9,7 @@
 //! Beyond 64 waiting writes, those to the same namespaces share one thread and one connection. The jobs of
 //! `commit_all` must keep their order, so they take step 2 before they are sent, and wait together.
 //!
-//! The turn of an exclusive transaction is a *lock*. An *impatient* write does not wait for a long lock: the
-//! leader *turns it away*, and the write fails.
+//! An *impatient* write does not wait for a long lock: the leader *turns it away*, and the write fails.
 //!
 //! A transaction first waits behind the other transactions of its process. It then asks the leader for its
 //! turn, on a connection of its own. Beyond 128 turns, a member's optimistic transactions get none.

@@ -1,10 +1,9 @@
 //! Ends a member's wait for a paused leader, and lets the member wait for a slow one.
 //!
-//! A *member* is a process that writes to a shared store. It sends its requests over a socket to the
-//! *leader*, the one process that runs the commits. Each time a call on that socket times out or is
-//! interrupted, the member calls [`Watchdog::check`], which takes these steps:
+//! Each time a call on the socket times out or is interrupted, the member calls [`Watchdog::check`], which
+//! takes these steps:
 //!
-//! 1. If the leader is paused and idle, the watchdog *deposes* it: it removes the leader's lock file and
+//! 1. If the leader is paused and idle, the watchdog deposes it: it removes the leader's lock file and
 //!    socket, so that another process can take over. The member then repeats its request.
 //! 2. If the program has received a signal, the wait may end.
 //! 3. Once per second, the watchdog reads the state of the leader's process, and sends a *probe*: a greeting

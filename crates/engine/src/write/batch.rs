@@ -1,15 +1,14 @@
 //! [`Batch`]: the operations of one commit, with their conditions and options. [`Outcome`] is the result of
 //! the commit.
 //!
-//! The methods of a batch only record what the caller asks for. The *group leader*, the thread that commits
-//! for all waiting callers, later checks the conditions and applies the operations (`evaluate.rs`).
+//! The methods of a batch only record what the caller asks for. The group leader later checks the conditions
+//! and applies the operations (`evaluate.rs`).
 //!
 //! This file has the public interface. [`operation`] stores the contents, [`payload`] converts the caller's
 //! values, and [`reads`] and [`writes`] serve transactions. [`spare`] saves the allocations of short batches.
 //!
-//! A *hash-only entry* is stored under the hash of a key, without the key. A *system entry* holds data about
-//! the store, outside every keyspace. Several private fields serve *replicas*, the stores of a cluster, which
-//! must all refuse the same commits even if their versions differ.
+//! Several private fields serve *replicas*, the stores of a cluster, which must all refuse the same commits
+//! even if their versions differ.
 //!
 //! A batch copies its keys and short borrowed values into one buffer, and shares owned values. So a value is
 //! copied at most once before its frame. Short batches, the tickets of the queue and the vectors of the group
@@ -77,8 +76,7 @@ pub enum Expect {
 /// How streams and ranges count towards the limits of a commit. All replicas must refuse the same commits, so
 /// their rules differ from those of a single store.
 ///
-/// A *stream* is a value that was written in pieces, and may have a file of its own. A rename or a new expiry
-/// *moves* a value: it writes the entry again.
+/// A stream may have a file of its own. A rename or a new expiry *moves* a value: it writes the entry again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum CountingRules {
     /// The put of a stream that waits in a file does not count towards the bytes of the commit. Neither does

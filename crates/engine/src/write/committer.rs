@@ -1,8 +1,7 @@
 //! [`Committer`], the entry point of the write path. It owns the queue of jobs and the log writer.
 //!
-//! A *job* is a commit, a sync or a prune. Callers put their jobs into the queue, and one of them becomes the
-//! *group leader* and runs the jobs of all (`leader.rs`). [`size_bound`] refuses or evicts in a bounded
-//! store.
+//! Callers put their jobs into the queue, and one of them becomes the group leader and runs the jobs of all
+//! (`leader.rs`). [`size_bound`] refuses or evicts in a bounded store.
 //!
 //! This file has the struct, the registration of namespaces, and the two ways in which maintenance reaches
 //! the log:
@@ -10,12 +9,10 @@
 //! - `with_log_writer` takes the place of the group leader, so commits wait meanwhile.
 //! - `beside_commits` works on the files without the log writer, so commits go on.
 //!
-//! After a fatal failure, both *poison* the store, which then refuses all writes. A failure is fatal if it
-//! leaves the state of the disk unknown.
+//! After a fatal failure, both poison the store. A failure is fatal if it leaves the state of the disk
+//! unknown.
 //!
-//! The log grows in its *active* segment. To *seal* a full segment is to sync it and to record its end in the
-//! catalog. A *sync marker* is a frame that records how far the log is durable. A *prune* drops old commits
-//! from those that the store retains.
+//! To seal a full segment is to sync it and to record its end in the catalog.
 //!
 //! Invariant: only the current leader of the queue writes to the log.
 
@@ -44,7 +41,7 @@ use crate::state::store_state::StoreState;
 pub(crate) struct Committer {
     pub(crate) state: Arc<StoreState>,
     pub(crate) queue: Queue<Job, JobResult>,
-    /// Holds a batch back while a transaction has its *turn*, a short lease, on the keys of that batch.
+    /// Holds a batch back while a transaction has its turn on the keys of that batch.
     pub(crate) turns: pentad_core::turns::Queue,
     /// The end of the log, which the group leader uses. `None` after the close, and in a read-only store.
     pub(crate) writer: Mutex<Option<LogWriter>>,
@@ -52,7 +49,6 @@ pub(crate) struct Committer {
     pub(crate) buffers: Mutex<GroupBuffers>,
     /// Creates, syncs and seals segments, and needs no lock of the writer. `None` in a read-only store.
     pub(crate) context: Option<LogContext>,
-    /// The range tombstones in the log.
     pub(crate) range_tombstones: LiveRangeTombstones,
     /// The settings in the log. The lock is held while a change of the settings is committed.
     pub(crate) settings: Mutex<Settings>,
@@ -77,8 +73,7 @@ impl Executor for Committer {
 }
 
 impl Committer {
-    /// Begins a *stream*, a value that is written in pieces before its commit. `permit` is the right to
-    /// change the files of the store.
+    /// Begins a stream. `permit` is the right to change the files of the store.
     pub(crate) fn stream(&self, permit: Permit) -> Result<StreamWriter> {
         self.check_writable()?;
         let context = self.context.as_ref().ok_or_else(|| self.closed_error())?;

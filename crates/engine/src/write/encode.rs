@@ -1,16 +1,15 @@
 //! Encodes a group of evaluated commits into frames, and prepares the changes for the index in the same pass.
 //!
-//! The group leader calls `encode` after it has reserved the disk space, and then writes the frames. Each job
-//! of the group is a *step*. The step of a commit has a *plan*, with one *item* for each entry to write. For
-//! each item, the pass:
+//! The group leader calls `encode` after it has reserved the disk space, and then writes the frames. For each
+//! item of a commit, the pass:
 //!
 //! 1. finds the version of its key from before the group,
-//! 2. determines its *key revision*, which says which version of its key the entry is,
+//! 2. determines its key revision,
 //! 3. appends the entry to the frame of its commit,
 //! 4. records a `Change`, with which the leader updates the index after the write.
 //!
-//! The step of a *prune*, which drops old commits, may get a small frame with the oldest retained sequence.
-//! Calls into `planted` are deliberate bugs for the crash tests, and do nothing in an ordinary build.
+//! The step of a prune may get a small frame with the oldest retained sequence. Calls into `planted` are
+//! deliberate bugs for the crash tests, and do nothing in an ordinary build.
 //!
 //! Invariant: the pass changes neither a file nor the index, so it finds the versions from before the group.
 
@@ -128,7 +127,7 @@ impl Committer {
                     let live = previous.as_ref().filter(|previous| previous.version.is_live_at(plan.time))?;
                     Some(resolver.revision(&name, live))
                 };
-                // The *rank* orders the versions of a key: the sequence of the commit, or the number of the
+                // The rank orders the versions of a key: the sequence of the commit, or the number of the
                 // frame for a system entry. `note` hides an earlier change of the same key and rank from the
                 // index.
                 let commit_rank = header.rank_of(item.entry().subject);
@@ -178,9 +177,9 @@ impl Committer {
     /// Such a key counts as new, also for the commit that deletes the range. If that commit had put the key
     /// before it deleted the range, the key has a tombstone of its own.
     ///
-    /// Call this before the lookups of the previous versions. A *sweep* removes the versions that a range
-    /// tombstone hides, in the background, and then the tombstone. After a lookup, it could remove both
-    /// before the test has seen the tombstone, and the version would count as live.
+    /// Call this before the lookups of the previous versions. A sweep removes the versions that a range
+    /// tombstone hides, and then the tombstone. After a lookup, it could remove both before the test has seen
+    /// the tombstone, and the version would count as live.
     #[cfg_attr(optimized, inline(always))]
     fn deleted_ranges(&self, steps: &[Step<'_>]) -> Option<impl Fn(&IndexKey<'_>, &PreviousVersion) -> bool> {
         let tombstones = self.state.index.range_tombstones();

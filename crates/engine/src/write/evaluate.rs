@@ -1,20 +1,20 @@
 //! Evaluates batches: checks their conditions and converts their operations to the entries of a frame.
 //!
-//! The group leader creates one `Evaluation` for a group of commits, and calls `plan` for each batch. The
-//! result is a *plan*, with one *item* for each entry to write. A batch passes through these steps:
+//! The group leader creates one `Evaluation` for a group of commits, and calls `plan` for each batch. A batch
+//! passes through these steps:
 //!
 //! 1. Its conditions are checked.
-//! 2. Each operation becomes items. A batch of *blind* [`puts`], which read nothing, takes a fast path.
+//! 2. Each operation becomes items. A batch of blind [`puts`], which read nothing, takes a fast path.
 //! 3. The plan is checked against the limits and the size bound, and gets its [`system`] entries.
 //!
-//! A batch sees the published state and the earlier changes of its group, which the *overlay* holds.
+//! A batch sees the published state and the earlier changes of its group, which the overlay holds.
 //! [`current_state`] reads both, at the store time of the group unless the commit brings its own.
 //! [`keyspaces`], [`ranges`], [`hashes`] and [`streams`] have the operations on those.
 //!
 //! A batch can end without a change in three ways. It is *not applied* if a condition does not hold. It
 //! *fails* with an error. Or it is *deferred*: it fails and sets `shortfall`, so that the leader makes room
-//! under the size bound and evaluates it again. A batch with a *receipt*, a system entry that records its
-//! result for a repeat of the request, can write that receipt even if it fails or is not applied.
+//! under the size bound and evaluates it again. A batch with a receipt can write that receipt even if it
+//! fails or is not applied.
 //!
 //! Invariant: later batches see none of the operations of a batch that fails or is not applied.
 
@@ -77,7 +77,7 @@ pub(crate) struct Evaluation<'g> {
     pub(super) context: Option<&'g LogContext>,
     /// The keyspace of the current operation.
     keyspace: Keyspace,
-    /// Whether the store or the group may have a *hash-only* entry, which has the hash of a key but no key.
+    /// Whether the store or the group may have a hash-only entry.
     has_hash_only: bool,
     /// Whether a hash-only entry may exist, and the current batch [merges hashes](Batch::merge_hashes).
     merges_hashes: bool,
@@ -93,11 +93,10 @@ pub(crate) struct Evaluation<'g> {
     ranges: Option<Box<DeletedRanges>>,
     /// The bytes of stored values that the group has asked for.
     read_bytes: Cell<u64>,
-    /// The limit on `read_bytes`.
     read_bytes_max: u64,
     /// Whether the caller will retry a batch that does not fit into the size bound yet.
     pub(super) may_defer: bool,
-    /// The record of range deletes, if a commit of the group has written it.
+    /// The list of recent range deletes, if a commit of the group has written it.
     undo_spans: Option<Vec<crate::state::undo::Span>>,
     /// Set if the last batch does not fit into the size bound yet, and is deferred. That batch got no
     /// receipt, and its callbacks did not run.

@@ -8,8 +8,7 @@
 //! which tells keys, hashes and system entries apart, and the store's own keyspace from the namespaces.
 //!
 //! Items borrow keys and values from the batch, for the lifetime `'g` of the group of commits. They own only
-//! data that the evaluation has created or read. A *full key* is the number of a namespace, followed by a key
-//! in that namespace.
+//! data that the evaluation has created or read.
 
 use std::borrow::Cow;
 
@@ -35,7 +34,6 @@ pub(crate) struct Item<'g> {
     pub(crate) deadline: Option<Timestamp>,
 }
 
-/// The key or hash of an item.
 #[derive(Clone, Debug)]
 pub(crate) enum ItemKey<'g> {
     /// A key of the store's own keyspace.
@@ -55,7 +53,6 @@ pub(crate) enum ItemKey<'g> {
     OwnSystem(Vec<u8>),
 }
 
-/// The value of an item.
 #[derive(Clone, Debug)]
 pub(crate) enum ItemValue<'g> {
     /// The entry deletes its key.
@@ -66,8 +63,8 @@ pub(crate) enum ItemValue<'g> {
     Owned(PayloadBytes),
     /// The value of a stream, which the commit copies from its temporary file into the log.
     Streamed(PayloadBytes),
-    /// A value that a *record log*, such as the Raft log of a node, has written already. The evaluation
-    /// treats it like a borrowed value. The group leader decides whether to copy it or to link to it.
+    /// A value that a record log has written already. The evaluation treats it like a borrowed value. The
+    /// group leader decides whether to copy it or to link to it.
     Shared(&'g SharedValue),
     /// A value after its compression. Only a finished plan has such values.
     Compressed(PayloadBytes),

@@ -1,7 +1,7 @@
 //! The jobs of the commit queue, and the limits that a batch must meet before it is queued.
 //!
 //! A caller checks its batch with [`check_limits`], and queues it as a [`Job`]. One of the waiting callers
-//! becomes the *group leader*. It executes the waiting jobs as one group, and gives each a [`JobResult`].
+//! becomes the group leader. It executes the waiting jobs as one group, and gives each a [`JobResult`].
 
 use super::batch::{Batch, Contents, Outcome, SystemValue};
 use super::receipt::REQUEST_ID_BYTES_MAX;
@@ -21,7 +21,6 @@ const OTHER_JOB_BYTES: u64 = 64;
 /// A request to the group leader.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// Commit a batch.
     Commit(Box<Batch>),
     /// Sync all earlier commits to the disk.
     Sync,
@@ -30,7 +29,6 @@ pub(crate) enum Job {
     Prune(Sequence),
 }
 
-/// The result of a job.
 pub(crate) type JobResult = Result<Outcome>;
 
 impl Job {

@@ -1,7 +1,7 @@
-//! The work of the *group leader*: the thread that the commit queue has chosen to execute the waiting jobs.
+//! The work of the group leader.
 //!
-//! The queue calls [`Leader::lead`], which splits the jobs into *groups* that can share one write and one
-//! sync. `Committer::try_commit_group` then takes each group through these steps:
+//! The queue calls [`Leader::lead`], which splits the jobs into groups that can share one write and one sync.
+//! `Committer::try_commit_group` then takes each group through these steps:
 //!
 //! 1. Evaluate: turn each job into a [`Step`], which has the entries to write and the result of the job.
 //! 2. Reserve space in the log. A full disk refuses the group here, before any byte of it is written.
@@ -11,12 +11,11 @@
 //! `grouping` splits the jobs, and `writing` has the steps 2 to 4.
 //!
 //! The size bound or a full disk can stop a group. `Committer::commit_group` then evicts or waits, and
-//! retries. A *quick* commit is short and needs no sync. If the queue is idle, its caller runs it at once,
-//! through [`Leader::try_lead`].
+//! retries. If the queue is idle, the caller of a quick commit runs it at once, through [`Leader::try_lead`].
+//! Such a commit is short, and needs no sync.
 //!
-//! A job is a commit, a sync, or a *prune*, which drops old commits. Its *purpose* says how much it may use
-//! of the *disk reserve*, the space that is set aside: puts have the weakest claim, then deletes, then
-//! maintenance.
+//! The *purpose* of a job says how much it may use of the disk reserve: puts have the weakest claim, then
+//! deletes, then maintenance.
 //!
 //! Invariants: a commit becomes visible only when it has the requested durability. Sequences are published in
 //! order and without a hole. If a write or sync fails, every job of the group fails and the store accepts no

@@ -1,18 +1,17 @@
 //! Lets entries refer to values in the segments of a record log, so that the store does not write them again.
 //!
-//! A *record log*, such as the Raft log of a node, has often written a long value before the store commits
-//! it. The batch then holds a [`SharedValue`], which says where the value is. The group leader works in two
-//! steps:
+//! A record log has often written a long value before the store commits it. The batch then holds a
+//! [`SharedValue`], which says where the value is. The group leader works in two steps:
 //!
 //! 1. [`Committer::reserve_and_link`] gives the file of that segment a second name in the store's directory,
-//!    a hard link, and lists it in the catalog. The store calls this file a *linked segment*.
+//!    a hard link, and lists it in the catalog. The file is then a linked segment.
 //! 2. [`Linking::entry`] encodes each value in the linked segment as a reference. Any other value is copied.
 //!
 //! An open store links each segment of the record log once at most. If a group brings a new one while the
 //! active log segment has its link already, the log continues in a new segment. A *refusal* of the link
 //! (`WriteFailure::Refused`) leaves the store as it was, so the group copies its values instead.
 //!
-//! A *nonce* is the random number in the header of a segment. Here it identifies the file under both names.
+//! The nonce in the header of the segment identifies the file under both names.
 //!
 //! Invariants:
 //! - The link is durable, and in both copies of the catalog, before a frame refers to it.

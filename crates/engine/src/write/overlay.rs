@@ -6,9 +6,8 @@
 //! 1. [`Overlay::record`] adds each change, and remembers the state that the change replaces.
 //! 2. [`Overlay::keep`] or [`Overlay::roll_back`] ends the commit.
 //!
-//! A *subject* is the key of an entry, or the hash of an entry that has no key. A key of a namespace is a
-//! *full key*, which begins with the number of the namespace. Three hash maps answer lookups by subject. Few
-//! groups look up by hash or by range, so the overlay builds the indexes for those lookups on demand.
+//! Three hash maps answer lookups by subject. Few groups look up by hash or by range, so the overlay builds
+//! the indexes for those lookups on demand.
 //!
 //! Invariant: the changes of a refused commit are undone, in reverse order.
 

@@ -2,17 +2,15 @@
 //!
 //! [`Committer::make_visible`] runs after the frames are written, and synced if a commit asked for that:
 //!
-//! 1. It records the frames in their segment, and the sequences in the *batch log*, the list of recent
-//!    commits that watches and programs can read.
+//! 1. It records the frames in their segment, and the sequences in the batch log.
 //! 2. It applies the range deletes and the entries to the indexes, and updates the namespaces.
 //! 3. It publishes the new sequence and the new end of the log. From then on, readers see the commits.
 //! 4. It applies prunes, retention and expiries, and collects the versions that no reader can reach any more.
 //!    With the default retention, this work is due only after a certain amount of log, so most short commits
 //!    skip it.
 //!
-//! A *prune* is a job that drops old commits from the batch log, and the *retention* is the rule that drops
-//! them automatically. Two ends of the log appear here. The *published* tail ends after the last commit. The
-//! tail of the writer also includes later frames that are not commits.
+//! Two ends of the log appear here. The published tail ends after the last commit. The tail of the writer
+//! also includes later frames that are not commits.
 //!
 //! Invariant: the indexes and the batch log know a commit before its sequence is published.
 
@@ -57,9 +55,9 @@ impl Committer {
             state.index.apply(changes, &mut |version| dead.note(version));
         }
         self.update_namespaces(steps);
-        // A *stream* here is a long value with a file of its own, which stays as long as a segment refers to
-        // it. A segment ends early if its streams are as long as a whole segment. A later commit in it would
-        // keep all these streams on the disk for its own retention.
+        // The file of a long stream stays as long as a segment refers to it. A segment ends early if its
+        // streams are as long as a whole segment. A later commit in it would keep all these streams on the
+        // disk for its own retention.
         if !group.streams.is_empty() && writer.context.streams_fill(segment) {
             writer.active.is_full = true;
         }

@@ -1,11 +1,11 @@
 //! The commit queue: it holds waiting callers, chooses their leader, and wakes them.
 //!
-//! 1. A caller adds its *job* and gets a [`Ticket`], in which its result will arrive. A thread calls
+//! 1. A caller adds its job and gets a [`Ticket`], in which its result will arrive. A thread calls
 //!    [`Queue::run`] and blocks. A future calls [`Queue::offer`], and then [`Queue::poll`]. If the queue is
 //!    full, the caller first waits for space.
-//! 2. If nobody leads, a waiting thread becomes the *leader*. It takes the first jobs as a *group*, and
-//!    executes them through the trait [`Leader`], without the lock of the queue. A background task, the
-//!    *commit task*, leads for futures. Without that task, a future leads in its poll.
+//! 2. If nobody leads, a waiting thread becomes the leader. It takes the first jobs as a group, and executes
+//!    them through the trait [`Leader`], without the lock of the queue. A background task, the *commit task*,
+//!    leads for futures. Without that task, a future leads in its poll.
 //! 3. The leader fills the tickets, steps down, notifies the next leader, and wakes the callers of its group.
 //!
 //! [`Queue::try_run`] skips all this for a quick job in an idle queue. [`Queue::exclusive`] gives the

@@ -1,8 +1,8 @@
 //! Tracks the range tombstones in the log, so that each can be removed when it hides nothing any more.
 //!
-//! A *range tombstone* is one system entry that deletes a whole range of keys. The older entries in that
-//! range are *covered*: they are hidden, but still exist. The tombstone must stay in the log while a covered
-//! entry is on the disk, or recovery would bring that entry back.
+//! The older entries in the range of a tombstone are *covered*: they are hidden, but still exist. The
+//! tombstone must stay in the log while a covered entry is on the disk, or recovery would bring that entry
+//! back.
 //!
 //! 1. A commit writes the tombstone, and adds it to [`LiveRangeTombstones`]. An open fills that list from the
 //!    index, with [`read_range_tombstones`].
@@ -48,7 +48,6 @@ impl LiveRangeTombstones {
         Self(Mutex::new(tombstones))
     }
 
-    /// Locks the list.
     pub(crate) fn list(&self) -> MutexGuard<'_, Vec<LiveRangeTombstone>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

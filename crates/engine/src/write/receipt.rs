@@ -39,8 +39,8 @@ const USUAL_VALUE_BYTES: usize = 48;
 /// The name under which a commit records its result.
 #[derive(Clone, Debug)]
 pub(crate) enum Receipt {
-    /// A job from a *member*: another process of a shared store, which sends its commits to this one. Each
-    /// member holds a numbered slot, and the next request in that slot replaces the receipts.
+    /// A job from a member of a shared store. Each member holds a numbered slot, and the next request in that
+    /// slot replaces the receipts.
     Slot {
         slot: u64,
         /// The id of the request. It tells this request's receipt from the receipt of an earlier one in the

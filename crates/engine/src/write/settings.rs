@@ -1,7 +1,7 @@
 //! Remembers the settings of a store in its log, so that a later open need not state them again.
 //!
 //! Most of these settings decide what the store keeps, such as the retention and the size bound. Each has one
-//! system entry, whose value is two little-endian `u64` *words*.
+//! system entry, whose value is two little-endian `u64` words.
 //!
 //! 1. At the open, [`StoreState::load_settings`] reads the entries. A setting that the options state wins
 //!    over the remembered one.

@@ -1,20 +1,17 @@
 //! Lets batches pass the turns of transactions before they enter the commit queue.
 //!
-//! A *turn* is a short lease on keys, with which a transaction finishes under contention. A *lock* is a turn
-//! that stays *intact* as long as no other write changes one of its keys, and an *exclusive* turn locks whole
-//! namespaces. The crate `pentad-turns` grants the turns, and holds back other writes to their keys:
+//! The queue of `pentad_core::turns` grants the turns, and holds back other writes to their keys:
 //!
 //! 1. [`Committer::ticket`] queues the batch there, with the keys that it [may write](written_keys).
 //! 2. The caller waits until the ticket is ready, in [`wait_for_turns`] or by polling it.
 //! 3. The job enters the commit queue.
 //!
-//! A *fence* is a condition that never holds. A transaction under a lock commits with a fence in place of its
-//! conditions on keys that may expire. If no other write has changed a key of the lock, the ticket *lifts*
-//! the fence, and the commit needs no such conditions. Otherwise the fence makes the commit a conflict.
+//! A transaction under a lock commits with a fence, which never holds, in place of its conditions on keys
+//! that may expire. If no other write has changed a key of the lock, the ticket *lifts* the fence, and the
+//! commit needs no such conditions. Otherwise the fence makes the commit a conflict.
 //!
 //! A batch usually waits as long as it takes. Three fields of `Admission` change that: `is_impatient`,
-//! `has_waited` and `returned`. The last two serve a *member*, a process of a shared store that sends its
-//! commits to the *leader*, the process that writes the log.
+//! `has_waited` and `returned`. The last two serve the members of a shared store.
 //!
 //! Invariant: the job owns its ticket. So the ticket ends when the commit is visible, even if nobody polls
 //! its future.
@@ -108,7 +105,6 @@ impl Committer {
         batch.admission.ticket.as_ref()
     }
 
-    /// Adds a batch to the queue of turns.
     #[cfg_attr(optimized, inline(always))]
     fn queue_for_turns(&self, batch: &Batch) -> Ticket {
         let turn = batch.admission.turn;

@@ -1,5 +1,4 @@
-//! The wire format for the results of commits. The socket of a shared store uses it, and so do *receipts*,
-//! the system entries that record a result.
+//! The wire format for the results of commits. The socket of a shared store uses it, and so do receipts.
 //!
 //! Every writer has the methods of [`Encode`], and every reader has those of [`Decode`]. The format has no
 //! tags, so the reader must call the same methods in the same order.

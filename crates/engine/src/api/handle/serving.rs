@@ -1,11 +1,10 @@
 //! Decides whether a network server may start on a store. `Store::lock_for_server` calls this before the
 //! server accepts clients.
 //!
-//! Several processes can write to a shared store. One of them, the *leader*, runs all commits, and applies
-//! only its own options. A server must pass two checks:
+//! The leader of a shared store applies only its own options. A server must pass two checks:
 //!
-//! 1. It takes the server lock, which keeps a second server out. The lock is a *flag*: an advisory lock on
-//!    the directory that other processes can see, and that ends with its process.
+//! 1. It takes the server lock, which keeps a second server out. The lock is a flag, so it ends with its
+//!    process.
 //! 2. It compares its options with those of the leader. Some are settings that the log records. The leader
 //!    publishes the others in the file `head`.
 //!

@@ -1,13 +1,12 @@
 //! Converts a transaction to a batch whose conditions are its reads, and commits it.
 //!
-//! A transaction has one *scope* for each keyspace: a snapshot, and a *draft* with the reads and the buffered
-//! writes. For each scope, the batch gets the deleted ranges, the other writes, and a check of the reads.
-//! That check has one of two forms:
+//! For each scope of a transaction, the batch gets the deleted ranges, the other writes, and a check of the
+//! reads. That check has one of two forms:
 //!
 //! - A `Validation` lets the commit look for versions that are newer than the snapshot. It works only in the
 //!   process that holds the snapshot.
 //! - *Conditions* name the sequence of each key and the count of each range. They also work if the store is
-//!   *shared*, so that another process may run the commit.
+//!   shared, so that another process may run the commit.
 //!
 //! Two callers build such a batch. They promise different things, so they choose the check differently:
 //!
@@ -21,13 +20,11 @@
 //! There is one exception: under `Store::transact`, a `Validation` comes with a check for *expired deletes*.
 //! The commit is then a conflict if a key that it deletes has expired since the snapshot.
 //!
-//! After a conflict, `Store::transact` runs again in a *turn*, during which other writes to the transaction's
-//! keys wait. A *claim* names these keys. No turn can hold back an expiry, so after further conflicts the
-//! turn is a *lock*. A lock is *intact* at the commit if no other write can have touched its keys. The commit
-//! may then ignore expiries:
+//! After a conflict, `Store::transact` runs again in a turn. No turn can hold back an expiry, so after
+//! further conflicts the turn is a lock. Under an intact lock, the commit may ignore expiries:
 //!
-//! - A batch with conditions replaces those on locked keys that may expire by a *fence*, a condition that
-//!   never holds. The store removes the fence if the lock is intact.
+//! - A batch with conditions replaces those on locked keys that may expire by a fence, a condition that never
+//!   holds. The store removes the fence if the lock is intact.
 //! - A batch with a `Validation` sets `are_reads_locked` if the lock covers all reads. The store then drops
 //!   the check for expired deletes if the lock is intact.
 //!
@@ -223,7 +220,7 @@ impl Store {
     /// must come first. The keys keep the order of their first writes.
     ///
     /// If a key that was read has expired by the commit, that is a conflict, as `pentad-keyspace` promises
-    /// for every place. The exception is an *exclusive* batch, whose transaction has locked whole namespaces.
+    /// for every place. The exception is an exclusive batch, whose transaction has locked whole namespaces.
     pub fn add_draft<V: HeldValue, E: Copy>(
         &self,
         batch: &mut Batch,

@@ -1,8 +1,7 @@
 //! `Store::transact`: runs a transaction again until it commits without a conflict.
 //!
-//! The first run is purely optimistic. After a conflict, the transaction waits for a *turn*: a short lease,
-//! during which other writes to its keys wait. `Retries` counts the runs, and decides on the *claim*, which
-//! names the keys and the length of the next turn.
+//! The first run is purely optimistic. After a conflict, the transaction waits for a turn. `Retries` counts
+//! the runs, and decides on the keys and the length of the next turn.
 
 use std::any::Any;
 

@@ -1,12 +1,11 @@
 //! `Rows`: the iterator over a range in a transaction.
 //!
-//! `Merge`, from `pentad-draft`, merges the rows of the snapshot with the transaction's own writes. It also
-//! records which keys each end of the range has passed. This file gives it the rows of the snapshot
+//! `Merge`, from `pentad_core::draft`, merges the rows of the snapshot with the transaction's own writes. It
+//! also records which keys each end of the range has passed. This file gives it the rows of the snapshot
 //! (`StoredRows`), and reports a failed read to the transaction (`Failure`).
 //!
-//! A `Span` is a range of keys. A *gap* is a span whose stored rows the transaction has all deleted, so that
-//! the merge can skip it with one seek. The hidden methods at the end let `pentad-local-backend` feed a
-//! `Merge` of its own in the same way.
+//! If the transaction has deleted all stored rows of a span, the merge skips that span with one seek. The
+//! hidden methods at the end let `pentad-local-backend` feed a `Merge` of its own in the same way.
 //!
 //! Invariant: the commit depends on every key that a range has passed, and fails if the range could not read
 //! a row. A range that outlives the commit counts as read to its end.
@@ -124,8 +123,8 @@ impl Source for StoredRows {
         Poll::Ready(Some(row))
     }
 
-    fn seek_past(&mut self, gap: &Span, end: End) {
-        self.range.seek_past(gap, end);
+    fn seek_past(&mut self, deleted: &Span, end: End) {
+        self.range.seek_past(deleted, end);
     }
 
     fn restart(&mut self, span: &Span) {
@@ -151,12 +150,12 @@ impl Range {
         self.restart(if span.is_empty() { no_keys } else { Cut::borrowed_bounds(span) });
     }
 
-    /// For `pentad-local-backend`: lets one `end` of the range skip the keys in `gap`. That end must have
-    /// reached the gap.
+    /// For `pentad-local-backend`: lets one `end` of the range skip the keys in `deleted`. That end must have
+    /// reached this span.
     #[doc(hidden)]
-    pub fn seek_past(&mut self, gap: &Span, end: End) {
-        let gap = KeySpan::new(Space::Keys, bounds_of_span(gap));
-        self.skip_span((&gap.lower, gap.upper.as_deref()), direction_of(end));
+    pub fn seek_past(&mut self, deleted: &Span, end: End) {
+        let deleted = KeySpan::new(Space::Keys, bounds_of_span(deleted));
+        self.skip_span((&deleted.lower, deleted.upper.as_deref()), direction_of(end));
     }
 }
 

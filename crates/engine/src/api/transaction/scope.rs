@@ -1,7 +1,6 @@
 //! `Scope`: the part of a transaction in one keyspace. `Transaction` passes each read to its selected scope.
 //!
-//! A scope has a snapshot and a *draft*. The draft buffers the transaction's writes, and records its reads
-//! for the validation at the commit. A read first looks for a buffered write of its key. Without one, it
+//! A scope has a snapshot and a draft. A read first looks for a buffered write of its key. Without one, it
 //! records the key and reads the snapshot.
 //!
 //! Invariant: a read of the snapshot is recorded for the commit, and so is its failure.

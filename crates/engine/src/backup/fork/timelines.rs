@@ -6,10 +6,10 @@
 //! - An operator *recovers* it, which changes the id of the cluster.
 //! - An operator sets all its disks back to older copies. This is a *rollback*, and it keeps the id.
 //!
-//! Either begins a new *timeline*, a series of backups without such a loss. The repository has an empty file
-//! for each timeline, named after the number of its first backup and the id of the cluster. For example,
-//! `00000001-A.timeline` and `00000007-A.timeline` show a rollback of cluster A between the backups 6 and 7.
-//! Version 0.1.1 ignores these files.
+//! Either begins a new timeline. The repository has an empty file for each timeline, named after the number
+//! of its first backup and the id of the cluster. For example, `00000001-A.timeline` and
+//! `00000007-A.timeline` show a rollback of cluster A between the backups 6 and 7. Version 0.1.1 ignores
+//! these files.
 //!
 //! Invariant: within a timeline, a sequence names one commit. The file of a timeline is durable before its
 //! first manifest.
@@ -62,7 +62,6 @@ impl Timelines {
         one.first != other.first && one.cluster_id == other.cluster_id
     }
 
-    /// The timeline of the backup with this number.
     fn of(&self, number: u64) -> Option<Timeline> {
         let (&first, &cluster_id) = self.0.range(..=number).next_back()?;
         Some(Timeline { first, cluster_id })

@@ -1,6 +1,6 @@
 //! Recognizes and creates a repository.
 //!
-//! The file `repository`, the *header*, names the *owner*: a store or a cluster. If it is lost or damaged, the
+//! The file `repository`, the header, names the *owner*: a store or a cluster. If it is lost or damaged, the
 //! other files name the owner.
 //!
 //! Invariant: a directory that has a header has durable names for itself and for `segments`.
@@ -116,8 +116,8 @@ pub(super) fn is_loss(error: &Error) -> bool {
 
 /// The owner according to the files other than the header; `None` if none of them can be read.
 ///
-/// A cluster leaves *timeline* files, whose names have its id. Without them, the newest readable manifest
-/// names a store. Version 0.1.1 wrote no timelines, so its backups of a cluster count as those of a replica.
+/// A cluster leaves timeline files, whose names have its id. Without them, the newest readable manifest names
+/// a store. Version 0.1.1 wrote no timelines, so its backups of a cluster count as those of a replica.
 pub(super) fn owner_by_manifests(disk: &dyn Disk, dir: &Path) -> Option<Owner> {
     let file_names =
         BTreeSet::from_iter(disk.list(dir).ok()?.into_iter().filter_map(|name| name.into_string().ok()));

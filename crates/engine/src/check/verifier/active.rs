@@ -2,9 +2,8 @@
 //! crash it may end with an unfinished write, the *torn tail*.
 //!
 //! An open store knows the end itself. For any other store, the verifier applies the rule of recovery. The
-//! catalog and each frame header carry a *durable watermark*: the number of a frame up to which the log was
-//! synced. The highest watermark decides. A bad frame at or below it is damage, and a bad frame above it
-//! begins the torn tail. So the segment is read twice:
+//! catalog and each frame header carry a durable watermark. The highest watermark decides. A bad frame at or
+//! below it is damage, and a bad frame above it begins the torn tail. So the segment is read twice:
 //!
 //! 1. A [`Survey`] finds the frames and the highest watermark.
 //! 2. The verifier checks the consecutive frames from the beginning. If they end below the watermark, it

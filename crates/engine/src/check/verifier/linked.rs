@@ -1,7 +1,6 @@
 //! Verifies the values that are stored in linked segments.
 //!
-//! A *linked segment* is a file of a record log, such as the Raft log, that the store shares instead of
-//! copying the values in it. The entry in the store's log has the place and the checksum of its value. So the
+//! The entry in the store's log has the place and the checksum of a value in a linked segment. So the
 //! verifier calls this module for each such entry, and keeps the last linked segment open for the next entry.
 
 use std::io;

@@ -1,12 +1,11 @@
 //! Lets a requested compaction wait for a continuous backup.
 //!
-//! A continuous backup copies the new part of the log in *rounds*. It [holds](crate::state::log_holds) the
-//! last log segment that it has seen, even if it has copied all commits there. No compaction may take that
-//! segment or a later one. So before a requested compaction begins, it does this:
+//! A continuous backup [holds](crate::state::log_holds) the last log segment that it has seen, even if it has
+//! copied all commits there. No compaction may take that segment or a later one. So before a requested
+//! compaction begins, it does this:
 //!
 //! 1. It seals the active segment, so that the backup can move its hold to a new segment.
-//! 2. It lists the log segments that it wants to take. These have no commit in the *batch log*, the retained
-//!    end of the log.
+//! 2. It lists the log segments that it wants to take. These have no commit in the batch log.
 //! 3. It waits up to half a minute, until a round has moved the hold past these segments.
 //!
 //! Invariant: a requested compaction takes the commits that had left the batch log before it, or reports

@@ -1,8 +1,7 @@
 //! Reads one entry from the inputs of a compaction, in the form that its output needs.
 //!
-//! The copy gets the *provenance* of the entry: the commit that wrote it, and its key revision. In the log,
-//! the frame around an entry supplies these facts, but the copy will lie in another frame. There are two
-//! paths:
+//! The copy gets the provenance of the entry. In the log, the frame around an entry supplies it, but the copy
+//! will lie in another frame. There are two paths:
 //!
 //! - `short_copy` is the fast path for a short, intact value. It borrows the bytes from the map of the
 //!   input.
@@ -52,8 +51,8 @@ pub(super) enum CopyAs {
 impl Maintenance {
     /// Copies the entry at `address`.
     ///
-    /// `expected` is the *subject*, the key or key hash, under which the index lists the entry. An entry with
-    /// a different subject counts as damaged. The segment of a damaged entry is added to `damaged`.
+    /// `expected` is the subject under which the index lists the entry. An entry with a different subject
+    /// counts as damaged. The segment of a damaged entry is added to `damaged`.
     #[inline]
     pub(super) fn copy_entry<'s>(
         &self,

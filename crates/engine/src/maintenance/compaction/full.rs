@@ -44,7 +44,7 @@ use crate::planted::{Bug, planted};
 const RANGE_VERSIONS: u64 = if cfg!(test) { 16 } else { 1024 };
 /// A smaller index is not worth the start of helpers.
 const HELPED_VERSIONS_MIN: u64 = 4 * RANGE_VERSIONS;
-/// Helpers read this many ranges or segments in one *round*, before the caller continues.
+/// Helpers read this many ranges or segments in one round, before the caller continues.
 pub(super) const ITEMS_PER_ROUND: usize = 16;
 /// The rate limiter's cost for a version that lies outside the inputs.
 const SKIP_COST_BYTES: u64 = 16;
@@ -181,7 +181,7 @@ impl Maintenance {
     ) -> Result<u64> {
         let state = &self.state;
         // All ranges use the same view: the oldest snapshot at the last garbage collection. Without helpers,
-        // or with a damaged segment, each space is one range. A *space* is one kind of key in the index.
+        // or with a damaged segment, each `Space` is one range.
         let oldest_snapshot = state.index.oldest_snapshot();
         let divides = damaged.is_empty() && self.uses_helpers(limiter);
         let mut writer = RangeWriter {

@@ -7,7 +7,7 @@
 //! ends:
 //!
 //! 1. `KeyRange::fill` takes the next keys and their versions from the index. It copies the value and the
-//!    *header* of each version, which is the rest of its entry.
+//!    header of each version.
 //! 2. `KeyRange::copies` hands these copies out in the same order.
 //! 3. `KeyRange::clear` empties the buffer.
 //!

@@ -1,11 +1,11 @@
 //! Writes the output of a compaction: new segments with the copied entries, in key order.
 //!
 //! 1. The compaction calls `Output::add` for each entry, in key order. That call gives the entry its final
-//!    form, for example by compressing its value, and appends it to the *pending* entries in memory.
+//!    form, for example by compressing its value, and appends it to the pending entries in memory.
 //! 2. When the pending entries reach `FRAME_BYTES`, they are written as one frame. Each entry then has its
 //!    new position, which goes into the list `moved` together with its old address.
-//! 3. When a segment is full, it is *sealed*: truncated to its contents, and synced. `files` begins and
-//!    seals the segments.
+//! 3. When a segment is full, it is sealed: truncated to its contents, and synced. `files` begins and seals
+//!    the segments.
 //! 4. [`Output::finish`] writes the last frame, and seals the last segment.
 //!
 //! The *swap* then replaces the inputs by these segments, and updates the index from `moved`. After a

@@ -14,9 +14,6 @@
 //! compaction. If there are too many nearly empty log segments, it takes the oldest log segments, whatever
 //! their garbage. If the best part includes the active segment, it asks for a new segment first.
 //!
-//! A commit is *retained* while watches and programs may still read it by its sequence. The *retention
-//! watermark* is the oldest retained commit.
-//!
 //! Invariant: the picked log segments are a prefix of the log. They are sealed, and lie wholly below the
 //! retention watermark. Recovery and `verify` detect a missing segment by a gap in the frames, so a damaged
 //! log segment holds back all later ones.
@@ -121,7 +118,6 @@ pub(crate) struct CompactionState {
     unfreed_busy: u64,
     /// The garbage that remained after the last compaction for an idle store; 0 if it was within that limit.
     unfreed_idle: u64,
-    /// The state of sorting.
     pub(super) sorts: SortState,
 }
 

@@ -1,8 +1,7 @@
 //! Runs a compaction from start to end.
 //!
-//! A compaction copies the entries that are still needed from its *inputs*, a set of segments, into new
-//! segments, and then removes the inputs. It never takes a segment with a *retained* commit, which watches
-//! and programs may still read by its sequence. There are two kinds:
+//! A compaction copies the entries that are still needed from its inputs into new segments, and then removes
+//! the inputs. It takes only cold segments. There are two kinds:
 //!
 //! - A *full* compaction takes every segment that it may take, and walks the index for the entries to keep.
 //!   `Store::compact` requests it, through `Maintenance::compact`.

@@ -45,7 +45,6 @@ const SLOWDOWN_DIVISOR: u64 = 32;
 /// A sampled value needs no alignment in memory.
 const NO_ALIGNMENT: u64 = 1;
 
-/// An entry of a sample.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sampled {
     pub(super) address: Address,

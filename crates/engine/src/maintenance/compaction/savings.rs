@@ -1,8 +1,7 @@
 //! Finds the segments that a compression dictionary would shrink, so that an idle store compresses itself.
 //!
 //! Commits compress each value alone. Only a compaction can give a segment a dictionary, which its short
-//! values share. The callers pass the *cold* segments, which a compaction may take, and rewrite the chosen
-//! ones:
+//! values share. The callers pass the cold segments, and rewrite the chosen ones:
 //!
 //! 1. About 64 sampled values of each segment give an estimate of its *saving*.
 //! 2. The *gain* of a segment is its saving, less its share of the new dictionaries.

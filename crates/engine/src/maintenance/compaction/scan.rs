@@ -41,7 +41,6 @@ const LOOKUP_BATCH: usize = 32;
 /// The most bytes of a varint of 64 bits.
 const VARINT_BYTES_MAX: u32 = 10;
 
-/// An entry to be kept.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeptEntry {
     /// After the sort: whether the previous entry has the same key.
@@ -105,7 +104,7 @@ fn sort(state: &StoreState, entries: &mut Vec<KeptEntry>) {
 pub(super) struct Scan {
     /// The inputs, from which the entries are copied.
     pub(super) sources: Sources,
-    /// The entries of each *space*, which is one kind of key in the index.
+    /// The entries of each space of the index.
     kept: BTreeMap<Space, Vec<KeptEntry>>,
 }
 

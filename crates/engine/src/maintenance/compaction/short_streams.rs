@@ -1,8 +1,8 @@
 //! Frees the files of short streams, by copying their values into the output of a compaction.
 //!
-//! A *stream* is a value in a file of its own, to which an entry refers. It is *short* up to a limit of at
-//! most 1 MiB, and then wastes a file. To *pack* it is to copy its value into the entry. Short streams have
-//! files if a release before 0.1.3 wrote them, or if they came in a very large commit of streams.
+//! A short stream, of at most 1 MiB, wastes a file of its own. To *pack* it is to copy its value into the
+//! entry. Short streams have files if a release before 0.1.3 wrote them, or if they came in a very large
+//! commit of streams.
 //!
 //! 1. A compaction asks `packable_bytes` whether its inputs have short streams, and whether these fit on the
 //!    disk.

@@ -1,10 +1,9 @@
 //! Puts cold segments into key order with an external merge sort.
 //!
-//! Entries lie in commit order, so after a load in random order a range scan reads one page per row. A *sort*
-//! is a compaction that restores key order. It takes only *cold* segments, which are those that any
-//! compaction may take: their commits are no longer retained. It has two steps:
+//! Entries lie in commit order, so after a load in random order a range scan reads one page per row. A sort
+//! restores the key order of cold segments, in two steps:
 //!
-//! 1. It compacts each input segment into a *run*, a temporary output in key order.
+//! 1. It compacts each input segment into a run.
 //! 2. It merges all runs into the real output, which replaces the inputs.
 //!
 //! Both steps read the disk sequentially, and need the page cache for only one segment. One or two segments

@@ -1,8 +1,8 @@
 //! Reads a run of a sort back, entry by entry.
 //!
-//! A sort first writes each input segment as a *run*, a temporary compaction output in key order. It then
-//! merges all runs, with one `SortedRun` for each. The merge calls `SortedRun::advance` to learn the next
-//! key of a run, and `SortedRun::take` when that key is the least.
+//! A sort first writes each input segment as a run. It then merges all runs, with one `SortedRun` for each.
+//! The merge calls `SortedRun::advance` to learn the next key of a run, and `SortedRun::take` when that key
+//! is the least.
 //!
 //! The reader follows the run's list of moved entries. For each entry, that list has its position in the run,
 //! and its old address in the input, which the final output needs.

@@ -1,8 +1,7 @@
 //! Reads the input segments of a compaction, and finds the commit that wrote each entry.
 //!
 //! An entry in the log does not record its commit; only the header of its frame does. A compaction moves the
-//! entry into another frame, so the copy must record the commit itself. This module supplies that
-//! *provenance*:
+//! entry into another frame, so the copy must record the commit itself. This module supplies that provenance:
 //!
 //! 1. `Source::read` walks one input, verifies the headers and keys of its frames, and builds a table of its
 //!    entries and commits. `Sources` collects all inputs.

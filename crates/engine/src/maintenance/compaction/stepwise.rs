@@ -1,8 +1,8 @@
 //! Compacts a store in steps, when the disk has no space for a copy of all live data.
 //!
 //! A *step* is a partial compaction of about one segment. It writes into the space that the previous step has
-//! freed. The [reserve](crate::log::reserve), disk blocks that the store keeps for this purpose, pays for the
-//! first step. A `Pass` runs all steps of one compaction, in up to four rounds:
+//! freed. The [reserve](crate::log::reserve) pays for the first step. A `Pass` runs all steps of one
+//! compaction, in up to four rounds:
 //!
 //! 1. It rewrites the compacted segments with garbage, and the log up to its last garbage. The garbage must
 //!    exceed 1/64 of the copied segments, or one page while the full disk refuses puts.

@@ -1,16 +1,16 @@
 //! Finds the streams that are no longer needed, so that their size counts as garbage.
 //!
-//! A *stream* is a long value in a file of its own. The log has only a short entry that refers to the file,
-//! and the index counts only that entry. So a replaced stream of a gigabyte would never start a compaction.
-//! `Maintenance::release_old_streams` closes this gap, whenever the store checks its garbage:
+//! A long stream has a file of its own. The log has only a short entry that refers to the file, and the index
+//! counts only that entry. So a replaced stream of a gigabyte would never start a compaction.
+//! `Maintenance::release_old_streams` makes up for that, whenever the store checks its garbage:
 //!
 //! 1. It lists the entries of streams in each segment that is shorter than its streams. The streams of other
 //!    segments are small enough to wait for ordinary compactions, unless the disk is short of space.
 //! 2. It finds the *old* streams, whose entries have all been replaced or deleted, or have expired. A live
 //!    stream counts against no limit, because it stays anyway.
-//! 3. It shortens the *batch log*, the retained commits, if their old streams exceed the retention in bytes.
-//! 4. It shortens the *history*, the commits that reads can go back to, if its old streams exceed its limit.
-//! 5. An old stream that no view needs after that is *dead*. Its size is recorded in the segments of its
+//! 3. It shortens the batch log if its old streams exceed the retention in bytes.
+//! 4. It shortens the history if its old streams exceed its limit.
+//! 5. An old stream that no view needs after that is dead. Its size is recorded in the segments of its
 //!    entries, where it counts as garbage.
 //!
 //! Invariant: the counts only move limits and start compactions. A compaction decides by itself which files

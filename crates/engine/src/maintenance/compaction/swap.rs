@@ -58,8 +58,8 @@ impl Maintenance {
             state.index.prepare_moves();
         }
 
-        // 1. List the files to remove. A read of old commits may have cached a *replay*, a second state that
-        //    was built from the log. That state would keep files in use, so the cache drops it first.
+        // 1. List the files to remove. A read of old commits may have cached a replayed state. That state
+        // would keep files in use, so the cache drops it first.
         let input_ids: BTreeSet<SegmentId> = inputs.iter().map(|segment| segment.id).collect();
         state.replayed.release();
         let unused = self.unused_streams(&input_ids, &output);
@@ -179,7 +179,7 @@ impl Maintenance {
     }
 
     /// Discards the files of replaced segments. If the catalog on disk still lists a segment, its file stays,
-    /// and counts as *obsolete* until the next checkpoint.
+    /// and counts as obsolete until the next checkpoint.
     fn discard_replaced(&self, replaced: Vec<Arc<Segment>>) {
         let catalog = &self.state.log.catalog;
         let obsolete: BTreeSet<_> = catalog.obsolete().iter().map(|description| description.id).collect();

@@ -37,7 +37,6 @@ const IDLE_CHECKS: u32 = 2;
 /// move into huge pages.
 const QUIET_CHECKS: u32 = 10;
 
-/// The state of the compactor task.
 #[derive(Debug)]
 pub(super) struct Compactor {
     /// The end of the log at the last check.

@@ -4,8 +4,8 @@
 //! when no later commit does so. The task works in three phases:
 //!
 //! 1. It sleeps until the store changes, or a key expires.
-//! 2. It *ticks* every 100 ms, in *rounds* of ten ticks. Each tick writes a sync marker if one is due. The
-//!    last tick of a round also records expiries and settings.
+//! 2. It *ticks* every 100 ms, in rounds of ten ticks. Each tick writes a sync marker if one is due. The last
+//!    tick of a round also records expiries and settings.
 //! 3. If the last tick of a round finds no change, the task sleeps again. Otherwise a new round begins.
 //!
 //! A tick that finds a change also wakes the merger and the compactor. So a commit fires only one trigger.
@@ -27,7 +27,6 @@ const TICK: Duration = Duration::from_millis(100);
 /// The ticks in a round, which make one second.
 const ROUND_TICKS: u32 = 10;
 
-/// The state of the marker task.
 #[derive(Debug)]
 pub(super) struct Marker {
     /// The ticks until the end of the round. Zero while the task sleeps.

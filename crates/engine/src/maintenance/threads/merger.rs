@@ -26,7 +26,6 @@ const IDLE_PAUSE_MIN: Duration = Duration::from_millis(100);
 /// A store that does not fit into memory must be idle this many times longer before a merge starts.
 const DISK_FACTOR: u32 = 32;
 
-/// The state of the merger task.
 #[derive(Debug)]
 pub(super) struct Merger {
     /// The end of the log at the last run.

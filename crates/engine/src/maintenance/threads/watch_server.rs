@@ -1,6 +1,6 @@
 //! The watch task: it wakes the watches after commits.
 //!
-//! A commit wakes only this task, through a [`WatchWaker`]. The task then runs one *round*, in which it wakes
+//! A commit wakes only this task, through a [`WatchWaker`]. The task then runs one round, in which it wakes
 //! all waiting watches. So the cost of a commit does not depend on the number of watches.
 //!
 //! Waking the task's thread still costs a writer about a third of a put. So while commits come fast and
@@ -17,7 +17,6 @@ use std::time::Duration;
 use crate::env::Uptime;
 use crate::maintenance::tasks::Maintenance;
 
-/// The length of a pause.
 const PAUSE: Duration = Duration::from_millis(1);
 /// The pauses begin after this many commits in a row that concern no watch.
 const UNWATCHED_COMMITS_MIN: u64 = 256;

@@ -1,7 +1,7 @@
 //! Replays the log that a checkpoint covers, to replace the damaged parts of that checkpoint in an open
 //! store.
 //!
-//! The index reads a checkpoint part by part: a *group* of pages of the hash index, or the sorted runs of one
+//! The index reads a checkpoint part by part: a group of pages of the hash index, or the sorted runs of one
 //! key space. When such a part is damaged, the [source](super::source) calls [`Replacement::build`]:
 //!
 //! 1. It scans all entries in the covered part of the log.
@@ -9,9 +9,8 @@
 //! 3. It enters those values into new copies of the damaged groups.
 //!
 //! The log still holds dead entries that had left the index: expired keys, deleted ranges and dropped
-//! namespaces. They must not return to the hash index, because the counts of the checkpoint exclude them.
-//! A *sweep* is the background work that removes the entries of a deleted range or namespace from the index.
-//! The newest value of a key goes to these places:
+//! namespaces. They must not return to the hash index, because the counts of the checkpoint exclude them. The
+//! newest value of a key goes to these places:
 //!
 //! | the value | run | group |
 //! | --- | --- | --- |

@@ -2,8 +2,8 @@
 //!
 //! An open does not read these sections. The index asks [`IndexSource`] for a part when it first needs it:
 //!
-//! - Through [`Groups`], it asks for a *group* of pages of the hash index. Each group is one checksummed
-//!   chunk of the file.
+//! - Through [`Groups`], it asks for a group of pages of the hash index. Each group is one checksummed chunk
+//!   of the file.
 //! - Through [`Runs`], it asks for the sorted runs of one key space.
 //!
 //! If the part is damaged, the source builds a [replacement](super::replacement) from the log, and serves the

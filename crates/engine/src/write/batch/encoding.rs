@@ -1,5 +1,4 @@
-//! Encodes and decodes a batch, so that a process can send it to the *leader* of a shared store, the process
-//! that writes the log.
+//! Encodes and decodes a batch, so that a process can send it to the leader of a shared store.
 //!
 //! The encoding uses the numbers, flags, byte strings, options and lists of `write/wire.rs`. It has, in
 //! order:
@@ -11,7 +10,7 @@
 //! 5. the operations on system entries.
 //!
 //! An enum is a tag, followed by the fields of its variant. Each `put_*` function writes one part, and the
-//! matching `take_*` function reads it. A *place* is a keyspace together with the id of its store. A
+//! matching `take_*` function reads it. A `Place` is a keyspace together with the id of its store. A
 //! condition without a place applies to the keyspace of the handle that commits the batch.
 //!
 //! Invariant: the decoded batch has the same effect as the original. A stream is copied in pieces, and never
@@ -174,7 +173,6 @@ fn take_condition<R: Read>(input: &mut R, contents: &mut Contents) -> io::Result
     Ok(())
 }
 
-/// Reads a condition on a range, and adds it to `contents`.
 fn take_range_condition<R: Read>(input: &mut R, contents: &mut Contents) -> io::Result<()> {
     contents.place = input.option(take_place)?;
     let lower = take_bound(input)?;

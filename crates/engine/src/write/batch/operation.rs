@@ -68,7 +68,7 @@ pub(crate) enum Content {
     Copied(Span),
     /// A value that the caller has handed over, or the copy of a long borrowed value.
     Bytes(Bytes),
-    /// A value whose bytes the batch does not hold itself. The two other kinds are *plain*.
+    /// A value whose bytes the batch does not hold itself. The two other kinds are plain.
     Stored(Box<StoredValue>),
 }
 
@@ -111,7 +111,7 @@ pub(crate) enum Operation {
         value: Content,
         expiry: Expiry,
     },
-    /// Puts a *hash-only* entry, which is stored under the hash of a key and without the key.
+    /// Puts a hash-only entry.
     PutHash {
         hash: u64,
         value: Content,
@@ -159,7 +159,7 @@ pub(crate) struct StoreKeyspace {
     pub(crate) keyspace: Keyspace,
 }
 
-/// An operation on a *system entry*, which lies outside every keyspace and has data about the store itself.
+/// An operation on a system entry.
 #[derive(Clone, Debug)]
 pub(crate) struct SystemOperation {
     pub(crate) key: Span,
@@ -225,14 +225,12 @@ pub(crate) struct Summary {
     pub(crate) longest_value: u64,
     /// How many operations only switch the keyspace.
     pub(crate) keyspace_switches: usize,
-    /// How many puts under a key are *plain*: their value is `Content::Copied` or `Content::Bytes`. A batch
-    /// of plain puts alone can take the fast path of the evaluation.
+    /// How many puts under a key are plain: their value is `Content::Copied` or `Content::Bytes`. A batch of
+    /// plain puts alone can take the fast path of the evaluation.
     plain_puts: usize,
     /// How many operations put a value under a hash.
     pub(crate) hash_puts: usize,
-    /// How many puts under a hash are plain.
     plain_hash_puts: usize,
-    /// How many operations are deletes.
     pub(crate) deletes: usize,
     /// Whether the user has named a system entry with a reserved key, which begins with `pentad/`.
     pub(crate) is_reserved: bool,
@@ -330,7 +328,6 @@ impl Contents {
         0
     }
 
-    /// The bytes of a span.
     #[inline]
     pub(crate) fn bytes(&self, span: Span) -> &[u8] {
         &self.buffer[span.start..span.start + span.length]

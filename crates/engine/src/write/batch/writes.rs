@@ -1,8 +1,8 @@
 //! Moves the buffered writes of a transaction into its batch, when the transaction commits.
 //!
-//! A transaction collects its writes in a `Log` of `pentad-draft`: one buffer with the keys and short values,
-//! and a list of entries that point into that buffer. `V` is the type of the values that the log holds
-//! outside its buffer, and `E` is its type of expiry.
+//! A transaction collects its writes in a `Log` of `pentad_core::draft`: one buffer with the keys and short
+//! values, and a list of entries that point into that buffer. `V` is the type of the values that the log
+//! holds outside its buffer, and `E` is its type of expiry.
 
 use pentad_core::draft::{Change, Entry, HeldValue, Log, Value, Write};
 

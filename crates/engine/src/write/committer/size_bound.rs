@@ -1,19 +1,19 @@
 //! Keeps a store within its size bound: refuses the commits that do not fit, or evicts before them.
 //!
 //! The *size* of a store is the sum of the sizes of its live entries (`state/size.rs`). The group leader
-//! evaluates each batch to a *plan*, the list of entries to write, and calls `admit_plan` with it:
+//! evaluates each batch to a plan, and calls `admit_plan` with it:
 //!
-//! 1. A *budget* holds the bytes that commits may add without a measurement. That is at most one *step*: a
+//! 1. A *budget* holds the bytes that commits may add without a measurement. That is at most one step: a
 //!    sixty-fourth of the bound, or 1 MiB if that is less. A commit within the budget is admitted at once.
 //! 2. Otherwise the leader measures the store, and compares the growth by the commit with the free bytes.
 //! 3. A commit that does not fit gets a `Refusal`. If it may fit later, the refusal has a `Shortfall`. The
 //!    leader then writes the earlier commits of the group, or calls `evict`, and evaluates the batch again.
 //!
-//! A measurement sees only published commits. The budget therefore also counts the *pending* bytes, which the
+//! A measurement sees only published commits. The budget therefore also counts the pending bytes, which the
 //! earlier commits of the group add. That count is an upper estimate, so only the *first* commit of a group
 //! gets an exact verdict.
 //!
-//! The entries of the *protected* namespaces are never evicted, and may take only a share of the bound. A few
+//! The entries of the protected namespaces are never evicted, and may take only a share of the bound. A few
 //! of them are *exempt*: they are never refused, because a full store needs them to get room again. With the
 //! option `count_overhead`, each entry also counts its *overhead*, the bytes that it takes in files beyond
 //! its size.

@@ -1,15 +1,14 @@
 //! Reads the current state of a key, for the conditions of a batch and for operations that depend on a stored
 //! entry, such as a rename or an increment.
 //!
-//! The group leader evaluates several commits, a *group*, before it writes any of them. So the index lacks
-//! the earlier changes of the group, and a read has two steps:
+//! The group leader evaluates a whole group before it writes any of its commits. So the index lacks the
+//! earlier changes of the group, and a read has two steps:
 //!
-//! 1. [`Evaluation::find`] looks into the *overlay*, which holds those changes, and then into the index. It
+//! 1. [`Evaluation::find`] looks into the overlay, which holds those changes, and then into the index. It
 //!    returns a [`LiveEntry`], which says where the entry is.
 //! 2. The other methods read the value or the sequence of that entry, from the overlay or from the log.
 //!
-//! A `key` parameter is the key as the user gave it, in the keyspace of the current operation. A *subject*
-//! names an entry in the whole store: by its key or by a hash alone, together with its namespace.
+//! A `key` parameter is the key as the user gave it, in the keyspace of the current operation.
 //!
 //! Four methods read a value:
 //!
@@ -77,9 +76,8 @@ pub(super) fn condition_error(key: &[u8], expect: &Expect) -> Error {
 }
 
 impl<'g> Evaluation<'g> {
-    /// Whether `key` is in the expected state.
     pub(super) fn condition_holds(&self, key: &[u8], expect: &Expect) -> Result<bool> {
-        // This is `find_key`, unless the batch *merges hashes*. Then a newer entry under the hash of the key
+        // This is `find_key`, unless the batch merges hashes. Then a newer entry under the hash of the key
         // alone takes the place of the key's entry.
         let found = self.find_merged(key);
         // An unreadable entry may be a tombstone or belong to another key, so it cannot decide the condition.
@@ -235,7 +233,6 @@ impl<'g> Evaluation<'g> {
         }
     }
 
-    /// Whether the value of an entry equals `expected`.
     pub(super) fn value_is(&self, key: &[u8], found: &LiveEntry<'g>, expected: &[u8]) -> Result<bool> {
         match &found.at {
             EntryLocation::Group(ItemValue::External { length, .. }, _)

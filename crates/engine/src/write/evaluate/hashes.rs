@@ -1,14 +1,14 @@
 //! Evaluates the operations by hash, and batches that [merge hashes](crate::Batch::merge_hashes).
 //!
-//! A *hash-only entry* has a value and the hash of a key, but no key. Usually such an entry is independent of
-//! the keys with that hash. A batch that *merges hashes* treats a key and its hash as one entry:
+//! Usually a hash-only entry is independent of the keys with that hash. A batch that *merges hashes* treats a
+//! key and its hash as one entry:
 //!
 //! - A put by hash gives its value to the live key with that hash, if there is exactly one.
 //! - A write of a key removes the hash-only entry under the hash of the key.
 //! - A condition or a rename reads the newer of the two entries.
 //!
 //! A `hash` parameter is the plain hash of a key. The index uses the *mixed* hash, which also depends on the
-//! keyspace. The *overlay* holds the earlier changes of the group of commits, which the index lacks.
+//! keyspace.
 //!
 //! Invariant: the result does not depend on how commits are grouped, so all replicas get the same result.
 

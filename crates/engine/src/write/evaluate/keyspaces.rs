@@ -1,9 +1,8 @@
 //! Selects the keyspace of the operations in a batch, counts the keys that are added to it, and drops
 //! namespaces.
 //!
-//! A *keyspace* is the store's own set of keys, or a namespace. A batch begins in the keyspace of the handle
-//! that commits it, and may switch to others. The evaluation calls [`Evaluation::enter`] at the beginning, at
-//! each switch and for each condition.
+//! A batch begins in the keyspace of the handle that commits it, and may switch to others. The evaluation
+//! calls [`Evaluation::enter`] at the beginning, at each switch and for each condition.
 //!
 //! The store learns of a dropped namespace only when the whole group of commits is published. Until then, two
 //! lists record the drop: `Plan::dropped` for the current batch, and `Evaluation::dropped` for the group.

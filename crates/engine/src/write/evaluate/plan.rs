@@ -1,8 +1,8 @@
 //! [`Plan`]: the entries that an evaluated batch writes, and the outcome that its caller gets.
 //!
-//! The evaluation starts with an empty plan and adds one *item* for each entry. It then compresses the
-//! values, and adds the system entries last. The group leader reserves `bytes_max` in the log, and writes the
-//! items as one frame.
+//! The evaluation starts with an empty plan and adds one item for each entry. It then compresses the values,
+//! and adds the system entries last. The group leader reserves `bytes_max` in the log, and writes the items
+//! as one frame.
 //!
 //! Invariant: a plan that passes [`check_entries`] is within the public limits of a commit.
 
@@ -63,9 +63,8 @@ pub(crate) struct Plan<'g> {
     /// An [estimate](crate::state::undo::log_bytes) of the log that the batch's range deletes and dropped
     /// namespaces take, together with their undo.
     pub(crate) undo_bytes: u64,
-    /// A result that the caller gets instead of the outcome above. Only a batch with a *receipt*, a system
-    /// entry that records its result, can have one. It is the error of a failed batch, or the recorded result
-    /// of a request that was committed before.
+    /// A result that the caller gets instead of the outcome above. Only a batch with a receipt can have one.
+    /// It is the error of a failed batch, or the recorded result of a request that was committed before.
     pub(crate) answer: Option<Box<JobResult>>,
 }
 

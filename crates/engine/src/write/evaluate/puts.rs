@@ -15,8 +15,8 @@ use crate::write::batch::{Batch, Content, Operation};
 use crate::write::item::{Item, ItemKey, ItemValue};
 
 impl<'g> Evaluation<'g> {
-    /// Whether the batch has only *plain* puts, whose values are in its own memory, and they need no lookup.
-    /// The puts must be all by key or all by hash.
+    /// Whether the batch has only plain puts, which need no lookup. The puts must be all by key or all by
+    /// hash.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn is_blind(&self, batch: &Batch) -> bool {
         // In a batch that merges hashes, a put by key replaces the hash-only entry under its hash, and a put
@@ -36,8 +36,7 @@ impl<'g> Evaluation<'g> {
     pub(super) fn plan_blind_puts(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         let contents = &batch.contents;
         let alignment = self.state.log.identity.alignment.bytes();
-        // In a namespace, an entry has a *full key*: the number of the namespace, then the key. The batch has
-        // prepared its full keys end to end, in the order of its puts.
+        // In a namespace, the batch has prepared its full keys end to end, in the order of its puts.
         let mut full_keys = contents.full_keys();
         for operation in &contents.operations {
             let (key, value, expiry) = match operation {

@@ -4,8 +4,8 @@
 //! [`Evaluation::delete_range`] deletes a range in one of two ways:
 //!
 //! - A small range gets one tombstone for each key.
-//! - A large range gets one *range tombstone*, which hides all its keys. The commit also writes a compact
-//!   list of these keys, for the batch log and for watches.
+//! - A large range gets one range tombstone. The commit also writes a compact list of these keys, for the
+//!   batch log and for watches.
 //!
 //! A transaction and a condition have these checks:
 //!
@@ -16,9 +16,9 @@
 //! | `has_expired` | Has a key that it read expired since? An expiry is no commit. |
 //! | `has_expired_since` | The same for one range. It also serves the deletes of a transaction. |
 //!
-//! The group leader evaluates several commits, a *group*, before it publishes any of them. So the methods
-//! here combine two sources: the index has the *published* entries, and the *overlay* has the changes of the
-//! group so far. Both hold *full keys*, which begin with the number of their namespace, if any.
+//! The group leader evaluates a whole group before it publishes any of its commits. So the methods here
+//! combine two sources: the index has the published entries, and the overlay has the changes of the group so
+//! far. Both hold full keys.
 
 use std::cell::RefCell;
 use std::ops::{Bound, ControlFlow};

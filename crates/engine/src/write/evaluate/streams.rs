@@ -1,9 +1,9 @@
 //! Decides whether a commit copies a stream into its frame, or refers to the file of the stream.
 //!
-//! A *stream* is a value that was written before its commit. A *short* stream usually waits in memory, and
-//! any other stream in a temporary file. If the commit refers to that file, the file becomes a segment of the
-//! store. The evaluation calls [`Evaluation::stream_value`] for the put of a stream. It calls
-//! [`Evaluation::moved_value`] for a stored value that a rename or a new deadline writes again.
+//! A short stream usually waits in memory, and any other stream in a temporary file. If the commit refers to
+//! that file, the file becomes a segment of the store. The evaluation calls [`Evaluation::stream_value`] for
+//! the put of a stream. It calls [`Evaluation::moved_value`] for a stored value that a rename or a new
+//! deadline writes again.
 //!
 //! Both methods also keep two counts of the plan. `plan.bytes` gets the length of every value in the frame,
 //! when its item is added. `plan.stream_bytes` is the part that is copied from streams. The limit on the

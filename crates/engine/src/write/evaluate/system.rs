@@ -1,21 +1,21 @@
 //! Adds the system entries of a commit to its plan.
 //!
-//! A *system entry* lies outside every keyspace, and holds data about the store. These entries come last in a
-//! commit, because their values can depend on the outcome of its operations. Their order is:
+//! System entries come last in a commit, because their values can depend on the outcome of its operations.
+//! Their order is:
 //!
-//! 1. The records of dropped namespaces, the range tombstones, and the system entries that the batch itself
+//! 1. The entries of dropped namespaces, the range tombstones, and the system entries that the batch itself
 //!    names ([`Evaluation::plan_system`]).
-//! 2. The record that keeps range deletes undoable ([`Evaluation::plan_undo`]).
-//! 3. The *receipt*, which records the result for a repeat of the request ([`Evaluation::with_receipt`]).
+//! 2. The entry that keeps range deletes undoable ([`Evaluation::plan_undo`]).
+//! 3. The receipt ([`Evaluation::with_receipt`]).
 //!
-//! A replica adds its own records through [`Evaluation::add_records`].
+//! A replica adds its own entries through [`Evaluation::add_replica_entries`].
 //!
 //! A receipt has one of two kinds. `Receipt::Request` belongs to a request id that the caller has chosen.
 //! `Receipt::Slot` belongs to a job that another process of a shared store has sent, in a request of one or
 //! more jobs.
 //!
 //! Invariant: system entries are part of their commit. If the batch is refused or fails, none of its own
-//! system entries is written. A receipt and the records of a replica are then written alone.
+//! system entries is written. A receipt and the entries of a replica are then written alone.
 
 use super::{Evaluation, Plan, check_entries};
 use crate::error::{Error, ErrorKind, Result};
@@ -98,7 +98,7 @@ impl<'g> Evaluation<'g> {
         plan.take(item, self.state.log.identity.alignment.bytes());
     }
 
-    /// Adds this commit to the record of recent range deletes, which keeps their entries for [an undo](undo).
+    /// Adds this commit to the list of recent range deletes, which keeps their entries for [an undo](undo).
     /// Does nothing if the store cannot afford to keep them.
     #[cold]
     pub(super) fn plan_undo(&mut self, plan: &mut Plan<'g>) {
@@ -128,9 +128,9 @@ impl<'g> Evaluation<'g> {
         Outcome { applied, sequence, tail, deleted, counter, renewed, previous }
     }
 
-    /// Adds the records of a replica to the plan of a batch, whether the batch was applied or not. Each of
+    /// Adds the entries of a replica to the plan of a batch, whether the batch was applied or not. Each of
     /// `entries` is the key and the value of a system entry; the value `None` deletes the entry.
-    pub(crate) fn add_records(
+    pub(crate) fn add_replica_entries(
         &mut self,
         batch: &Batch,
         plan: &mut Plan<'g>,

@@ -1,6 +1,6 @@
 //! Commits a group for a replica, which stores the result of each batch in the frame of that batch.
 //!
-//! Invariant: a crash keeps a prefix of the group, and each batch of that prefix has its record, even a refused one.
+//! Invariant: a crash keeps a prefix of the group, and each batch of that prefix has its result, even a refused one.
 
 use super::group::Group;
 use crate::error::Result;
@@ -38,7 +38,7 @@ impl Committer {
                     check_limits(batch, &state.options).and_then(|()| evaluation.plan(batch, &mut plan));
                 let result = planned.map(|()| evaluation.outcome_of(&plan));
                 record(result, &mut entries).map_err(WriteFailure::Refused)?;
-                evaluation.add_records(batch, &mut plan, entries.drain(..));
+                evaluation.add_replica_entries(batch, &mut plan, entries.drain(..));
                 steps.push(Step::Commit(plan));
             }
             std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);

@@ -42,7 +42,6 @@ pub(super) struct Slot<R> {
     pub(super) waker: Option<Waker>,
 }
 
-/// The caller of a job.
 #[derive(Debug)]
 pub(super) struct Caller<R> {
     pub(super) ticket: Arc<Ticket<R>>,

@@ -1,7 +1,7 @@
 //! `Buffer`: a stream that is still short, and so has no file of its own.
 //!
-//! It holds its bytes in memory while the budget of the store allows that. Otherwise it moves them to the
-//! *spool*, a temporary file that the short streams of a store share (`state/short_streams.rs`). At its end:
+//! It holds its bytes in memory while the budget of the store allows that. Otherwise it moves them to a
+//! temporary file that the short streams of a store share (`state/short_streams.rs`). At its end:
 //!
 //! | the stream | becomes |
 //! | --- | --- |

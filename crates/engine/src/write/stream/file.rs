@@ -1,4 +1,4 @@
-//! The file of a *stream*: a long value that is written before its commit.
+//! The file of a long stream.
 //!
 //! A [`FileWriter`] writes the file, in the format of a stream segment:
 //!
@@ -10,8 +10,8 @@
 //! *lists* the file in the catalog, which makes it a segment of the store. Only a file that is listed needs a
 //! sync.
 //!
-//! A process without the lock of a shared store cannot add segments. It writes a *spool* instead: a file
-//! without a name and without a header, whose bytes it sends with its commit.
+//! A process without the lock of a shared store cannot add segments. It writes a spool instead, which has no
+//! header.
 //!
 //! Invariants:
 //! - The file and its name are durable before the catalog lists it.

@@ -41,7 +41,6 @@ fn small_program(world: &mut World) -> Result<(), Stop> {
     world.close()
 }
 
-/// Cuts the power after `operations` operations.
 fn cut_after(operations: u64) -> (World, bool) {
     let mut world = World::new(1);
     world.power_off_after(operations);

@@ -6,7 +6,6 @@ use pentad_engine::{ErrorKind, key_hash};
 
 use super::request::{Bytes, Change, Condition, End, Request};
 
-/// A stored entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) value: Bytes,

@@ -20,7 +20,6 @@ pub(crate) struct Mix {
     pub(crate) os_per_mille: u64,
     /// Puts with deadlines, and clock jumps.
     pub(crate) time: u64,
-    /// Streams.
     pub(crate) streams: u64,
     /// Prunes, compactions, and closing and reopening the store.
     pub(crate) maintenance: u64,

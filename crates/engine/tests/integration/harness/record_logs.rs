@@ -15,7 +15,6 @@ use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom};
 use pentad_engine::replica::{RecordLog, RecordLogOptions};
 
-/// The directory of the log.
 pub(crate) const LOG: &str = "/log";
 
 /// The content of a log.

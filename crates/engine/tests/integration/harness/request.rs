@@ -75,12 +75,10 @@ impl Request {
         Self { conditions: Vec::new(), changes, always: false, durability }
     }
 
-    /// A single put.
     pub(crate) fn put(durability: Durability, key: impl Into<Vec<u8>>, value: &[u8]) -> Self {
         Self::of(durability, vec![Change::Put { key: key.into(), value: value.into(), end: End::Never }])
     }
 
-    /// A single delete.
     pub(crate) fn delete(durability: Durability, key: impl Into<Vec<u8>>) -> Self {
         Self::of(durability, vec![Change::Delete { key: key.into() }])
     }

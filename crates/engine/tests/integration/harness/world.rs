@@ -20,7 +20,6 @@ use super::watcher::Follower;
 
 type Work = fn(&Store) -> Result<(), Error>;
 
-/// The directory of the store.
 pub(crate) const STORE: &str = "/store";
 const START_NS: u64 = 1_700_000_000_000_000_000;
 
@@ -135,7 +134,6 @@ impl World {
         self.store.is_some()
     }
 
-    /// The environment of this world, with `disk`.
     pub(crate) fn environment_on(&self, disk: &SimDisk) -> Environment {
         Environment {
             disk: Arc::new(disk.clone()),

@@ -22,7 +22,7 @@ const WRITES: u64 = 1000;
 const IDS: u64 = 100_000;
 /// Seeks, prefetching, and the binary searches among versions.
 const STEPS_PER_RANGE: u64 = 200;
-/// A few absent keys before each row are cheaper than a gap.
+/// A few absent keys before each row are cheaper than an empty span.
 const STEPS_PER_ROW: u64 = 40;
 const LIFETIME: Duration = Duration::from_secs(86_400);
 
@@ -270,7 +270,7 @@ fn f26_a_seek_among_long_keys_skips_compacted_deletes() {
     }
 }
 
-/// The records under a range tombstone outlast a merge, so their gap must outlast it too.
+/// The records under a range tombstone outlast a merge, so their empty span must outlast it too.
 #[test]
 fn f26_a_merge_does_not_make_ranges_pass_a_deleted_range_again() {
     let mut history = History::new(0);
@@ -310,7 +310,7 @@ fn a_range_delete_conflicts_only_with_readers_of_its_rows() {
 }
 
 #[test]
-fn no_gap_hides_a_later_write_from_the_validation_of_a_transaction() {
+fn no_empty_span_hides_a_later_write_from_the_validation_of_a_transaction() {
     for episode in [Episode::Puts, Episode::Deletes, Episode::RangeDelete, Episode::Queue] {
         let mut history = History::new(0);
         history.run(Episode::Deletes);
@@ -324,7 +324,7 @@ fn no_gap_hides_a_later_write_from_the_validation_of_a_transaction() {
 }
 
 #[test]
-fn no_gap_hides_a_job_while_threads_share_a_queue() {
+fn no_empty_span_hides_a_job_while_threads_share_a_queue() {
     for seed in 0..2 {
         let history = History::new(seed);
         let work = |worker: u64| {

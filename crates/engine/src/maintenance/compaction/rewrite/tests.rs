@@ -1,6 +1,6 @@
 //! Tests that partial compactions leave other segments in place, and that no deleted entry in them returns.
 //!
-//! Most tests begin with `Store::compact`, a full compaction, which puts the first keys into *cold* compacted
+//! Most tests begin with `Store::compact`, a full compaction, which puts the first keys into cold compacted
 //! segments. They then write more, and call `compact_parts` for the partial compactions that an idle store
 //! would run in the background. The stores retain no commits, so every sealed segment can be compacted.
 

@@ -1,6 +1,6 @@
 //! Tests when a store sorts, which order results, and how much a sort writes.
 //!
-//! A sort writes each input segment as a temporary *run* in key order, and then merges the runs. So it writes
+//! A sort writes each input segment as a temporary run in key order, and then merges the runs. So it writes
 //! each entry twice. The stores here have no threads; `Store::maintain` runs a sort if one is due. The
 //! statistics count each sort as one compaction.
 

@@ -3,10 +3,9 @@
 //! `put_all` and `put_all_hashed` fill a batch from a slice of rows. They reserve the memory once, and
 //! prefetch the values.
 //!
-//! A *plain* put has its value in the memory of the batch, and not in a store or a stream. If a batch has
-//! only plain puts, the group leader may skip the evaluation of each operation. In a namespace it needs the
-//! *full key* of each put: the number of the namespace, followed by the key. `prepare_full_keys` builds those
-//! beforehand, on the thread of the caller.
+//! If a batch has only plain puts, the group leader may skip the evaluation of each operation. In a namespace
+//! it needs the full key of each put. `prepare_full_keys` builds those beforehand, on the thread of the
+//! caller.
 
 use super::{COPIED_BORROWED_MAX, Contents, Operation, is_short_row};
 use crate::env::{BURST, prefetch_bytes};

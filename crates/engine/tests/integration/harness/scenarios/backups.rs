@@ -10,7 +10,6 @@ use crate::harness::history::History;
 use crate::harness::program::step;
 use crate::harness::world::{STORE, World};
 
-/// The directory of the backups.
 const BACKUPS: &str = "/backups";
 
 /// A closed store with one backup, and the history at the time of that backup.
