@@ -27,6 +27,17 @@ use crate::env::sync::{Condvar, Mutex, MutexGuard};
 /// 100 ms.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 
+/// The time at which the log's thread writes a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// At once.
+    Now,
+    /// With the next urgent call, or after at most 100 ms.
+    Later,
+    /// Like `Later`, and the call needs no sync.
+    Lazy,
+}
+
 /// A state with a queue of work.
 #[derive(Debug)]
 pub(super) struct Queue<S, T> {
@@ -97,7 +108,8 @@ impl<S, T> Queue<S, T> {
 
     /// Calls `change` under the lock with the state and the waiting work, to which it may add. Wakes the
     /// server if necessary.
-    pub(super) fn submit<R>(&self, is_urgent: bool, change: impl FnOnce(&mut S, &mut Vec<T>) -> R) -> R {
+    pub(super) fn submit<R>(&self, urgency: Urgency, change: impl FnOnce(&mut S, &mut Vec<T>) -> R) -> R {
+        let is_urgent = urgency == Urgency::Now;
         let mut guard = self.lock();
         let inner = &mut *guard;
         let waiting_before = inner.waiting.len();

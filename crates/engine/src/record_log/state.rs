@@ -28,7 +28,7 @@ use bytes::Bytes;
 
 use super::index::Index;
 use super::operation::{Call, Callback, Operation, SMALL_COUNT_MAX, check_purge, check_records, check_small};
-use super::queue::Queue;
+use super::queue::{Queue, Urgency};
 use super::share::Sharing;
 use super::writer::{RecordWriter, WriteEvent};
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
@@ -56,17 +56,6 @@ pub struct RecordLogStats {
     pub syncs: u64,
     /// Whether a failure has ended the log.
     pub poisoned: bool,
-}
-
-/// The time at which the log's thread writes a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Urgency {
-    /// At once.
-    Now,
-    /// With the next urgent call, or after at most 100 ms.
-    Later,
-    /// Like `Later`, and the call needs no sync.
-    Lazy,
 }
 
 /// The state that the handles and the thread of a record log share.
@@ -186,7 +175,7 @@ impl RecordLogState {
         decide: impl FnOnce(&mut Index, &mut Vec<Call>) -> Result<Option<Operation>>,
     ) -> Result<()> {
         let lazy = urgency == Urgency::Lazy;
-        let refused = self.queue.submit(urgency == Urgency::Now, |index, calls| {
+        let refused = self.queue.submit(urgency, |index, calls| {
             let decided = index.check().and_then(|()| decide(index, calls));
             match decided {
                 Ok(Some(operation)) => {

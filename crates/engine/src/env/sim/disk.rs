@@ -321,8 +321,7 @@ impl Disk for SimDisk {
             file.handles += 1;
             Ok((node, file.failed_writebacks.len()))
         })?;
-        let writable = access != Access::Read;
-        Ok(Box::new(SimFile::new(self.clone(), node, path, writable, earlier_failures)))
+        Ok(Box::new(SimFile::new(self.clone(), node, path, access, earlier_failures)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

@@ -14,7 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::env::{File, Lock, Map, PrivateMap, uninterrupted};
+use crate::env::{Access, File, Lock, Map, PrivateMap, uninterrupted};
 
 use super::content::{PAGE, size};
 use super::directory::NodeId;
@@ -30,7 +30,7 @@ pub(super) struct SimFile {
     node: NodeId,
     /// The path by which the file was opened, for errors and the trace.
     path: PathBuf,
-    writable: bool,
+    access: Access,
     /// The number of failed writebacks that came before the open, or that this handle has reported. Relaxed,
     /// because it is used under the lock of the disk.
     known_failures: AtomicUsize,
@@ -42,10 +42,10 @@ impl SimFile {
         disk: SimDisk,
         node: NodeId,
         path: &Path,
-        writable: bool,
+        access: Access,
         earlier_failures: usize,
     ) -> Self {
-        Self { disk, node, path: path.to_owned(), writable, known_failures: earlier_failures.into() }
+        Self { disk, node, path: path.to_owned(), access, known_failures: earlier_failures.into() }
     }
 
     /// Performs an operation that no fault cuts short. `length` is for the trace.
@@ -59,7 +59,7 @@ impl SimFile {
     }
 
     fn check_writable(&self) -> io::Result<()> {
-        if self.writable {
+        if self.access != Access::Read {
             return Ok(());
         }
         let text = format!("{} is open for reading only", self.path.display());

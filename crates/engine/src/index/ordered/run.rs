@@ -27,6 +27,7 @@ pub(crate) use buffer::{BufferSize, WriteBuffer};
 pub(crate) use builder::{Record, RunBuilder, build_unsorted};
 pub(crate) use front_coding::{KEY_BYTES_MAX as LONG_KEY_BYTES, KeyDecoder, is_long, key_word, shared};
 pub(crate) use long_keys::{Keys, Missing, SpaceKeys};
+pub(crate) use pointer::KeyChange;
 pub(crate) use seek::{Approach, Bounds, Target};
 pub(crate) use separators::partition;
 pub(crate) use sort::sort_positions;

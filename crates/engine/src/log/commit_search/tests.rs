@@ -49,22 +49,29 @@ struct Log {
     last_sequence: u64,
 }
 
+/// Whether the segments remember where their frames start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FrameStarts {
+    Noted,
+    Unknown,
+}
+
 impl Log {
     /// Writes the log, with segments that remember their frame starts.
     fn new(dir: &Path) -> Self {
-        Self::write(dir, true)
+        Self::write(dir, FrameStarts::Noted)
     }
 
-    /// Writes the log. Without `note_starts`, a search must read each segment from its beginning.
-    fn write(dir: &Path, note_starts: bool) -> Self {
+    /// Writes the log. With `FrameStarts::Unknown`, a search must read each segment from its beginning.
+    fn write(dir: &Path, starts: FrameStarts) -> Self {
         let mut log = Self::default();
         for (id, commits) in SEGMENTS {
-            log.add_segment(dir, SegmentId(id), commits, note_starts);
+            log.add_segment(dir, SegmentId(id), commits, starts);
         }
         log
     }
 
-    fn add_segment(&mut self, dir: &Path, id: SegmentId, commits: u64, note_starts: bool) {
+    fn add_segment(&mut self, dir: &Path, id: SegmentId, commits: u64, starts: FrameStarts) {
         let plan = SegmentPlan {
             kind: SegmentKind::Log,
             id,
@@ -98,7 +105,7 @@ impl Log {
         let segment = Segment::mapped(dir, &new.description, new.map);
         segment.set_end(writer.position());
         self.end += writer.position();
-        if note_starts {
+        if starts == FrameStarts::Noted {
             for start in starts {
                 segment.frame_starts().note(start);
             }
@@ -130,9 +137,9 @@ impl Log {
 
 #[test]
 fn every_commit_is_found_by_sequence_place_and_time() {
-    for note_starts in [false, true] {
+    for starts in [FrameStarts::Unknown, FrameStarts::Noted] {
         let dir = tempfile::tempdir().unwrap();
-        let log = Log::write(dir.path(), note_starts);
+        let log = Log::write(dir.path(), starts);
         let search = CommitSearch::new(log.table.held());
         let first_not =
             |is_before: &dyn Fn(&CommitLocation) -> bool| search.first_not(is_before).unwrap().map(Place::of);

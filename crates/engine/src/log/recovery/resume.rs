@@ -61,7 +61,7 @@ const SCAN_PAUSES_MAX: u32 = 50;
 /// The readers in other processes that may use the active segment. The variants are ordered: each restricts
 /// the writer more than the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Readers {
+pub(super) enum Readers {
     /// The lock of this log excludes readers.
     Excluded,
     /// No reader is open. But the mapped values of a closed reader may still be in use, so every valid frame
@@ -76,15 +76,15 @@ enum Readers {
 
 impl Readers {
     /// Tests the flags of the readers. It first raises the writer's own flags, so a reader that this call
-    /// misses waits for the recovery. `was_closed` says that the last writer closed the log cleanly.
-    fn detect(context: &LogContext, was_closed: bool) -> Result<Self> {
+    /// misses waits for the recovery.
+    fn detect(context: &LogContext, catalog: &Catalog) -> Result<Self> {
         let Some(publisher) = context.catalog.publisher.get() else { return Ok(Self::Excluded) };
         publisher.flags.raise(Flag::Changing)?;
         publisher.flags.raise(Flag::Recovering)?;
         // A cleanly closed segment can be continued unless a reader scans it. A scan usually ends within a
         // moment, so a short wait saves a new segment.
         let mut pauses = 0;
-        while was_closed && pauses < SCAN_PAUSES_MAX && publisher.flags.is_raised(Flag::Scanning)? {
+        while catalog.closed && pauses < SCAN_PAUSES_MAX && publisher.flags.is_raised(Flag::Scanning)? {
             context.environment.clock.sleep(SCAN_PAUSE);
             pauses += 1;
         }
@@ -104,15 +104,13 @@ pub(crate) fn resume(
     mut recovered: Recovered,
     replay: &mut dyn Replay,
 ) -> Result<LogWriter> {
-    let readers = Readers::detect(&context, recovered.catalog.closed)?;
+    let readers = Readers::detect(&context, &recovered.catalog)?;
     let epoch = next_epoch(&context, &recovered.catalog)?;
     init_next_segment_id(&context)?;
 
     // Steps 1 and 2. The catalog in memory already lists the unlisted segments, and `record_epoch` writes
     // that catalog. So they must be durable first.
-    let is_scanned = readers == Readers::Scanning;
-    let may_trim = !is_scanned;
-    super::unlisted::settle(&context, &recovered.unsynced, recovered.active.as_ref(), may_trim)?;
+    super::unlisted::settle(&context, &recovered.unsynced, recovered.active.as_ref(), readers)?;
     record_epoch(&context, epoch)?;
     if context.reserve.disk_space().is_full {
         // The output of an interrupted compaction may have taken the blocks of the reserve, and the next
@@ -133,7 +131,7 @@ pub(crate) fn resume(
 
     // Step 4. If frames are still undecided, `replace_segment` also does step 3: it copies them into the new
     // segment before it writes the catalog.
-    let may_continue = recovered.catalog.closed && !is_scanned;
+    let may_continue = recovered.catalog.closed && readers != Readers::Scanning;
     let state = recovered.state;
     let writer = match recovered.active {
         Some(tail) if may_continue && tail.undecided.is_empty() && tail.torn_bytes == 0 => {

@@ -20,6 +20,7 @@ use super::Files;
 use super::active::{ActiveScan, NO_VOID_FRAMES, read_active};
 use super::followed::write_again;
 use super::policy::{RecoveryPolicy, Skipped};
+use super::resume::Readers;
 use super::{ActiveTail, Recovered, Replay, open_segment, replay_undecided};
 use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, Result};
@@ -141,13 +142,13 @@ pub(super) fn add_last_sequences(recovered: &mut Recovered) {
 }
 
 /// Makes the segments that [`follow`] has sealed durable, and also the header and the name of the new
-/// `active` segment. The next catalog may then list them. With `may_trim`, also frees the unwritten ends of
-/// the sealed segments.
+/// `active` segment. The next catalog may then list them. Unless a reader scans them, also frees the
+/// unwritten ends of the sealed segments.
 pub(super) fn settle(
     context: &LogContext,
     unsynced: &[Unsynced],
     active: Option<&ActiveTail>,
-    may_trim: bool,
+    readers: Readers,
 ) -> Result<()> {
     let Some(active) = active else { return Ok(()) };
     if unsynced.is_empty() || planted(NewerBug::UnlistedSegmentNotSettled) {
@@ -156,7 +157,7 @@ pub(super) fn settle(
     let disk = &context.environment.disk;
     let header = 0..segment_header::LENGTH;
     for (position, Unsynced { segment, undecided }) in unsynced.iter().enumerate() {
-        if may_trim {
+        if readers != Readers::Scanning {
             let trim = || disk.open(&segment.path, Access::Write)?.trim(undecided.end);
             trim().map_err(|e| Error::io("truncate", &segment.path, &e))?;
         }

@@ -81,11 +81,10 @@ pub(crate) struct Sealer {
 impl Sealer {
     /// `segment_bytes` is the usual length of a segment.
     pub(crate) fn new(sealing: Sealing, segment_bytes: u64) -> Self {
-        let has_task = sealing == Sealing::InBackground;
         Self {
             sealing,
             backlog: Backlog::new(),
-            throttle: Throttle::new(segment_bytes, memory_limit(), has_task),
+            throttle: Throttle::new(segment_bytes, memory_limit(), sealing),
             next_file: NextFile::default(),
             is_stopped: RwLock::new(false),
             is_due: Trigger::default(),

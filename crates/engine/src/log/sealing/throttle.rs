@@ -18,6 +18,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use super::sealer::Sealing;
 use crate::env::Clock;
 
 const FREE_SEGMENTS_MIN: u64 = 4;
@@ -57,9 +58,10 @@ pub(in crate::log) struct Throttle {
 }
 
 impl Throttle {
-    /// `has_task` says that a background task seals the segments. Without one, a pause would be useless. So
-    /// the writer then never pauses, and only the limit of the backlog applies.
-    pub(super) fn new(segment_bytes: u64, memory_bytes: u64, has_task: bool) -> Self {
+    /// Unless a background task seals the segments, a pause would be useless. So the writer then never
+    /// pauses, and only the limit of the backlog applies.
+    pub(super) fn new(segment_bytes: u64, memory_bytes: u64, sealing: Sealing) -> Self {
+        let has_task = sealing == Sealing::InBackground;
         let fitting_segments = if has_task { memory_bytes / MEMORY_DIVISOR / segment_bytes } else { 0 };
         let free_segments = fitting_segments.clamp(FREE_SEGMENTS_MIN, FREE_SEGMENTS_MAX);
         Self {
@@ -156,6 +158,7 @@ mod tests {
     use std::time::Duration;
 
     use super::Throttle;
+    use super::sealer::Sealing;
     use crate::env::Clock;
     use crate::env::sim::SimClock;
 
@@ -166,8 +169,7 @@ mod tests {
     /// 64 MiB in 640 ms, so it needs 10 ms for this write.
     fn pause_ms(full_segments: u64, memory_gib: u64) -> u64 {
         let clock = SimClock::new(1);
-        let has_task = true;
-        let throttle = Throttle::new(SEGMENT_BYTES, memory_gib << 30, has_task);
+        let throttle = Throttle::new(SEGMENT_BYTES, memory_gib << 30, super::Sealing::InBackground);
 
         // One additional segment is sealed, from which the throttle learns the speed of the disk.
         throttle.add_to_backlog((full_segments + 1) * SEGMENT_BYTES);

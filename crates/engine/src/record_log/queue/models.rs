@@ -7,17 +7,13 @@
 use loom::sync::{Arc, Mutex};
 use loom::thread;
 
-use super::Queue;
+use super::{Queue, Urgency};
 
 type Numbers = Queue<u64, u64>;
 
-/// The values of the argument `urgent`: whether the serving thread starts at once, or only after a tick.
-const URGENT: bool = true;
-const NOT_URGENT: bool = false;
-
 /// Adds the next number as work.
-fn submit_next(queue: &Numbers, urgent: bool) {
-    queue.submit(urgent, |next, waiting| {
+fn submit_next(queue: &Numbers, urgency: Urgency) {
+    queue.submit(urgency, |next, waiting| {
         waiting.push(*next);
         *next += 1;
     });
@@ -35,9 +31,9 @@ fn loom_a_thread_does_all_that_two_others_ask_for_in_its_order() {
         };
         let other = {
             let queue = Arc::clone(&queue);
-            thread::spawn(move || submit_next(&queue, URGENT))
+            thread::spawn(move || submit_next(&queue, Urgency::Now))
         };
-        submit_next(&queue, URGENT);
+        submit_next(&queue, Urgency::Now);
         other.join().unwrap();
         queue.close();
         server.join().unwrap();
@@ -51,7 +47,7 @@ fn loom_without_a_thread_the_callers_do_all_and_one_at_a_time() {
         let queue = Arc::new(Numbers::new(0));
         let done = Arc::new(Mutex::new(Vec::new()));
         let submit_and_work = |queue: &Numbers, done: &Mutex<Vec<u64>>| {
-            submit_next(queue, URGENT);
+            submit_next(queue, Urgency::Now);
             queue.run_on_this_thread(|numbers| {
                 let mut done = done.try_lock().expect("two work at a time");
                 done.extend(numbers);
@@ -76,13 +72,13 @@ fn loom_a_helper_and_the_thread_work_one_at_a_time_and_a_close_waits_for_both() 
         let work =
             |done: &Mutex<Vec<u64>>, numbers| done.try_lock().expect("two work at a time").extend(numbers);
         // A helper takes only work that is not urgent.
-        submit_next(&queue, NOT_URGENT);
+        submit_next(&queue, Urgency::Later);
         let helper = {
             let queue = Arc::clone(&queue);
             let done = Arc::clone(&done);
             thread::spawn(move || queue.help(|numbers| work(&done, numbers)))
         };
-        submit_next(&queue, URGENT);
+        submit_next(&queue, Urgency::Now);
         queue.close();
         queue.serve(|numbers| work(&done, numbers), || {});
         // The helper is not joined yet, so `serve` itself must have waited for it.
@@ -102,8 +98,8 @@ fn loom_held_work_runs_after_its_release() {
             let done = Arc::clone(&done);
             thread::spawn(move || queue.serve(|numbers| done.lock().unwrap().push(numbers), || {}))
         };
-        submit_next(&queue, URGENT);
-        submit_next(&queue, URGENT);
+        submit_next(&queue, Urgency::Now);
+        submit_next(&queue, Urgency::Now);
         queue.release();
         queue.close();
         server.join().unwrap();

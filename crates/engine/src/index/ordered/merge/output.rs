@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use super::filter::{MergeFilter, SeenBy};
 use super::iterator::{Direction, MergingIterator, Slice, UnreadableKey};
-use crate::index::ordered::run::{Keys, Missing, Run, RunBuilder, Sources, shared};
+use crate::index::ordered::run::{KeyChange, Keys, Missing, Run, RunBuilder, Sources, shared};
 use crate::index::version::VersionKind;
 
 /// A value without a deadline.
@@ -142,8 +142,8 @@ struct Output<'a, F> {
 impl<'a, F: MergeFilter> Output<'a, F> {
     fn new(runs: &'a [Arc<Run>], keys: &dyn Keys, filter: &'a F, scope: Scope) -> Self {
         // Each output reserves space for the inputs of its own kind.
-        let builder = |is_history| {
-            let inputs = runs.iter().filter(|run| run.is_history() == is_history);
+        let builder = |is_input: fn(&Run) -> bool| {
+            let inputs = runs.iter().filter(|run| is_input(run));
             let key_bytes: usize = inputs.clone().map(|run| run.key_bytes()).sum();
             // The blocks of the output begin at other keys, so its front coding may take a little more space.
             RunBuilder::new(inputs.map(|run| run.len()).sum(), key_bytes + key_bytes / 16, keys.scratch())
@@ -152,8 +152,8 @@ impl<'a, F: MergeFilter> Output<'a, F> {
             runs,
             filter,
             scope,
-            current: builder(false),
-            history: builder(true),
+            current: builder(|run| !run.is_history()),
+            history: builder(Run::is_history),
             kept: Vec::new(),
             live_slots: [usize::MAX; _],
         }
@@ -169,8 +169,7 @@ impl<'a, F: MergeFilter> Output<'a, F> {
         let is_only_version = older.is_empty() && newest.records.len() == 1;
         // The fast path: most keys have one permanent value, which stays in the current run.
         if is_only_version && self.stays_current(run, record) && !self.filter.is_deleted(key, address) {
-            let is_same_key = false;
-            self.current.push_stored((key, address, PERMANENT), is_same_key);
+            self.current.push_stored((key, address, PERMANENT), KeyChange::New);
         } else {
             self.add_any(key, [newest].into_iter().chain(older.drain(..)));
         }
@@ -193,13 +192,13 @@ impl<'a, F: MergeFilter> Output<'a, F> {
             self.remove_ended();
         }
         // A builder must be told whether its previous record has the same key.
-        let mut current_has_key = false;
-        let mut history_has_key = false;
+        let mut current_change = KeyChange::New;
+        let mut history_change = KeyChange::New;
         for KeptVersion { run, record, kind, is_history, .. } in self.kept.drain(..) {
             let builder = if is_history { &mut self.history } else { &mut self.current };
-            let has_key = if is_history { &mut history_has_key } else { &mut current_has_key };
-            builder.push_stored((key, run.pointer(record).address(), kind), *has_key);
-            *has_key = true;
+            let change = if is_history { &mut history_change } else { &mut current_change };
+            builder.push_stored((key, run.pointer(record).address(), kind), *change);
+            *change = KeyChange::Same;
         }
     }
 

@@ -17,7 +17,7 @@
 use std::ops::Range;
 
 use super::builder::{Record, build_unsorted};
-use super::pointer::EntryPointer;
+use super::pointer::{EntryPointer, KeyChange};
 use super::seek::{Bounds, Target};
 use super::sorted_run::Run;
 use crate::env::Scratch;
@@ -161,7 +161,7 @@ impl WriteBuffer {
     pub(super) fn pointer(&self, position: usize) -> EntryPointer {
         let (key, address, kind) = self.record(position);
         let is_same_key = position > 0 && self.key_at(position - 1) == key;
-        EntryPointer::new(address, kind, is_same_key)
+        EntryPointer::new(address, kind, if is_same_key { KeyChange::Same } else { KeyChange::New })
     }
 
     /// Builds a run of all records. The buffer need not be sorted.

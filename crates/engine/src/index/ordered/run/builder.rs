@@ -13,7 +13,7 @@
 //! Invariant: a [`RunBuilder`] gets the records sorted by key, and the versions of a key newest first.
 
 use super::front_coding::{BLOCK, CodedKeys, encode, shared, stored};
-use super::pointer::EntryPointer;
+use super::pointer::{EntryPointer, KeyChange};
 use super::sort::sort_positions;
 use super::sorted_run::Run;
 use crate::env::{Scratch, SpillVec, prefetch_bytes};
@@ -55,7 +55,7 @@ pub(crate) fn build_unsorted<'k>(
             let shared_bytes = previous_key.map_or(0, |previous| shared(previous, key));
             // The keys ascend, so a key that is a prefix of the previous key equals it.
             let is_same_key = previous_key.is_some() && shared_bytes == key.len();
-            builder.append((key, address, kind), shared_bytes, is_same_key);
+            builder.append((key, address, kind), shared_bytes, change);
             previous_key = Some(key);
         }
     }
@@ -99,28 +99,28 @@ impl RunBuilder {
     pub(crate) fn push(&mut self, record: Record<&[u8]>) {
         let (key, ..) = record;
         let is_same_key = self.len > 0 && self.previous_key == key;
-        self.push_stored(record, is_same_key);
+        self.push_stored(record, if is_same_key { KeyChange::Same } else { KeyChange::New });
     }
 
     /// Adds a record whose key may be cut to its stored part. Different long keys can have the same stored
     /// part, so the caller says whether the previous record has the same key.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn push_stored(&mut self, record: Record<&[u8]>, is_same_key: bool) {
+    pub(crate) fn push_stored(&mut self, record: Record<&[u8]>, change: KeyChange) {
         let (key, ..) = record;
-        self.append(record, shared(&self.previous_key, key), is_same_key);
+        self.append(record, shared(&self.previous_key, key), change);
         self.previous_key.clear();
         self.previous_key.extend_from_slice(key);
     }
 
     /// Adds a record whose key shares `shared_bytes` bytes with the previous key.
     #[cfg_attr(optimized, inline(always))]
-    fn append(&mut self, (key, address, kind): Record<&[u8]>, shared_bytes: usize, is_same_key: bool) {
+    fn append(&mut self, (key, address, kind): Record<&[u8]>, shared_bytes: usize, change: KeyChange) {
         let position = self.len % BLOCK;
         // The first key of a block omits nothing, so that a search can begin there.
         let restarts = position == 0 && !planted(NewerBug::BlockWithoutRestart);
         let omitted_bytes = if restarts { 0 } else { shared_bytes };
         encode(key, omitted_bytes, kind.deadline(), &mut self.block_keys);
-        self.block_pointers[position] = EntryPointer::new(address, kind, is_same_key).0;
+        self.block_pointers[position] = EntryPointer::new(address, kind, change).0;
         self.len += 1;
         if position + 1 == BLOCK {
             self.end_block(BLOCK);

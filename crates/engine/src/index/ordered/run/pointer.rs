@@ -22,19 +22,29 @@ const SAME_KEY: u64 = 1 << 48;
 const TOMBSTONE: u64 = 1 << 49;
 const EXPIRING: u64 = 1 << 50;
 
+/// Whether a record has the key of the record before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyChange {
+    New,
+    Same,
+}
+
 /// An address with the flags of its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryPointer(pub(super) u64);
 
 impl EntryPointer {
     #[inline]
-    pub(super) fn new(address: Address, kind: VersionKind, is_same_key: bool) -> Self {
+    pub(super) fn new(address: Address, kind: VersionKind, key: KeyChange) -> Self {
         let kind_flag = match kind {
             VersionKind::Value { deadline: None } => 0,
             VersionKind::Value { .. } => EXPIRING,
             VersionKind::Tombstone => TOMBSTONE,
         };
-        let same_key_flag = if is_same_key { SAME_KEY } else { 0 };
+        let same_key_flag = match key {
+            KeyChange::New => 0,
+            KeyChange::Same => SAME_KEY,
+        };
         Self(address.get() | kind_flag | same_key_flag)
     }
 
