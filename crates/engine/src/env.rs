@@ -126,7 +126,7 @@ mod windows;
 pub use clock::{Clock, StoppedClock, SystemClock};
 pub use environment::Environment;
 pub use fs::disk::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental};
-pub(crate) use fs::disk::{is_held_at, uninterrupted};
+pub(crate) use fs::disk::{Permission, is_held_at, uninterrupted};
 pub(crate) use fs::file_system::{FileSystem, SHARED_FOLDER_ADVICE, remote_mount_id};
 pub(crate) use fs::memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
 pub(crate) use fs::poisoning_disk::PoisoningDisk;

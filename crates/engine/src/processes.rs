@@ -15,7 +15,7 @@
 //! | --- | --- |
 //! | head | A small mapped file, in which the writer publishes the end of the log. |
 //! | flag | An advisory lock that other processes can see, and that ends with its process. |
-//! | epoch | A number in the head that grows with each new writer. |
+//! | epoch | A number in the head file that grows with each new writer. |
 //! | generation | One open of the store by a follower. |
 //! | slot | A number that no other living member has. The leader keeps the member's receipts under it. |
 //! | depose | To take over from a leader that is paused while idle. It goes on as an ordinary member. |

@@ -25,12 +25,14 @@ use arc_swap::Guard;
 use pentad_core::reports::CompactReport;
 use pentad_core::turns::{Claim, Ticket, turn_of_thread};
 
+use crate::env::Permission;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::likely::likely_ok;
+use crate::log::create::IfMissing;
 use crate::log::head::{Flag, Flags, Word};
 use crate::log::leadership::Permit;
-use crate::log::publisher::WriterLock;
+use crate::log::publisher::{WriterKind, WriterLock};
 use crate::open::directory::find_and_hold;
 use crate::open::follow::{PinnedStore, required_flags};
 use crate::open::open_store::OpenStore;
@@ -111,19 +113,20 @@ impl Handle {
     ///   to be one if the last writer shared the store, or if `admit_shared` is set.
     /// - In all other cases the handle is the only writer.
     pub(crate) fn open(path: &Path, options: &Options) -> Result<Self> {
-        let (dir, mut options) = find_and_hold(path, options, options.create)?;
+        let if_missing = if options.create { IfMissing::Create } else { IfMissing::Fail };
+        let (dir, mut options) = find_and_hold(path, options, if_missing)?;
         // Whether an error concerns the file `name` of the store. The test searches the message for its path.
         let is_about = |error: &Error, name| error.to_string().contains(&*dir.join(name).to_string_lossy());
 
         // A tool with `join_shared` does as the other writers do.
-        let is_writer = true;
         if options.join_shared
-            && let Some(flags) = Flags::open(&*options.environment.disk, &dir, is_writer)?
+            && let Some(flags) = Flags::open(&*options.environment.disk, &dir, Permission::Write)?
         {
             options.shared |= flags.is_raised(Flag::Member)?;
-            // The head records whether the last writer shared the store. If the head cannot be mapped, the
-            // open below reports that.
-            let was_shared = matches!(flags.map_head(false), Ok(Some(head)) if head.load(Word::Shared) == 1);
+            // The head file records whether the last writer shared the store. If the head file cannot be
+            // mapped, the open below reports that.
+            let was_shared =
+                matches!(flags.map_head(Permission::Read), Ok(Some(head)) if head.load(Word::Shared) == 1);
             // From here on, `admit_shared` means that only this option makes the store shared.
             options.admit_shared &= !was_shared;
             // No member runs, so sharing is optional.
@@ -151,8 +154,7 @@ impl Handle {
             };
         }
 
-        let is_shared = false;
-        let lock = WriterLock::take(&options.environment.disk, &dir, is_shared)?;
+        let lock = WriterLock::take(&options.environment.disk, &dir, WriterKind::Exclusive)?;
         OpenStore::open_writer(&dir, &options, lock).map(Self::Locked)
     }
 
@@ -165,11 +167,9 @@ impl Handle {
     /// Opens the store beside any writer. If processes cannot share a store on this disk, it takes a lock
     /// that excludes writers instead.
     pub(crate) fn open_read_only(path: &Path, options: &Options) -> Result<Self> {
-        let may_create = false;
-        let (dir, mut options) = find_and_hold(path, options, may_create)?;
+        let (dir, mut options) = find_and_hold(path, options, IfMissing::Fail)?;
         options.shared = false;
-        let is_writer = false;
-        let Some(flags) = Flags::open(&*options.environment.disk, &dir, is_writer)? else {
+        let Some(flags) = Flags::open(&*options.environment.disk, &dir, Permission::Read)? else {
             return OpenStore::open_locked_reader(&dir, &options).map(Self::Locked);
         };
         let first = Generation::of_reader(PinnedStore::open(&dir, &options)?)?;

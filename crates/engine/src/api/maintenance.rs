@@ -13,6 +13,7 @@ use super::handle::Route;
 use super::store::Store;
 use crate::check::locked_store::LockedStore;
 use crate::compression::Compression;
+use crate::env::Permission;
 use crate::error::Result;
 use crate::log::head::Flags;
 use crate::maintenance::rate_limiter::RateLimiter;
@@ -171,8 +172,7 @@ pub fn verify<A: Answer>(
         // This opens the directory, and takes no lock yet.
         let (dir, options) = LockedStore::hold(path, options)?;
         // The flags show whether a writer that admits readers has the store open.
-        let is_writer = false;
-        if let Some(flags) = Flags::open(&*options.environment.disk, &dir, is_writer)?
+        if let Some(flags) = Flags::open(&*options.environment.disk, &dir, Permission::Read)?
             && flags.has_writer()?
         {
             // The pins of this open keep the writer from removing segments during the check.

@@ -65,8 +65,7 @@ impl Backups {
 
     /// Writes a marker for `file`, durably.
     pub(super) fn mark(&self, marker: Marker, file: &Path) -> Result<()> {
-        let must_sync = true;
-        write_file(self.disk(), &self.dir.join(marker.name_for(file)), &[], must_sync)?;
+        write_file(self.disk(), &self.dir.join(marker.name_for(file)), &[])?;
         self.sync_dir(&self.dir)
     }
 

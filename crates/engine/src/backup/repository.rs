@@ -31,9 +31,6 @@ use crate::log::frame_reader::{FileSource, Source as _};
 use crate::numbers::Timestamp;
 use crate::options::Options;
 
-/// The last argument of `write_file` for contents that must be durable.
-const SYNCED: bool = true;
-
 /// The backups of one store, or of one cluster, in a directory of their own.
 ///
 /// ```
@@ -201,7 +198,7 @@ impl Backups {
         let name = names::backup(manifest.number);
         let path = self.dir.join(&name);
         let temporary = self.dir.join(name + names::UNFINISHED);
-        write_file(self.disk(), &temporary, &manifest.encode(), SYNCED)?;
+        write_file(self.disk(), &temporary, &manifest.encode())?;
         self.disk().rename(&temporary, &path).map_err(|e| Error::io("write", &path, &e))?;
         let synced = self.sync_dir(&self.dir);
         // A manifest that a power cut may take must not make a removal give up older backups. The manifest of

@@ -216,8 +216,7 @@ impl<'a> Restore<'a> {
         let mut catalog = self.copy_segments(manifest, &identity, dir, &mut transfer)?;
         catalog.identity = identity.encode();
         catalog_file::replace(disk, dir, &catalog).map_err(WriteFailure::into_error)?;
-        let must_sync = true;
-        write_file(disk, &dir.join(names::IDENTITY), &identity.encode(), must_sync)?;
+        write_file(disk, &dir.join(names::IDENTITY), &identity.encode())?;
         uninterrupted(|| disk.sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))?;
         let mut progress_of_verification = |done: Progress| {
             progress(Progress {

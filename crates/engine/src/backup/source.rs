@@ -26,13 +26,14 @@ use std::time::Duration;
 use super::lend::{BackupPosition, LentBackup};
 use super::point::BackupPoint;
 use super::take::check_outside;
-use crate::env::{Access, is_held_at};
+use crate::env::{Access, Permission, is_held_at};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::length_of;
 use crate::format::catalog::{Catalog, Sealed, SegmentDescription};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{UNIT, names};
 use crate::log::catalog_file;
+use crate::log::create::IfMissing;
 use crate::log::frame_reader::{FileSource, FrameReader};
 use crate::log::head::{Flag, Flags};
 use crate::log::recovery::followed::Observed;
@@ -84,8 +85,7 @@ impl BackupSource {
     /// There is no store, `to` is inside it, or processes cannot share a store on this system.
     pub fn open(dir: &Path, to: &Path, options: &Options) -> Result<Self> {
         let path = std::path::absolute(dir).map_err(|e| Error::io("resolve", dir, &e))?;
-        let may_create = false;
-        let (dir, mut options) = find_and_hold(dir, options, may_create)?;
+        let (dir, mut options) = find_and_hold(dir, options, IfMissing::Fail)?;
         options.shared = false;
         check_outside(&*options.environment.disk, &dir, to)?;
         let flags = open_flags(&dir, &options)?;
@@ -288,8 +288,7 @@ fn lacks_linked_lengths(catalog: &Catalog) -> bool {
 }
 
 fn open_flags(dir: &Path, options: &Options) -> Result<Flags> {
-    let is_writer = false;
-    Flags::open(&*options.environment.disk, dir, is_writer)?.ok_or_else(|| {
+    Flags::open(&*options.environment.disk, dir, Permission::Read)?.ok_or_else(|| {
         let text = format!(
             "a backup cannot follow {}; that needs Linux or macOS, and a local file system. Serve the store, \
              and follow the server",

@@ -228,9 +228,13 @@ impl<E: Entries> Index<E> {
         self.live_keys().next_deadline()
     }
 
-    /// Turns the expiry log on or off.
-    pub(crate) fn log_expiries(&self, on: bool) {
-        self.live_keys().expiry_log.set_enabled(on);
+    pub(crate) fn start_expiry_log(&self) {
+        self.live_keys().expiry_log.start();
+    }
+
+    /// Turns the expiry log off, and clears it.
+    pub(crate) fn stop_expiry_log(&self) {
+        self.live_keys().expiry_log.stop();
     }
 
     /// The number of expiries that were ever logged, which is also the number of the next one. Takes no lock.

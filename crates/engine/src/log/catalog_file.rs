@@ -28,7 +28,7 @@ use super::create::discard;
 use super::publisher::Publisher;
 use super::writer::WriteFailure;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
-use crate::env::{Access, Disk, uninterrupted};
+use crate::env::{Access, Disk, File, uninterrupted};
 use crate::error::{Error, Result};
 use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::format::names;
@@ -167,9 +167,22 @@ pub(crate) fn read_file(disk: &dyn Disk, path: &Path, bytes_max: u64) -> Result<
     read().map_err(|e| Error::io("read", path, &e))
 }
 
-/// Writes a new file, in place of any file at `path`. With `sync`, it makes the contents durable. The caller
+/// Writes a new file, in place of any file at `path`, and makes its contents durable. The caller
 /// must sync the directory.
-pub(crate) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8], sync: bool) -> Result<()> {
+pub(crate) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<()> {
+    write_unsynced(disk, path, bytes)?.sync_whole().map_err(|e| Error::io("write", path, &e))
+}
+
+/// Writes the temporary file of a catalog or of a new identity, as [`write_file`] does. A planted bug leaves
+/// out the sync.
+pub(super) fn write_before_rename(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<()> {
+    if planted(Bug::NoSyncBeforeRename) {
+        return write_unsynced(disk, path, bytes).map(drop);
+    }
+    write_file(disk, path, bytes)
+}
+
+fn write_unsynced(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<Box<dyn File>> {
     let write = || {
         match disk.remove_file(path) {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(e),
@@ -177,7 +190,7 @@ pub(crate) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8], sync: bool)
         }
         let file = disk.open(path, Access::CreateNew)?;
         file.write_all_at(bytes, 0)?;
-        if sync { file.sync_whole() } else { Ok(()) }
+        Ok(file)
     };
     write().map_err(|e| Error::io("write", path, &e))
 }
@@ -319,10 +332,9 @@ pub(crate) fn replace(
         Some(catalog),
         "a catalog that would not be read back"
     );
-    let sync = !planted(Bug::NoSyncBeforeRename);
     let temporaries = names::CATALOGS_NEW.map(|name| dir.join(name));
     // Both files are written before either is renamed, so that a full disk cannot stop the update half-way.
-    let written = temporaries.iter().try_for_each(|temporary| write_file(disk, temporary, &bytes, sync));
+    let written = temporaries.iter().try_for_each(|temporary| write_before_rename(disk, temporary, &bytes));
     if let Err(error) = written {
         for temporary in &temporaries {
             drop(disk.remove_file(temporary));

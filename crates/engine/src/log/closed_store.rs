@@ -12,10 +12,10 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use super::catalog_file;
-use super::create::{Plan, find_or_create, make_lock};
+use super::create::{IfMissing, Plan, find_or_create, make_lock};
 use super::directory::{hold, ownership, take_lock};
 use super::head::Flag;
-use super::publisher::WriterLock;
+use super::publisher::{WriterKind, WriterLock};
 use crate::env::{Access, Disk, Environment, LockMode, TakeoverGuard, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::{Catalog, SegmentDescription};
@@ -55,8 +55,7 @@ impl ClosedStore {
             );
             Error::new(ErrorKind::Locked, text)
         };
-        let is_shared = false;
-        let lock = match WriterLock::take(&environment.disk, &dir, is_shared) {
+        let lock = match WriterLock::take(&environment.disk, &dir, WriterKind::Exclusive) {
             Err(error) if error.kind() == ErrorKind::Locked => return Err(already_open("")),
             taken => taken?,
         };
@@ -101,8 +100,7 @@ impl ClosedStore {
 /// Fails like an open if `path` has no store. Creates nothing.
 fn check_is_store(environment: &Environment, path: &Path) -> Result<()> {
     let plan = Plan { kind: LogKind::Commits, alignment: Default::default() };
-    let may_create = false;
-    find_or_create(environment, path, plan, may_create)?;
+    find_or_create(environment, path, plan, IfMissing::Fail)?;
     Ok(())
 }
 

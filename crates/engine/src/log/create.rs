@@ -14,7 +14,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::catalog_file::{self, write_file};
+use super::catalog_file::{self, write_before_rename};
 use super::directory::{Directory, hold, inspect_for};
 use super::reserve::half;
 use super::writer::{PAGE_BYTES, WriteFailure};
@@ -36,18 +36,25 @@ pub(crate) struct Plan {
     pub(crate) alignment: Alignment,
 }
 
-/// The identity of the store at `path`. Creates the store if it is missing and `may_create` is set.
+/// What an open does if it finds no store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IfMissing {
+    Create,
+    Fail,
+}
+
+/// The identity of the store at `path`.
 pub(crate) fn find_or_create(
     environment: &Environment,
     path: &Path,
     plan: Plan,
-    may_create: bool,
+    if_missing: IfMissing,
 ) -> Result<Box<Identity>> {
     let disk = &*environment.disk;
     let kind_name = plan.kind.name();
     match inspect_for(disk, path, plan.kind)? {
         Directory::Store(identity) => return Ok(identity),
-        _ if !may_create => {
+        _ if if_missing == IfMissing::Fail => {
             let text = format!("there is no {kind_name} at {}", path.display());
             return Err(Error::new(ErrorKind::StoreNotFound, text));
         }
@@ -213,7 +220,7 @@ fn write_empty_store(environment: &Environment, dir: &Path, plan: Plan) -> Resul
         .map_err(WriteFailure::into_error)?;
 
     let temporary = dir.join(names::IDENTITY_NEW);
-    write_file(disk, &temporary, &identity.encode(), !planted(Bug::NoSyncBeforeRename))?;
+    write_before_rename(disk, &temporary, &identity.encode())?;
     let path = dir.join(names::IDENTITY);
     disk.rename(&temporary, &path).map_err(|e| Error::io("write", &path, &e))?;
     sync_dir(disk, dir)

@@ -159,8 +159,7 @@ impl FeatureFlags {
         let bytes = new_identity.encode();
         let path = dir.join(names::IDENTITY);
         let temporary = dir.join(names::IDENTITY_NEW);
-        let must_sync = true;
-        if let Err(error) = write_file(disk, &temporary, &bytes, must_sync) {
+        if let Err(error) = write_file(disk, &temporary, &bytes) {
             drop(disk.remove_file(&temporary));
             return Err(WriteFailure::Refused(error));
         }

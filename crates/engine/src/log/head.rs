@@ -1,21 +1,21 @@
 //! The two kinds of signals between the processes that have a store open.
 //!
-//! - `head` is a small file that all processes map. The writer stores the end of the log in its [`Word`]s,
-//!   and readers load them to notice new commits.
-//! - A [`Flag`] is a shared lock on one byte of the directory; outside Linux, on one byte of the head. It
-//!   states a fact about its holder, blocks nobody, and ends with its process. A process *raises* its own
+//! - The *head file*, `head`, is a small file that all processes map. The writer stores the end of the log in
+//!   its [`Word`]s, and readers load them to notice new commits.
+//! - A [`Flag`] is a shared lock on one byte of the directory; outside Linux, on one byte of the head file.
+//!   It states a fact about its holder, blocks nobody, and ends with its process. A process *raises* its own
 //!   flags, and tests those of others.
 //!
 //! A writer that opens the store raises its flags in this order:
 //!
 //! 1. `Exclusive` or `Leader`, when it has the lock.
 //! 2. `Changing` and `Recovering`, before recovery changes a file.
-//! 3. `Publishing` and `Epoch`, when it has filled the head. It then lowers `Recovering`.
+//! 3. `Publishing` and `Epoch`, when it has filled the head file. It then lowers `Recovering`.
 //!
-//! Two kinds of readers cannot rely on a map of the head. One has found no head. The other has a map that may
-//! become *stale*: overlayfs copies a file when a writer opens it, and earlier maps keep the old file. Such a
-//! reader raises `Polling`, looks at the file itself, and trusts the answer for one [`LEASE`]. A new writer
-//! that sees this flag waits until the lease has ended.
+//! Two kinds of readers cannot rely on a map of the head file. One has found no head file. The other has a
+//! map that may become *stale*: overlayfs copies a file when a writer opens it, and earlier maps keep the old
+//! file. Such a reader raises `Polling`, looks at the file itself, and trusts the answer for one [`LEASE`]. A
+//! new writer that sees this flag waits until the lease has ended.
 //!
 //! Neither signal is durable, and neither decides where a recovered log ends. `docs/internals/processes.md`
 //! has the protocol.
@@ -28,17 +28,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::compression::Compression;
-use crate::env::{Disk, SharedDirectory, SharedWords};
+use crate::env::{Disk, Permission, SharedDirectory, SharedWords};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::numbers::SegmentId;
 use crate::options::Options;
 
-/// A reader of a store without a head, or with a map that may be stale, looks for a writer again after this
-/// time.
+/// A reader of a store without a head file, or with a map that may be stale, looks for a writer again after
+/// this time.
 pub(crate) const LEASE: Duration = Duration::from_millis(10);
 
-/// A word of the head, by its index.
+/// A word of the head file, by its index.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Word {
     /// Changes after each store to `Frame`. A read compares only this word.
@@ -110,9 +110,9 @@ impl WriterOptions {
 
 /// The map of the file `head`.
 #[derive(Debug)]
-pub(crate) struct Head(SharedWords);
+pub(crate) struct HeadFile(SharedWords);
 
-impl Head {
+impl HeadFile {
     #[inline]
     pub(crate) fn load(&self, word: Word) -> u64 {
         self.0.load(word as usize)
@@ -151,7 +151,7 @@ pub(crate) enum Flag {
     Leader,
     /// The process holds the lock, and has begun to change files.
     Changing,
-    /// The process holds the lock, and the head is valid.
+    /// The process holds the lock, and the head file is valid.
     Publishing,
     /// The process has opened the store with `Options::shared`.
     Member,
@@ -160,8 +160,8 @@ pub(crate) enum Flag {
     /// The process reads the active segment to the end of its file, or its map may become stale. So no byte
     /// of that file may change.
     Scanning,
-    /// The process has no map of the head that it can trust. When it finds no writer, it relies on that for
-    /// one `LEASE`.
+    /// The process has no map of the head file that it can trust. When it finds no writer, it relies on that
+    /// for one `LEASE`.
     Polling,
     /// The process has raised `Changing`, and has not published yet. Older versions lack this flag and
     /// `Epoch`.
@@ -229,9 +229,9 @@ pub(crate) struct Flags {
 
 impl Flags {
     /// Opens the flags of the store in `dir`; `None` if processes cannot share a store on this disk. Outside
-    /// Linux the head carries the flags, so a writer must have opened the store once.
-    pub(crate) fn open(disk: &dyn Disk, dir: &Path, is_writer: bool) -> Result<Option<Self>> {
-        let directory = SharedDirectory::open(disk, dir, names::HEAD, is_writer)
+    /// Linux the head file carries the flags, so a writer must have opened the store once.
+    pub(crate) fn open(disk: &dyn Disk, dir: &Path, permission: Permission) -> Result<Option<Self>> {
+        let directory = SharedDirectory::open(disk, dir, names::HEAD, permission)
             .map_err(|e| Error::io("open", dir, &e))?;
         Ok(directory.map(|directory| Self { directory, path: dir.to_owned() }))
     }
@@ -286,9 +286,9 @@ impl Flags {
         }
     }
 
-    /// Maps the head; `None` if the store has none.
-    pub(crate) fn map_head(&self, is_writable: bool) -> Result<Option<Head>> {
-        let words = SharedWords::map(&self.directory, names::HEAD, is_writable);
-        Ok(words.map_err(|e| Error::io("map", &self.path.join(names::HEAD), &e))?.map(Head))
+    /// Maps the head file; `None` if the store has none.
+    pub(crate) fn map_head(&self, permission: Permission) -> Result<Option<HeadFile>> {
+        let words = SharedWords::map(&self.directory, names::HEAD, permission);
+        Ok(words.map_err(|e| Error::io("map", &self.path.join(names::HEAD), &e))?.map(HeadFile))
     }
 }

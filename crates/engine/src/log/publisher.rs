@@ -4,18 +4,19 @@
 //!
 //! 1. [`WriterLock::take`] locks the store. Its flag says whether it is the only writer, or the leader of a
 //!    shared store.
-//! 2. After recovery, [`Publisher::start`] fills the head, and raises the flag that makes the head valid.
+//! 2. After recovery, [`Publisher::start`] fills the head file, and raises the flag that makes the head file
+//!    valid.
 //! 3. Before it writes a group of commits, `LogWriter::announce_group` keeps waiting readers awake.
-//! 4. After each group, [`LogWriter::publish`] stores the new end of the log in the head.
+//! 4. After each group, [`LogWriter::publish`] stores the new end of the log in the head file.
 //!
 //! A reader pins a segment with a flag while it may open that file. If such a segment leaves the catalog, the
 //! [`Publisher`] postpones the removal of its file.
 //!
-//! A reader that cannot trust a map of the head *polls*: it looks for a writer, and relies on finding none
-//! for one `LEASE`. If the flags show such a reader, step 2 sleeps until its lease has ended.
+//! A reader that cannot trust a map of the head file *polls*: it looks for a writer, and relies on finding
+//! none for one `LEASE`. If the flags show such a reader, step 2 sleeps until its lease has ended.
 //!
-//! Invariants: after its open, the writer never waits for a reader. A frame is in the head before its commit
-//! is acknowledged.
+//! Invariants: after its open, the writer never waits for a reader. A frame is in the head file before its
+//! commit is acknowledged.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,12 +25,12 @@ use std::time::Duration;
 
 use super::create::discard;
 use super::directory::{StoreLock, take_both_locks};
-use super::head::{Flag, Flags, Head, LEASE, Word, WriterOptions};
+use super::head::{Flag, Flags, HeadFile, LEASE, Word, WriterOptions};
 use super::leadership::Leadership;
 use super::reserve::Reserve;
 use super::writer::{LogWriter, WriteFailure};
 use crate::env::lock::{Mutex, MutexGuard};
-use crate::env::{Access, Disk, Lock, LockMode, SHARED_FOLDER_ADVICE, SharedWords};
+use crate::env::{Access, Disk, Lock, LockMode, Permission, SHARED_FOLDER_ADVICE, SharedWords};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::numbers::SegmentId;
@@ -38,6 +39,15 @@ use crate::options::Options;
 /// A reader that opens a store may test the lock for a moment. A writer then tries this many times, a
 /// millisecond apart.
 const LOCK_ATTEMPTS_MAX: u32 = 200;
+
+/// The role in which a writer takes the lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WriterKind {
+    /// The only writer.
+    Exclusive,
+    /// The leader of a shared store.
+    Leader,
+}
 
 /// The lock of a writer, and its flags.
 #[derive(Debug)]
@@ -59,15 +69,16 @@ impl Drop for WriterLock {
 }
 
 impl WriterLock {
-    /// Takes the lock, as the only writer or as the leader of a shared store.
-    pub(crate) fn take(disk: &Arc<dyn Disk>, dir: &Path, is_shared: bool) -> Result<Self> {
-        let is_writer = true;
-        let Some(flags) = Flags::open(&**disk, dir, is_writer)? else {
+    pub(crate) fn take(disk: &Arc<dyn Disk>, dir: &Path, kind: WriterKind) -> Result<Self> {
+        let Some(flags) = Flags::open(&**disk, dir, Permission::Write)? else {
             let lock = take_both_locks(&**disk, dir, LockMode::Exclusive)?;
             return Ok(Self { publisher: None, _lock: Some(lock) });
         };
-        let lock = lock_beside_readers(&**disk, dir, &flags, is_shared)?;
-        flags.raise(if is_shared { Flag::Leader } else { Flag::Exclusive })?;
+        let lock = lock_beside_readers(&**disk, dir, &flags, kind)?;
+        flags.raise(match kind {
+            WriterKind::Exclusive => Flag::Exclusive,
+            WriterKind::Leader => Flag::Leader,
+        })?;
         let disk = Arc::clone(disk);
         let flags = Arc::new(flags);
         let leadership = Arc::new(Leadership::new(Arc::clone(&flags), lock));
@@ -80,8 +91,7 @@ impl WriterLock {
     pub(crate) fn take_without_socket(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Self> {
         // Other members fail in the same way at about the same time, and their flags must not refuse this
         // writer. So it locks as a leader, and then exchanges that flag.
-        let is_shared = true;
-        let lock = Self::take(disk, dir, is_shared)?;
+        let lock = Self::take(disk, dir, WriterKind::Leader)?;
         if let Some(publisher) = &lock.publisher {
             publisher.flags.raise(Flag::NoSocket)?;
             publisher.flags.raise(Flag::Exclusive)?;
@@ -93,12 +103,12 @@ impl WriterLock {
 
 /// Takes the locks of a writer. Tries again for a while if the holder may be a reader, which only tests the
 /// lock.
-fn lock_beside_readers(disk: &dyn Disk, dir: &Path, flags: &Flags, is_shared: bool) -> Result<StoreLock> {
+fn lock_beside_readers(disk: &dyn Disk, dir: &Path, flags: &Flags, kind: WriterKind) -> Result<StoreLock> {
     let mut failed_attempts = 0;
     loop {
         // An exclusive writer admits no other writer, and members admit only other members.
-        let is_excluded =
-            flags.is_raised(Flag::Exclusive)? || (!is_shared && flags.is_raised(Flag::Member)?);
+        let is_excluded = flags.is_raised(Flag::Exclusive)?
+            || (kind == WriterKind::Exclusive && flags.is_raised(Flag::Member)?);
         if is_excluded {
             return Err(refusal(dir, flags.is_raised(Flag::NoSocket)?));
         }
@@ -137,7 +147,7 @@ fn refusal(dir: &Path, lacks_socket: bool) -> Error {
     Error::new(ErrorKind::Locked, text)
 }
 
-/// The writer's side of the head and the flags.
+/// The writer's side of the head file and the flags.
 #[derive(Debug)]
 pub(crate) struct Publisher {
     pub(crate) flags: Arc<Flags>,
@@ -198,8 +208,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Maps the head for writing, and first creates its file if necessary.
-    fn create_head(&self, reserve: &Reserve) -> Result<Head> {
+    /// Maps the head file for writing, and first creates it if necessary.
+    fn create_head(&self, reserve: &Reserve) -> Result<HeadFile> {
         let path = self.flags.path.join(names::HEAD);
         let allocate = || {
             let file = match self.disk.open(&path, Access::Write) {
@@ -214,8 +224,7 @@ impl Publisher {
             file.write_all_at(&[0], SharedWords::BYTES as u64 - 1)
         };
         reserve.overwrite(allocate).map_err(|e| Error::io("write", &path, &e))?;
-        let is_writable = true;
-        let head = self.flags.map_head(is_writable)?;
+        let head = self.flags.map_head(Permission::Write)?;
         head.ok_or_else(|| Error::io("map", &path, &io::ErrorKind::NotFound.into()))
     }
 
@@ -257,8 +266,8 @@ impl Publisher {
 
 impl LogWriter {
     /// Tells readers that a group is about to be written. That write wakes the sleeping readers, but the
-    /// store to the head in [`Self::publish`] does not. So [`Word::Writing`] keeps them awake until then.
-    /// This is needless if each store to the head wakes readers itself.
+    /// store to the head file in [`Self::publish`] does not. So [`Word::Writing`] keeps them awake until
+    /// then. This is needless if each store to the head file wakes readers itself.
     #[inline]
     pub(crate) fn announce_group(&self) -> std::result::Result<(), WriteFailure> {
         if let Some(head) = self.head.as_ref().filter(|head| !head.stores_notify()) {
@@ -281,10 +290,11 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Stores the end of the log in the head. The order matters: a reader that sees the new version also sees
-    /// the frame, and one that sees the frame also sees the segment and the catalog that the frame needs.
+    /// Stores the end of the log in the head file. The order matters: a reader that sees the new version also
+    /// sees the frame, and one that sees the frame also sees the segment and the catalog that the frame
+    /// needs.
     #[inline]
-    fn store_end(&self, head: &Head) -> io::Result<()> {
+    fn store_end(&self, head: &HeadFile) -> io::Result<()> {
         head.store(Word::Catalog, self.context.catalog.written_generation())?;
         head.store(Word::Segment, self.active.segment.id.0)?;
         head.store(Word::Frame, self.state.last_frame.0)?;

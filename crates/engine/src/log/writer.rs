@@ -31,7 +31,7 @@ use super::create::{
     Creation, Lengths, NewSegment, SegmentPlan, create_segment, create_whole_segment, discard, grow,
 };
 use super::frame_writer::{Buffers, FrameWriter};
-use super::head::Head;
+use super::head::HeadFile;
 use super::recovery::LogState;
 use super::reserve::{Reserve, SpaceBudget};
 use super::sealing::sealer::{FullSegment, Sealer, Sealing};
@@ -134,7 +134,7 @@ pub(crate) struct LogWriter {
     /// nonces of the segments that it has tried to link since its open, so that it links none twice.
     pub(crate) link_attempts: BTreeSet<Nonce>,
     /// The shared file through which other processes follow this log; `None` unless they can read it.
-    pub(crate) head: Option<Arc<Head>>,
+    pub(crate) head: Option<Arc<HeadFile>>,
 }
 
 impl LogWriter {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::names;
-use crate::log::create::{Plan, find_or_create};
+use crate::log::create::{IfMissing, Plan, find_or_create};
 use crate::options::Options;
 
 /// The purpose of an open. A writer needs stricter checks.
@@ -20,15 +20,18 @@ pub(super) enum Intent {
 }
 
 /// Finds the store at `path`, or creates it if the options allow that. Returns its directory, and options whose disk stays with it.
-pub(crate) fn find_and_hold(path: &Path, options: &Options, may_create: bool) -> Result<(PathBuf, Options)> {
-    find_identity(path, options, may_create).map_err(with_advice)?;
+pub(crate) fn find_and_hold(
+    path: &Path,
+    options: &Options,
+    if_missing: IfMissing,
+) -> Result<(PathBuf, Options)> {
+    find_identity(path, options, if_missing).map_err(with_advice)?;
     options.hold(path, names::IDENTITY)
 }
 
 /// Reads the identity file again, because a writer may have enabled a feature since the store was found.
 pub(super) fn identity_of(dir: &Path, options: &Options, intent: Intent) -> Result<Identity> {
-    let may_create = false;
-    let identity = find_identity(dir, options, may_create).map_err(with_advice)?;
+    let identity = find_identity(dir, options, IfMissing::Fail).map_err(with_advice)?;
     if intent == Intent::Write && identity.features.read_only_compatible != 0 {
         let text = format!(
             "{} uses features that this program can read and not write (bits {:#x}); open it for reading only",
@@ -49,7 +52,7 @@ pub(super) fn with_advice(error: Error) -> Error {
     Error::new(ErrorKind::Damaged, format!("{error}; {step}"))
 }
 
-fn find_identity(path: &Path, options: &Options, may_create: bool) -> Result<Box<Identity>> {
+fn find_identity(path: &Path, options: &Options, if_missing: IfMissing) -> Result<Box<Identity>> {
     let plan = Plan { kind: LogKind::Commits, alignment: options.alignment };
-    find_or_create(&options.environment, path, plan, may_create)
+    find_or_create(&options.environment, path, plan, if_missing)
 }

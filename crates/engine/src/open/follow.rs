@@ -19,10 +19,11 @@ use super::open_store::OpenStore;
 use super::ranges::live_tombstones;
 use super::replayer::Replayer;
 use super::writer::{begin_writes, resume_and_publish};
+use crate::env::Permission;
 use crate::env::lock::Mutex;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::catalog_file;
-use crate::log::head::{Flag, Flags, Head};
+use crate::log::head::{Flag, Flags, HeadFile};
 use crate::log::publisher::WriterLock;
 use crate::log::recovery::followed::Ignore;
 use crate::log::recovery::policy::RecoveryPolicy;
@@ -40,11 +41,11 @@ use crate::write::range_tombstones::read_range_tombstones;
 #[derive(Debug)]
 pub(crate) struct PinnedStore {
     pub(crate) store: OpenStore,
-    /// `None` if the store has no head yet.
-    pub(crate) head: Option<Head>,
-    /// The version that the head had before the store was read. A commit since then has changed it.
+    /// `None` if the store has no head file yet.
+    pub(crate) head: Option<HeadFile>,
+    /// The version that the head file had before the store was read. A commit since then has changed it.
     pub(crate) version: u64,
-    /// Whether the maps of the head and of the active segment may miss the next writer, as on overlayfs.
+    /// Whether the maps of the head file and of the active segment may miss the next writer, as on overlayfs.
     pub(crate) may_become_stale: bool,
     /// The flags of this reader, including its pins.
     flags: Arc<Flags>,
@@ -54,7 +55,8 @@ pub(crate) struct PinnedStore {
 
 /// Opens a new set of flags on the directory. Fails if processes cannot share a store on this disk.
 pub(crate) fn required_flags(dir: &Path, options: &Options) -> Result<Flags> {
-    Flags::open(&*options.environment.disk, dir, options.shared)?.ok_or_else(|| {
+    let permission = if options.shared { Permission::Write } else { Permission::Read };
+    Flags::open(&*options.environment.disk, dir, permission)?.ok_or_else(|| {
         let text =
             format!("{} cannot be shared; that needs Linux or macOS, and a local file system", dir.display());
         Error::new(ErrorKind::InvalidInput, text)
@@ -120,7 +122,7 @@ impl PinnedStore {
 impl OpenStore {
     /// Turns a deposed writer into a reader of its successor's commits, so that its watches miss nothing.
     /// Returns `None` if the store is closed or poisoned, or cannot follow the log.
-    pub(crate) fn demote(&self, head: &Head) -> Option<Replayer> {
+    pub(crate) fn demote(&self, head: &HeadFile) -> Option<Replayer> {
         let state = &self.state;
         let writer = self.committer.writer().take()?;
         if state.lifecycle.poisoned.get().is_some() {

@@ -1,20 +1,20 @@
 //! Finds a consistent state of a store without its lock, while writers may run, start and die.
 //!
 //! A reader beside a writer calls [`observe`] before it loads the store, and so does a backup. `log/head.rs`
-//! explains the head and the flags. One attempt has these steps:
+//! explains the head file and the flags. One attempt has these steps:
 //!
 //! 1. Raise the flags of a reader. `Reader` forbids recovery to move frames, `Scanning` forbids any change of
 //!    the active segment, and `Polling` makes a new writer wait before its first commit.
 //! 2. Test whether a writer runs. It raises `Changing` when it begins to change files, and `Publishing` once
-//!    the head is valid. Between the two it recovers the log, and the attempt fails.
+//!    the head file is valid. Between the two it recovers the log, and the attempt fails.
 //! 3. Read the catalog, and pin its segments with flags, so that the writer keeps their files.
-//! 4. If a writer runs, take the last frame from the head. Otherwise the caller must scan for the end of the
-//!    log.
+//! 4. If a writer runs, take the last frame from the head file. Otherwise the caller must scan for the end of
+//!    the log.
 //!
-//! A reader has a *reliable* map of the head unless the file is missing, or the map may miss the next writer,
-//! as on overlayfs. After a successful attempt, the reader keeps `Reader` and its pins. It keeps `Scanning`
-//! only if no writer runs, and `Polling` only if it has no reliable map. If the catalog is lost, it keeps all
-//! three flags.
+//! A reader has a *reliable* map of the head file unless the file is missing, or the map may miss the next
+//! writer, as on overlayfs. After a successful attempt, the reader keeps `Reader` and its pins. It keeps
+//! `Scanning` only if no writer runs, and `Polling` only if it has no reliable map. If the catalog is lost,
+//! it keeps all three flags.
 //!
 //! Invariants: every segment of an observed catalog is pinned, so its file exists. A reader raises its flags
 //! before it tests those of the writer, and the writer does the same. So at least one sees the other.
@@ -23,11 +23,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::env::{Clock, Disk, Lock, LockMode, SystemClock};
+use crate::env::{Clock, Disk, Lock, LockMode, Permission, SystemClock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::{Catalog, SegmentDescription};
 use crate::log::directory::take_lock;
-use crate::log::head::{Flag, Flags, Head, Word};
+use crate::log::head::{Flag, Flags, HeadFile, Word};
 use crate::log::recovery::followed::Observed;
 use crate::log::sealing::unlisted;
 use crate::numbers::{FrameNumber, SegmentId};
@@ -54,11 +54,11 @@ impl Drop for ReaderLock {
 pub(crate) struct Observation {
     /// The catalog and the last frame; `None` if both copies of the catalog are lost.
     pub(crate) log: Option<Observed>,
-    /// `None` if the store has no head yet.
-    pub(super) head: Option<Head>,
-    /// The version that the head had before the catalog was read; 0 without a head.
+    /// `None` if the store has no head file yet.
+    pub(super) head: Option<HeadFile>,
+    /// The version that the head file had before the catalog was read; 0 without a head file.
     pub(super) version: u64,
-    /// Whether the maps of the head and of the active segment may miss the next writer, as on overlayfs.
+    /// Whether the maps of the head file and of the active segment may miss the next writer, as on overlayfs.
     pub(super) may_become_stale: bool,
 }
 
@@ -95,8 +95,7 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
         flags.raise(flag)?;
     }
     let is_published = flags.is_raised(Flag::Publishing)?;
-    let is_writable = false;
-    let head = flags.map_head(is_writable)?;
+    let head = flags.map_head(Permission::Read)?;
     let word = |word| head.as_ref().map_or(0, |head| head.load(word));
     let version = word(Word::Version);
     if is_published && head.is_none() {
@@ -107,7 +106,7 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
     if is_recovering {
         return Ok(None);
     }
-    let may_become_stale = !is_published && head.as_ref().is_some_and(Head::may_become_stale);
+    let may_become_stale = !is_published && head.as_ref().is_some_and(HeadFile::may_become_stale);
 
     // `Word::Catalog` is the generation of the catalog that the published frames need.
     let earlier_generation = word(Word::Catalog);
@@ -115,7 +114,7 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
     let Some(catalog) = pinned_catalog(disk, flags, newest_segment, |_| true)? else {
         return Ok(Some(Observation { log: None, head, version, may_become_stale }));
     };
-    // Each writer has its own epoch, and records it in both the head and the catalog.
+    // Each writer has its own epoch, and records it in both the head file and the catalog.
     let have_same_writer = word(Word::Epoch) == u64::from(catalog.epoch);
 
     let frame = if is_published {
@@ -126,7 +125,8 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
         }
         // If the writer has published a newer catalog during this attempt, the frame may refer to a stream
         // that only the newer catalog lists, so the caller must try again. If the catalog was behind the head
-        // from the start, another attempt would not help. `earlier_generation` tells the two cases apart.
+        // file from the start, another attempt would not help. `earlier_generation` tells the two cases
+        // apart.
         if word(Word::Catalog) > catalog.generation.max(earlier_generation) {
             return Ok(None);
         }
@@ -138,13 +138,13 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
         if flags.is_raised(Flag::Changing)? {
             return Ok(None);
         }
-        // The last writer has neither closed the store nor used the head, so it may still run.
+        // The last writer has neither closed the store nor used the head file, so it may still run.
         if !catalog.closed && !have_same_writer {
             check_no_older_writer(disk, flags)?;
         }
         None
     };
-    // A reader with a reliable map of the head sees each commit there, and need not poll.
+    // A reader with a reliable map of the head file sees each commit there, and need not poll.
     if head.is_some() && !may_become_stale {
         flags.lower(Flag::Polling)?;
     }
@@ -166,7 +166,7 @@ fn pin_unlisted_segments(disk: &dyn Disk, flags: &Flags, catalog: &Catalog) -> R
 
 /// The least length of the map of a segment that may grow. This is the segment size of the writer or of the
 /// reader, whichever is larger, and at most 1 GiB, the largest segment size.
-pub(super) fn map_bytes(head: Option<&Head>, options: &Options) -> u64 {
+pub(super) fn map_bytes(head: Option<&HeadFile>, options: &Options) -> u64 {
     head.map_or(0, |head| head.load(Word::SegmentBytes)).clamp(options.segment_bytes, 1 << 30)
 }
 

@@ -1,7 +1,7 @@
 //! Keeps a read-only store up to date: applies the frames that another process appends.
 //!
-//! The writer publishes its last frame in the head. When the head has changed, the follower of `processes/`
-//! calls [`Replayer::catch_up`], which takes these steps:
+//! The writer publishes its last frame in the head file. When the head file has changed, the follower of
+//! `processes/` calls [`Replayer::catch_up`], which takes these steps:
 //!
 //! 1. If the writer has a new segment or a new catalog, read the catalog and map the new segments.
 //! 2. Read the new frames, and collect their entries in a group.
@@ -33,7 +33,7 @@ use crate::format::range::{RANGES, RangeKey};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::index::{RangeTombstone, View};
 use crate::log::catalog_file;
-use crate::log::head::{Flag, Flags, Head, Word};
+use crate::log::head::{Flag, Flags, HeadFile, Word};
 use crate::log::recovery::followed::{durable_prefix, find_last_frame, open_new_segment, replay_next};
 use crate::log::recovery::{ActiveTail, LogState, Recovered, Replay};
 use crate::log::sealing::unlisted;
@@ -191,16 +191,17 @@ impl Replayer {
         self.is_outdated
     }
 
-    /// Lowers the flags that delay a writer while this reader has no reliable map of the head. Until then the
-    /// reader polls the file, and trusts each look for a short time, a lease (`processes/head_reader.rs`).
+    /// Lowers the flags that delay a writer while this reader has no reliable map of the head file. Until
+    /// then the reader polls the file, and trusts each look for a short time, a lease
+    /// (`processes/head_reader.rs`).
     pub(crate) fn end_leases(&self) -> Result<()> {
         self.flags.lower(Flag::Scanning)?;
         self.flags.lower(Flag::Polling)
     }
 
-    /// Applies all frames that the head publishes. A writer must have updated the head since this store was
-    /// loaded.
-    pub(crate) fn catch_up(&mut self, head: &Head) -> Result<()> {
+    /// Applies all frames that the head file publishes. A writer must have updated the head file since this
+    /// store was loaded.
+    pub(crate) fn catch_up(&mut self, head: &HeadFile) -> Result<()> {
         let last = FrameNumber(head.load(Word::Frame));
         let active = SegmentId(head.load(Word::Segment));
         if head.load(Word::Catalog) > self.catalog_generation || active > self.newest_segment {

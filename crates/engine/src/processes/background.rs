@@ -7,9 +7,9 @@
 //! - The *maintenance task* merges the runs of the index. After a compaction, it opens the next generation,
 //!   so that the space of the compacted segments is freed.
 //!
-//! While the writer is busy, the poll task polls the head. The pauses grow while nothing changes. At last the
-//! task subscribes to changes of the directory and sleeps. So the writer makes no system call for its
-//! readers.
+//! While the writer is busy, the poll task polls the head file. The pauses grow while nothing changes. At
+//! last the task subscribes to changes of the directory and sleeps. So the writer makes no system call for
+//! its readers.
 //!
 //! Invariant: the poll task subscribes before its last check, and does not sleep while the writer is writing
 //! a group of commits.
@@ -81,7 +81,7 @@ struct Poller {
     member: Weak<Member>,
     /// Cleared after a failed takeover.
     may_take_over: bool,
-    /// The version of the head at the last poll. Each published group of commits changes it.
+    /// The version of the head file at the last poll. Each published group of commits changes it.
     version: u64,
     /// The number of expiries at the last poll.
     expiries: u64,
@@ -134,8 +134,8 @@ impl Poller {
         let current = Arc::clone(&follower.current());
         let has_changed = self.version != version;
         self.version = version;
-        // The version is read again, because the checks above may have read a stale map of the head, which
-        // `current` has replaced.
+        // The version is read again, because the checks above may have read a stale map of the head file,
+        // which `current` has replaced.
         if has_changed || was_subscribed || generation.word(Word::Version) != version {
             self.pause = pause_min;
             must_poll = true;

@@ -3,7 +3,7 @@
 //! Read-only stores and the members of a shared store use it. Each read calls [`Follower::current`], which
 //! tries three things in order:
 //!
-//! 1. If the head has not changed, the read goes ahead. This is the fast path.
+//! 1. If the head file has not changed, the read goes ahead. This is the fast path.
 //! 2. Otherwise the replayer applies the new frames to the indexes.
 //! 3. If the replayer cannot go on, the follower opens the store again.
 //!
@@ -12,8 +12,8 @@
 //!
 //! In a shared store, a generation can be the leader, until another process deposes it.
 //!
-//! A reader may have no reliable head, which is a map that shows every later writer. It then takes the fast
-//! path only during a lease, as `head_reader.rs` explains.
+//! A reader may have no reliable head file, which is a map that shows every later writer. It then takes the
+//! fast path only during a lease, as `head_reader.rs` explains.
 //!
 //! So a generation is in one of these states:
 //!
@@ -21,7 +21,7 @@
 //! | --- | --- | --- | --- |
 //! | leader | `Own` | `None` | goes ahead |
 //! | deposed leader | `Own` | `None`, except within `replace` | opens the next generation |
-//! | reader with a reliable head | `Other` | `Some` | applies the new frames |
+//! | reader with a reliable head file | `Other` | `Some` | applies the new frames |
 //! | reader without one | `Other` | `Some` | renews its lease, unless a writer has come |
 //! | stopped reader | `Other` | `None` | opens the next generation |
 //!
@@ -44,7 +44,7 @@ use crate::error::Result;
 use crate::format::names;
 use crate::log::catalog_file;
 use crate::log::directory::ownership;
-use crate::log::head::{Flag, Flags, Head, Word};
+use crate::log::head::{Flag, Flags, HeadFile, Word};
 use crate::log::leadership::Permit;
 use crate::log::publisher::WriterLock;
 use crate::numbers::Sequence;
@@ -94,8 +94,8 @@ pub(crate) struct Generation {
 /// How a generation learns of commits.
 #[derive(Debug)]
 enum Source {
-    /// This generation was opened or promoted as the writer. It leads until the head has another epoch.
-    Own(Arc<Head>),
+    /// This generation was opened or promoted as the writer. It leads until the head file has another epoch.
+    Own(Arc<HeadFile>),
     /// Another process writes.
     Other(HeadReader),
 }
@@ -143,7 +143,7 @@ impl Generation {
         !matches!(self.permit(), Ok(None))
     }
 
-    /// A word of the head; 0 in a writer, and if the store has no head.
+    /// A word of the head file; 0 in a writer, and if the store has no head file.
     pub(crate) fn word(&self, word: Word) -> u64 {
         if let Source::Other(reader) = &self.source { reader.word(word) } else { 0 }
     }
@@ -171,8 +171,8 @@ impl Generation {
             if let Some(stopped) = stopped
                 && reader.head().is_none()
             {
-                // A reader without a reliable head has flags that delay writers. If lowering them fails, they
-                // end with the generation.
+                // A reader without a reliable head file has flags that delay writers. If lowering them fails,
+                // they end with the generation.
                 drop(stopped.end_leases());
             }
         }
@@ -232,7 +232,7 @@ impl Follower {
     /// - The generation cannot catch up. The follower opens the next one, and the next round tries that.
     /// - That open fails. The generation is *suspended*, so that its reads fail with the error.
     /// - This process is a forked child, which can neither catch up nor open. The generation is suspended
-    ///   too, unless it has no reliable head and no writer has come.
+    ///   too, unless it has no reliable head file and no writer has come.
     #[cold]
     fn refresh(&self, mut generation: Guard<Arc<Generation>>) -> Guard<Arc<Generation>> {
         loop {
@@ -264,8 +264,8 @@ impl Follower {
             generation = self.current.load();
         }
 
-        // The watches may have new commits to report. But a reader without a reliable head has only renewed
-        // its lease, so it has none.
+        // The watches may have new commits to report. But a reader without a reliable head file has only
+        // renewed its lease, so it has none.
         let is_polling_for_writer =
             matches!(&generation.source, Source::Other(reader) if reader.head().is_none());
         if !is_polling_for_writer {
@@ -279,8 +279,8 @@ impl Follower {
         generation
     }
 
-    /// Whether `generation` has no reliable head, and no writer has come since its open. This takes no lock,
-    /// so a forked child may call it.
+    /// Whether `generation` has no reliable head file, and no writer has come since its open. This takes no
+    /// lock, so a forked child may call it.
     fn has_had_no_writer(&self, generation: &Generation) -> bool {
         let Source::Other(reader) = &generation.source else { return false };
         let has_no_head =
@@ -319,8 +319,8 @@ impl Follower {
 
     /// The part of [`Self::catch_up`] for a reader. Returns whether it has all acknowledged commits.
     fn catch_up_reader(&self, generation: &Generation, reader: &HeadReader, replayer: &mut Replayer) -> bool {
-        // Only a reader without a reliable head gets a lease, and only if no writer has come. If one has
-        // come, this call may give the reader a reliable head instead.
+        // Only a reader without a reliable head file gets a lease, and only if no writer has come. If one has
+        // come, this call may give the reader a reliable head file instead.
         let has_lease = reader.renew_lease(&self.flags, &self.clock, replayer);
         if has_lease {
             return true;
@@ -332,7 +332,7 @@ impl Follower {
             return true;
         }
         self.has_seen_writer.store(true, Ordering::Relaxed);
-        // A writer has come. If the reader still has no reliable head, only a new open can follow it.
+        // A writer has come. If the reader still has no reliable head file, only a new open can follow it.
         let Some(head) = reader.head() else { return false };
         if replayer.catch_up(head).is_err() {
             return false;
@@ -342,8 +342,9 @@ impl Follower {
         true
     }
 
-    /// Reads the catalog, to find the changes that the head does not show: compactions, and writers that do
-    /// not use this head. If the generation cannot follow them, it stops, and the next read opens a new one.
+    /// Reads the catalog, to find the changes that the head file does not show: compactions, and writers that
+    /// do not use this head. If the generation cannot follow them, it stops, and the next read opens a new
+    /// one.
     pub(super) fn check_catalog(&self, generation: &Generation) -> Result<()> {
         let Some(catalog) = catalog_file::load(&*self.options.environment.disk, &self.dir)?.catalog else {
             return Ok(());
@@ -356,7 +357,7 @@ impl Follower {
         let is_catalog_new = catalog.generation > generation.store.state.log.catalog.current().generation;
         let Some(following) = replayer.as_mut() else { return Ok(()) };
         if let Source::Other(reader) = &generation.source {
-            // This replaces a stale map of the head, which would lack the epoch of a new writer.
+            // This replaces a stale map of the head file, which would lack the epoch of a new writer.
             reader.renew_lease(&self.flags, &self.clock, following);
         }
         let known_epoch = generation.epoch.load(Ordering::Relaxed).max(generation.word(Word::Epoch));
@@ -447,7 +448,7 @@ impl Follower {
         if is_watched {
             old_state.index.reap(now);
             new_state.index.reap(now);
-            new_state.index.log_expiries(true);
+            new_state.index.start_expiry_log();
         }
         let expiries_before = old_state.expiries_before() + old_state.index.expiry_log_end();
         new_state.followed.get_or_init(|| Followed { generations: self.this.clone(), expiries_before });

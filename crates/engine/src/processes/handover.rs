@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::member::lock;
+use crate::env::Permission;
 use crate::env::lock::Mutex;
 use crate::error::Result;
 use crate::log::head::{Flag, Flags, Word};
@@ -46,9 +47,8 @@ impl Handover {
     /// Begins a handover if members hold locks of the previous leader. The caller holds the lock of the
     /// store, and has not published its own epoch yet.
     pub(super) fn begin(&self, flags: &Flags, options: &Options) -> Result<()> {
-        // If the head cannot be mapped, the open of the store reports that.
-        let is_writable = false;
-        let epoch = flags.map_head(is_writable).ok().flatten().map(|head| head.load(Word::Epoch));
+        // If the head file cannot be mapped, the open of the store reports that.
+        let epoch = flags.map_head(Permission::Read).ok().flatten().map(|head| head.load(Word::Epoch));
         let mut predecessor = lock(&self.predecessor);
         *predecessor = match epoch {
             Some(epoch) if flags.is_raised(Flag::Lock(epoch))? => {

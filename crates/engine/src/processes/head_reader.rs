@@ -1,10 +1,10 @@
 //! Tells a reader whether another process has committed.
 //!
-//! The writer changes the version in the head before it acknowledges a commit. Usually the reader has a
-//! *trusted* map of the head, and compares the version there with the one that it has applied. In two cases
-//! it has no such map:
+//! The writer changes the version in the head file before it acknowledges a commit. Usually the reader has a
+//! *trusted* map of the head file, and compares the version there with the one that it has applied. In two
+//! cases it has no such map:
 //!
-//! - The store has no head yet, and a reader creates nothing.
+//! - The store has no head file yet, and a reader creates nothing.
 //! - The reader has opened the store on overlayfs without a writer. overlayfs copies a file to its upper
 //!   layer when a writer opens it, and earlier maps keep the old file. So the map is *untrusted*.
 //!
@@ -12,9 +12,9 @@
 //! up to date for one [`LEASE`] of 10 ms. That is safe because it has raised the flag `Polling`, which makes
 //! a new writer wait for two leases before its first commit.
 //!
-//! Once a writer has come, a reader without a head opens the store again. A reader with an untrusted map maps
-//! the head again. Until then it also keeps the flag `Scanning`, so that the writer begins a new segment, for
-//! which the reader gets a new map.
+//! Once a writer has come, a reader without a head file opens the store again. A reader with an untrusted map
+//! maps the head file again. Until then it also keeps the flag `Scanning`, so that the writer begins a new
+//! segment, for which the reader gets a new map.
 //!
 //! Invariant: the flag `Polling` is raised until the reader has a map that it can trust. So no writer acknowledges
 //! a commit during a lease.
@@ -22,25 +22,25 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::env::lock::OnceLock;
-use crate::env::{Clock, SystemClock};
-use crate::log::head::{Flags, Head, LEASE, Word};
+use crate::env::{Clock, Permission, SystemClock};
+use crate::log::head::{Flags, HeadFile, LEASE, Word};
 use crate::open::replayer::Replayer;
 
-/// The head, as one generation reads it.
+/// The head file, as one generation reads it.
 #[derive(Debug)]
 pub(super) struct HeadReader {
     /// A map that shows every change by any writer.
-    trusted: OnceLock<Head>,
-    /// The head from the open, if its map may become stale.
-    untrusted: Option<Head>,
-    /// The version of the head up to which the reader has applied the log.
+    trusted: OnceLock<HeadFile>,
+    /// The head file from the open, if its map may become stale.
+    untrusted: Option<HeadFile>,
+    /// The version of the head file up to which the reader has applied the log.
     applied_version: AtomicU64,
     /// The monotonic time at which the lease ends.
     lease_end_ns: AtomicU64,
 }
 
 impl HeadReader {
-    pub(super) fn new(head: Option<Head>, version: u64, may_become_stale: bool) -> Self {
+    pub(super) fn new(head: Option<HeadFile>, version: u64, may_become_stale: bool) -> Self {
         let (trusted, untrusted) = match head {
             Some(head) if !may_become_stale => (OnceLock::from(head), None),
             head => (OnceLock::new(), head),
@@ -49,11 +49,11 @@ impl HeadReader {
     }
 
     /// The trusted map; `None` while the reader depends on leases.
-    pub(super) fn head(&self) -> Option<&Head> {
+    pub(super) fn head(&self) -> Option<&HeadFile> {
         self.trusted.get()
     }
 
-    /// A word of the head, from an untrusted map if necessary; 0 without a head.
+    /// A word of the head file, from an untrusted map if necessary; 0 without a head file.
     pub(super) fn word(&self, word: Word) -> u64 {
         self.head().or(self.untrusted.as_ref()).map_or(0, |head| head.load(word))
     }
@@ -78,7 +78,7 @@ impl HeadReader {
 
     /// Makes [`Self::is_current`] false.
     pub(super) fn invalidate(&self) {
-        // The version of the head only grows, so it does not return to a lower number.
+        // The version of the head file only grows, so it does not return to a lower number.
         self.applied_version.fetch_sub(1, Ordering::Release);
         self.lease_end_ns.store(0, Ordering::Release);
     }
@@ -106,15 +106,14 @@ impl HeadReader {
         }
         // The lease counts from before the look at the file.
         let now_ns = clock.monotonic_ns();
-        let is_writable = false;
-        if self.awaits_writer(|| matches!(flags.map_head(is_writable), Ok(None))) {
+        if self.awaits_writer(|| matches!(flags.map_head(Permission::Read), Ok(None))) {
             self.lease_end_ns.store(now_ns + u64::from(LEASE.subsec_nanos()), Ordering::Release);
             return true;
         }
         self.lease_end_ns.store(0, Ordering::Release);
         // A new map that shows the writer's version belongs to the writer's file, so it can be trusted.
         if self.untrusted.is_some()
-            && let Ok(Some(head)) = flags.map_head(is_writable)
+            && let Ok(Some(head)) = flags.map_head(Permission::Read)
             && head.load(Word::Version) != self.applied_version()
         {
             let lowered_flags = replayer.end_leases();

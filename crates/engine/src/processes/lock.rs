@@ -23,6 +23,7 @@ use pentad_core::turns::{Claim, Lease, Renewals};
 use super::member::{Member, RequestKind};
 use super::request::{self, Connection, Grant, Purpose};
 use super::turns::Turn;
+use crate::env::Permission;
 use crate::error::Result;
 use crate::log::head::{Flag, Flags, Word};
 use crate::open::follow::required_flags;
@@ -62,8 +63,7 @@ impl Member {
             // The lock needs its own set of flags. A set cannot see its own flags, and this member must see
             // the flag if it becomes the next leader.
             let flags = required_flags(&self.follower.dir, &self.follower.options)?;
-            let is_writable = false;
-            let epoch = flags.map_head(is_writable)?.ok_or(io::ErrorKind::NotFound)?.load(Word::Epoch);
+            let epoch = flags.map_head(Permission::Read)?.ok_or(io::ErrorKind::NotFound)?.load(Word::Epoch);
             flags.raise(Flag::Lock(epoch))?;
             let id = request::send_claim(connection, claim, purpose)?;
             Ok((id, epoch, flags))

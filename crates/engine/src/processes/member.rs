@@ -26,13 +26,13 @@ use super::server::Server;
 use super::turns::Waits;
 use super::watchdog::SOCKET_TIMEOUT;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
-use crate::env::{Process, Task};
+use crate::env::{Permission, Process, Task};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::log::create::new_nonce;
 use crate::log::head::{Flag, Flags, Word};
 use crate::log::leadership::{Hooks, depose};
-use crate::log::publisher::WriterLock;
+use crate::log::publisher::{WriterKind, WriterLock};
 use crate::open::follow::PinnedStore;
 use crate::open::open_store::OpenStore;
 use crate::options::Options;
@@ -158,7 +158,7 @@ impl Member {
     /// Opens the store for the first time: as the leader if the store has none, and otherwise as a reader. A
     /// leader also gets its server. Each round of the loop tries three things:
     ///
-    /// 1. If a leader has published the epoch in the head, follow it.
+    /// 1. If a leader has published the epoch in the head file, follow it.
     /// 2. Take the lock, and lead.
     /// 3. If the holder of the lock has the flag `Leader` and a socket, follow it, although it may still
     ///    be opening the store. If it has the flag `Exclusive`, it admits no other writer, so fail.
@@ -171,21 +171,20 @@ impl Member {
         let has_socket = || !matches!(flags.directory.inode(names::SOCKET), Ok(None));
         let follow = || {
             // If this user may only read, the writable map fails here, and not the first write.
-            let is_writable = true;
-            flags.map_head(is_writable)?;
+            flags.map_head(Permission::Write)?;
             Generation::of_reader(PinnedStore::open(dir, options)?)
         };
         let mut pauses = 0;
         loop {
-            // A deposed leader keeps its flag while it is paused, so the epoch in the head must match too.
+            // A deposed leader keeps its flag while it is paused, so the epoch in the head file must match
+            // too.
             if flags.is_raised(Flag::Leader)?
-                && let Some(head) = flags.map_head(false)?
+                && let Some(head) = flags.map_head(Permission::Read)?
                 && flags.has_leader(head.load(Word::Epoch))?
             {
                 return Ok((follow()?, None));
             }
-            let is_shared = true;
-            let refusal = match WriterLock::take(&options.environment.disk, dir, is_shared) {
+            let refusal = match WriterLock::take(&options.environment.disk, dir, WriterKind::Leader) {
                 Ok(lock) => {
                     let (generation, server) = Self::open_as_leader(flags, options, handover, lock)?;
                     return Ok((generation, Some(server)));
@@ -285,8 +284,7 @@ impl Member {
         if running_server.is_some() {
             return Ok(());
         }
-        let is_shared = true;
-        let lock = match WriterLock::take(&options.environment.disk, dir, is_shared) {
+        let lock = match WriterLock::take(&options.environment.disk, dir, WriterKind::Leader) {
             Err(error) if error.kind() == ErrorKind::Locked => return Ok(()),
             lock => lock?,
         };

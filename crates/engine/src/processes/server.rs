@@ -37,7 +37,7 @@ use crate::env::{Disk, Listener, Stream, Uninherited};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::log::head::{Flag, Flags};
-use crate::log::publisher::WriterLock;
+use crate::log::publisher::{WriterKind, WriterLock};
 use crate::open::open_store::OpenStore;
 use crate::options::Warning;
 use crate::write::executor::Executor;
@@ -140,8 +140,7 @@ impl Server {
             return Ok(());
         }
         // The lock keeps a new leader from creating its socket meanwhile.
-        let is_shared = true;
-        let _lock = match WriterLock::take(disk, &flags.path, is_shared) {
+        let _lock = match WriterLock::take(disk, &flags.path, WriterKind::Leader) {
             Err(error) if error.kind() == ErrorKind::Locked => return Ok(()),
             lock => lock?,
         };

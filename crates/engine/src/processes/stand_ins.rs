@@ -30,7 +30,7 @@ impl StandIn {
 impl Drop for StandIn {
     fn drop(&mut self) {
         if let Some(state) = self.state.upgrade() {
-            state.wakeups.remove_watch(self.number, || state.index.log_expiries(false));
+            state.wakeups.remove_watch(self.number, || state.index.stop_expiry_log());
         }
     }
 }

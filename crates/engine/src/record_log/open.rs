@@ -34,7 +34,7 @@ use crate::format::identity::{Identity, LogKind};
 use crate::format::limits::Alignment;
 use crate::format::{align_up, names};
 use crate::log::catalog_file::CatalogFile;
-use crate::log::create::{Plan, find_or_create, sync_name};
+use crate::log::create::{IfMissing, Plan, find_or_create, sync_name};
 use crate::log::directory::{hold, ownership, take_lock};
 use crate::log::feature_flags::FeatureFlags;
 use crate::log::recovery::counter_limits::check_numbers;
@@ -145,15 +145,16 @@ impl RecordLogOptions {
 impl RecordLog {
     pub(super) fn open_with(path: &Path, options: &RecordLogOptions) -> Result<Self> {
         let plan = Plan { kind: LogKind::Records, alignment: Alignment::Compact };
-        find_or_create(&options.environment, path, plan, options.create).map_err(with_advice)?;
+        let if_missing = if options.create { IfMissing::Create } else { IfMissing::Fail };
+        find_or_create(&options.environment, path, plan, if_missing).map_err(with_advice)?;
         // From here on, `dir` leads to this very directory in `environment`, whatever happens to `path`.
         let (dir, environment) = hold(&options.environment, path, names::IDENTITY)?;
         let options = &options.clone().environment(environment);
         let disk = &options.environment.disk;
         let lock = take_lock(&**disk, &dir, LockMode::Exclusive)?;
         // The identity is read again under the lock.
-        let may_create = false;
-        let identity = find_or_create(&options.environment, &dir, plan, may_create).map_err(with_advice)?;
+        let identity =
+            find_or_create(&options.environment, &dir, plan, IfMissing::Fail).map_err(with_advice)?;
         if identity.features.read_only_compatible != 0 {
             let text = format!(
                 "{} uses features that this program cannot write (bits {:#x})",

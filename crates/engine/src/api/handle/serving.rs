@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Handle;
 use crate::compression::Compression;
+use crate::env::Permission;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::head::{Flag, Flags, Word, WriterOptions};
 use crate::options::{Retention, SizeBound};
@@ -60,8 +61,7 @@ impl Handle {
     fn try_lock_for_server(&self) -> Result<Box<dyn Send>> {
         let state = &self.current().state;
         state.lifecycle.check_open()?;
-        let is_writer = false;
-        if let Some(flags) = Flags::open(&*state.options.environment.disk, &state.dir, is_writer)? {
+        if let Some(flags) = Flags::open(&*state.options.environment.disk, &state.dir, Permission::Read)? {
             // `is_raised` sees only the flags of other holders. Each server raises its flag before it looks,
             // so two servers cannot overlook each other.
             flags.raise(Flag::Server)?;

@@ -121,8 +121,7 @@ impl Backups {
 
     /// Durably creates the file of a timeline that begins with the backup `first`.
     fn write_timeline(&self, first: u64, cluster_id: [u8; 16]) -> Result<()> {
-        let must_sync = true;
-        write_file(self.disk(), &self.timeline_file(first, cluster_id), &[], must_sync)?;
+        write_file(self.disk(), &self.timeline_file(first, cluster_id), &[])?;
         self.sync_dir(&self.dir)
     }
 

@@ -10,7 +10,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 
-use super::{SYNCED, newer, read_manifest};
+use super::{newer, read_manifest};
 use crate::backup::fork::timelines::Timelines;
 use crate::backup::segment_check::CheckError;
 use crate::env::{Access, Disk, PathKind, is_incidental, uninterrupted};
@@ -146,7 +146,7 @@ pub(super) fn create(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<()> {
     let sync = || uninterrupted(|| disk.sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e));
     sync().inspect_err(|_| remove_if_empty(disk, &segments))?;
     let temporary = dir.join(names::REPOSITORY_NEW);
-    write_file(disk, &temporary, &encode_repository(owner), SYNCED)?;
+    write_file(disk, &temporary, &encode_repository(owner))?;
     let path = dir.join(names::REPOSITORY);
     disk.rename(&temporary, &path).map_err(|e| Error::io("write", &path, &e))?;
     sync()

@@ -51,6 +51,13 @@ pub enum Access {
     CreateNew,
 }
 
+/// What a process may do with a file that it shares with other processes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Permission {
+    Read,
+    Write,
+}
+
 /// The kind of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockMode {

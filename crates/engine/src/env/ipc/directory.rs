@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::env::{Access, Disk, Uninherited, uninterrupted};
+use crate::env::{Access, Disk, Permission, Uninherited, uninterrupted};
 
 /// A descriptor of a directory, with its own flags. Several descriptors can raise the same flag, also within
 /// one process, and each lowers only its own. A descriptor never sees the flags that it has raised itself.
@@ -86,20 +86,21 @@ fn create_if_missing(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 
 impl SharedDirectory {
     /// Opens a second descriptor for `dir`, which `disk` [holds](Disk::hold). `carrier` names the file that
-    /// has the flags outside Linux. If that file is missing, this creates it, but only with `is_writer`.
+    /// has the flags outside Linux. If that file is missing, this creates it, but only with the permission to
+    /// write.
     ///
     /// Returns `None` if the carrier is missing, or if the disk or the file system has no flags.
     pub(crate) fn open(
         disk: &dyn Disk,
         dir: &Path,
         carrier: &str,
-        is_writer: bool,
+        permission: Permission,
     ) -> io::Result<Option<Self>> {
         let Some(held) = disk.descriptor(dir) else { return Ok(None) };
         let open = |name, flags| Uninherited::open(|| open_in(held, name, OFlags::RDONLY | flags));
         let mut opened = Self { dir: open(".", OFlags::DIRECTORY)?, posix: None };
         if !uses_linux() {
-            if is_writer {
+            if permission == Permission::Write {
                 create_if_missing(disk, &dir.join(carrier))?;
             }
             opened.posix = match open(carrier, OFlags::NOFOLLOW | OFlags::NONBLOCK) {

@@ -25,7 +25,7 @@ use rustix::fs::OFlags;
 
 use super::directory::SharedDirectory;
 use crate::env::memory::mapping::explain_refusal;
-use crate::env::{FileSystem, Mount};
+use crate::env::{FileSystem, Mount, Permission};
 
 /// The map of the words. They are little-endian in the file.
 #[derive(Debug)]
@@ -60,7 +60,8 @@ impl SharedWords {
     pub(crate) const BYTES: usize = 128;
 
     /// Maps the file `name`; `None` if it is missing or too short.
-    pub(crate) fn map(dir: &SharedDirectory, name: &str, is_writable: bool) -> io::Result<Option<Self>> {
+    pub(crate) fn map(dir: &SharedDirectory, name: &str, permission: Permission) -> io::Result<Option<Self>> {
+        let is_writable = permission == Permission::Write;
         let flags = if is_writable { OFlags::RDWR } else { OFlags::RDONLY };
         let file = match dir.open_file(name, flags) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),

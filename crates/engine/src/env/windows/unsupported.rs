@@ -98,7 +98,7 @@ impl SharedDirectory {
         _disk: &dyn Disk,
         _dir: &Path,
         _carrier: &str,
-        _is_writer: bool,
+        _permission: crate::env::Permission,
     ) -> Result<Option<Self>> {
         Ok(None)
     }
@@ -107,7 +107,11 @@ impl SharedDirectory {
 impl SharedWords {
     pub(crate) const BYTES: usize = 128;
 
-    pub(crate) fn map(dir: &SharedDirectory, _name: &str, _is_writable: bool) -> Result<Option<Self>> {
+    pub(crate) fn map(
+        dir: &SharedDirectory,
+        _name: &str,
+        _permission: crate::env::Permission,
+    ) -> Result<Option<Self>> {
         match dir.0 {}
     }
 }

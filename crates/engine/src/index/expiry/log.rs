@@ -60,14 +60,16 @@ impl ExpiryLog {
         self.is_on
     }
 
-    /// Turns logging on, or turns it off and clears the log.
-    pub(crate) fn set_enabled(&mut self, on: bool) {
-        self.is_on = on;
-        if !on {
-            self.first_number = self.end();
-            self.items = VecDeque::new();
-            self.key_bytes = 0;
-        }
+    pub(crate) fn start(&mut self) {
+        self.is_on = true;
+    }
+
+    /// Turns logging off, and clears the log.
+    pub(crate) fn stop(&mut self) {
+        self.is_on = false;
+        self.first_number = self.end();
+        self.items = VecDeque::new();
+        self.key_bytes = 0;
     }
 
     /// Logs that a key expired after the commit `after`.
@@ -131,7 +133,7 @@ mod tests {
 
         // Only a log that is on records expiries.
         log_expiry(&mut log, b"nobody listens");
-        log.set_enabled(true);
+        log.start();
         log.advance(Timestamp(5));
         assert_eq!((log.end(), log.get(0)), (0, Ok(None)));
         log_expiry(&mut log, b"first");
@@ -160,7 +162,7 @@ mod tests {
 
         // Turning the log off drops the items, but keeps the numbering.
         let end = log.end();
-        log.set_enabled(false);
+        log.stop();
         assert_eq!((log.end(), log.get(end), log.get(end - 1)), (end, Ok(None), Err(Forgotten)));
     }
 }

@@ -63,15 +63,15 @@ impl Log {
     }
 
     /// Writes the log. With `FrameStarts::Unknown`, a search must read each segment from its beginning.
-    fn write(dir: &Path, starts: FrameStarts) -> Self {
+    fn write(dir: &Path, frame_starts: FrameStarts) -> Self {
         let mut log = Self::default();
         for (id, commits) in SEGMENTS {
-            log.add_segment(dir, SegmentId(id), commits, starts);
+            log.add_segment(dir, SegmentId(id), commits, frame_starts);
         }
         log
     }
 
-    fn add_segment(&mut self, dir: &Path, id: SegmentId, commits: u64, starts: FrameStarts) {
+    fn add_segment(&mut self, dir: &Path, id: SegmentId, commits: u64, frame_starts: FrameStarts) {
         let plan = SegmentPlan {
             kind: SegmentKind::Log,
             id,
@@ -105,7 +105,7 @@ impl Log {
         let segment = Segment::mapped(dir, &new.description, new.map);
         segment.set_end(writer.position());
         self.end += writer.position();
-        if starts == FrameStarts::Noted {
+        if frame_starts == FrameStarts::Noted {
             for start in starts {
                 segment.frame_starts().note(start);
             }
@@ -137,9 +137,9 @@ impl Log {
 
 #[test]
 fn every_commit_is_found_by_sequence_place_and_time() {
-    for starts in [FrameStarts::Unknown, FrameStarts::Noted] {
+    for frame_starts in [FrameStarts::Unknown, FrameStarts::Noted] {
         let dir = tempfile::tempdir().unwrap();
-        let log = Log::write(dir.path(), starts);
+        let log = Log::write(dir.path(), frame_starts);
         let search = CommitSearch::new(log.table.held());
         let first_not =
             |is_before: &dyn Fn(&CommitLocation) -> bool| search.first_not(is_before).unwrap().map(Place::of);

@@ -30,7 +30,7 @@ use crate::env::{
 };
 use crate::error::{Error, ErrorKind, Result, is_full};
 use crate::format::names;
-use crate::log::head::{Head, Word};
+use crate::log::head::{HeadFile, Word};
 
 /// How long an open waits after it has taken over from another mount. FUSE and virtiofs cache names and
 /// lengths for a second.
@@ -203,13 +203,13 @@ fn write_durably(file: &dyn File, bytes: &[u8], offset: u64) -> io::Result<()> {
 ///
 /// `take` has armed the guard of a remote writer, so that guard decides. A local writer needs the map of the
 /// head for its guard, and gets that map only after the log is writable. So its first call passes no `head`
-/// and only looks for a token, and its second call also arms the guard. Without a head, that guard stays
+/// and only looks for a token, and its second call also arms the guard. Without a head file, that guard stays
 /// unarmed.
 pub(crate) fn confirm(
     disk: &dyn Disk,
     dir: &Path,
     guard: &TakeoverGuard,
-    head: Option<&Arc<Head>>,
+    head: Option<&Arc<HeadFile>>,
 ) -> Result<()> {
     let refusal = |e| Error::io("open", dir, &e).with_kind(ErrorKind::Locked);
     if guard.is_armed() {

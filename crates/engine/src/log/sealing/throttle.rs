@@ -158,7 +158,6 @@ mod tests {
     use std::time::Duration;
 
     use super::Throttle;
-    use super::sealer::Sealing;
     use crate::env::Clock;
     use crate::env::sim::SimClock;
 

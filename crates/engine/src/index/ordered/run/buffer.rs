@@ -161,7 +161,8 @@ impl WriteBuffer {
     pub(super) fn pointer(&self, position: usize) -> EntryPointer {
         let (key, address, kind) = self.record(position);
         let is_same_key = position > 0 && self.key_at(position - 1) == key;
-        EntryPointer::new(address, kind, if is_same_key { KeyChange::Same } else { KeyChange::New })
+        let change = if is_same_key { KeyChange::Same } else { KeyChange::New };
+        EntryPointer::new(address, kind, change)
     }
 
     /// Builds a run of all records. The buffer need not be sorted.

@@ -55,6 +55,7 @@ pub(crate) fn build_unsorted<'k>(
             let shared_bytes = previous_key.map_or(0, |previous| shared(previous, key));
             // The keys ascend, so a key that is a prefix of the previous key equals it.
             let is_same_key = previous_key.is_some() && shared_bytes == key.len();
+            let change = if is_same_key { KeyChange::Same } else { KeyChange::New };
             builder.append((key, address, kind), shared_bytes, change);
             previous_key = Some(key);
         }
@@ -99,7 +100,8 @@ impl RunBuilder {
     pub(crate) fn push(&mut self, record: Record<&[u8]>) {
         let (key, ..) = record;
         let is_same_key = self.len > 0 && self.previous_key == key;
-        self.push_stored(record, if is_same_key { KeyChange::Same } else { KeyChange::New });
+        let change = if is_same_key { KeyChange::Same } else { KeyChange::New };
+        self.push_stored(record, change);
     }
 
     /// Adds a record whose key may be cut to its stored part. Different long keys can have the same stored
