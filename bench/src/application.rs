@@ -1,5 +1,5 @@
 //! The workloads that need transactions: an application's [`calls`] and [`puts`], the large [`transactions`] of
-//! redb's benchmark, typed [`tables`] and a [`steady`] load. A [`run`] measures one of them on one of the [`stores`],
+//! redb's benchmark, typed [`tables`] and a [`steady`] load. A [`run`] measures one of them on one store,
 //! in a process of its own.
 //!
 //! Invariant: the rows follow each other without a warm-up. Only the steady load and the settled rows wait for
@@ -10,7 +10,6 @@ mod keys;
 mod puts;
 mod run;
 mod steady;
-mod stores;
 mod tables;
 mod transactions;
 

@@ -9,10 +9,13 @@ pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 /// Why a run ended without figures.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     /// An engine refused or failed.
     #[error("{engine}: {doing}: {reason}")]
     Engine { engine: &'static str, doing: &'static str, reason: String },
+    /// A store's call failed. The parent process then names the store and the stage.
+    #[error(transparent)]
+    Store(#[from] Box<dyn std::error::Error + Send + Sync>),
     /// A file of the program itself, not of an engine.
     #[error("{}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },

@@ -7,7 +7,7 @@ mod meter;
 
 pub(crate) use disk::{allocated_bytes, evict, flush, free_bytes, warm};
 pub(crate) use memory::Memory;
-pub(crate) use memory_limit::MemoryLimit;
+pub use memory_limit::MemoryLimit;
 #[cfg(feature = "cluster")]
 pub(crate) use meter::context_switches;
 pub(crate) use meter::{

@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use pentad_bench_publish::Machine;
 use pentad_bench_results::Results;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
+use crate::publish::Machine;
 
 /// The file names and the tables of one kind of run.
 pub(crate) struct Layout {

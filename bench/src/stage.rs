@@ -4,7 +4,9 @@ use std::fs;
 
 use crate::arguments::StageArguments;
 use crate::data::{DataSet, Size};
-use crate::engines::{Engine, EngineKind, Fjall, Limit, Lmdb, Pentad, PentadEngine, Place, Redb, SimdRDrive};
+use crate::engines::{
+    Durability, Engine, EngineKind, Fjall, Limit, Lmdb, Pentad, PentadEngine, Place, Redb, SimdRDrive,
+};
 use crate::error::{Error, Result};
 use crate::measure::MemoryLimit;
 use crate::workloads::Stage;
@@ -29,7 +31,11 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
             quick: arguments.quick,
             memory_part: arguments.memory_part,
         },
-        durable: arguments.stage == Stage::Durable,
+        durability: if arguments.stage == Stage::Durable {
+            Durability::Durable
+        } else {
+            Durability::Unsynced
+        },
         retention_off: matches!(
             arguments.stage,
             Stage::Short

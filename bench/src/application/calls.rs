@@ -5,9 +5,8 @@ use pentad_bench_results::Heading;
 
 use super::keys::KeyKind;
 use super::run::Run;
-use super::stores::StoreResult;
 use crate::data::{Keys, Random, Sum, Values};
-use crate::engines::Direction;
+use crate::engines::{Direction, StoreResult};
 
 pub(super) const ROWS: u64 = 1_000_000;
 /// Each row makes one, two or four times this many calls.

@@ -6,8 +6,8 @@ use pentad_bench_results::{Goal, Heading};
 
 use super::keys::KeyKind;
 use super::run::Run;
-use super::stores::{Setup, StoreResult};
 use crate::data::{Keys, Sum, Values};
+use crate::engines::{Setup, StoreResult};
 
 /// A row of single puts.
 pub(super) struct Puts {

@@ -8,10 +8,10 @@ use std::time::Duration;
 use pentad_bench_results::{Goal, Heading, Sample, Unit};
 
 use super::keys::KeyKind;
-use super::stores::{self, Setup, Store, StoreResult};
 use super::{calls, puts, steady, tables, transactions};
 use crate::arguments::ApplicationArguments;
 use crate::data::Sum;
+use crate::engines::{Setup, StoreResult, Transactional, create_transactional};
 use crate::error::{During, Error, Result};
 use crate::headline::Group;
 use crate::measure::{Meter, flush, wait_for_rest_within};
@@ -50,7 +50,7 @@ fn measure(arguments: &ApplicationArguments, divisor: u64) -> StoreResult<Outcom
 fn add_puts(arguments: &ApplicationArguments, divisor: u64, mut outcome: Outcome) -> StoreResult<Outcome> {
     for row in puts::ROWS.iter().filter(|row| is_chosen(arguments, row.heading)) {
         let directory = tempfile::tempdir_in(&arguments.directory)?;
-        let store = stores::open(arguments.engine, directory.path(), row.setup)?;
+        let store = create_transactional(arguments.engine, directory.path(), row.setup)?;
         let mut run = Run { store: &*store, arguments, outcome };
         row.run(&mut run, divisor)?;
         outcome = run.outcome;
@@ -75,7 +75,7 @@ fn measure_tables(arguments: &ApplicationArguments, divisor: u64) -> StoreResult
 fn measure_plain_keys(arguments: &ApplicationArguments, divisor: u64) -> StoreResult<Outcome> {
     let group = arguments.group;
     let setup = if group == Group::Transactions { Setup::Durable } else { Setup::Unsynced };
-    let store = stores::open(arguments.engine, &arguments.directory, setup)?;
+    let store = create_transactional(arguments.engine, &arguments.directory, setup)?;
     let mut run = Run { store: &*store, arguments, outcome: Outcome::default() };
     let rows = calls::ROWS / divisor;
     let calls = calls::CALLS / divisor;
@@ -95,7 +95,7 @@ fn measure_plain_keys(arguments: &ApplicationArguments, divisor: u64) -> StoreRe
 }
 
 /// A store, and its figures so far.
-pub(super) struct Run<'r, S: ?Sized = dyn Store> {
+pub(super) struct Run<'r, S: ?Sized = dyn Transactional> {
     pub(super) store: &'r S,
     arguments: &'r ApplicationArguments,
     outcome: Outcome,

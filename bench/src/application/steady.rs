@@ -12,9 +12,8 @@ use std::time::Duration;
 
 use self::schedule::Schedule;
 use super::keys::{KeyKind, ORDERS_PER_USER};
-use super::stores::{self, Setup, Store, StoreResult};
 use crate::data::{Keys, Random, Sum, Values};
-use crate::engines::EngineKind;
+use crate::engines::{EngineKind, Setup, StoreResult, Transactional, create_transactional};
 use crate::headline::Group;
 use crate::measure::{Latencies, Memory, Meter, allocated_bytes, flush, wait_for_rest};
 use crate::outcome::{Outcome, Unit};
@@ -38,7 +37,7 @@ pub(super) fn measure(kind: EngineKind, directory: &Path, divisor: u64) -> Store
     let mut reads = Schedule::new(workload.read_keys.len(), duration);
 
     let memory = Memory::watch()?;
-    let store = &*stores::open(kind, directory, Setup::Unsynced)?;
+    let store = &*create_transactional(kind, directory, Setup::Unsynced)?;
     workload.load(store)?;
     store.write_out()?;
     wait_for_rest(Duration::from_secs(1))?;
@@ -140,7 +139,7 @@ impl Workload {
         self.values.get(call as u64, 1)
     }
 
-    fn load(&self, store: &dyn Store) -> StoreResult {
+    fn load(&self, store: &dyn Transactional) -> StoreResult {
         for start in (0..self.keys.len()).step_by(BATCH_ROWS) {
             let end = self.keys.len().min(start + BATCH_ROWS);
             store.write(&mut |transaction| {
@@ -150,11 +149,11 @@ impl Workload {
         Ok(())
     }
 
-    fn overwrite(&self, store: &dyn Store, call: usize) -> StoreResult {
+    fn overwrite(&self, store: &dyn Transactional, call: usize) -> StoreResult {
         store.put(self.write_keys.get(call), self.new_value(call))
     }
 
-    fn read(&self, store: &dyn Store, call: usize) -> StoreResult {
+    fn read(&self, store: &dyn Transactional, call: usize) -> StoreResult {
         let key = self.read_keys.get(call);
         let mut sum = Sum::default();
         if call.is_multiple_of(2) {
@@ -167,7 +166,7 @@ impl Workload {
     }
 
     /// Lists every prefix, and compares it with the effect of the first `overwrites` calls.
-    fn verify(&self, store: &dyn Store, overwrites: usize) -> StoreResult {
+    fn verify(&self, store: &dyn Transactional, overwrites: usize) -> StoreResult {
         let rows = self.keys.len();
         let mut values = Vec::from_iter((0..rows).map(|row| self.first_value(row)));
         for (call, row) in self.write_rows[..overwrites].iter().enumerate() {
@@ -199,7 +198,7 @@ mod tests {
         let workload = Workload::new(10_000);
         for kind in EngineKind::TRANSACTIONAL.into_iter().filter(|kind| kind.is_built_in()) {
             let directory = tempfile::tempdir().unwrap();
-            let store = &*stores::open(kind, directory.path(), Setup::Unsynced).unwrap();
+            let store = &*create_transactional(kind, directory.path(), Setup::Unsynced).unwrap();
             workload.load(store).unwrap();
             store.write_out().unwrap();
             let value_bytes = (workload.keys.len() * VALUE_BYTES) as u64;

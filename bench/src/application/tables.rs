@@ -8,9 +8,8 @@ use std::path::Path;
 use pentad_bench_results::{Goal, Heading};
 
 use super::run::Run;
-use super::stores::StoreResult;
 use crate::data::{Random, Sum};
-use crate::engines::EngineKind;
+use crate::engines::{EngineKind, StoreResult};
 
 const BATCH_ROWS: usize = 1_000;
 const TEXT_BYTES: usize = 100;

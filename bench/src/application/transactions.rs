@@ -8,9 +8,8 @@ use pentad_bench_results::{Goal, Heading};
 
 use super::keys::random_bytes;
 use super::run::Run;
-use super::stores::{Store, StoreResult};
 use crate::data::{Random, Sum, Values};
-use crate::engines::Direction;
+use crate::engines::{Direction, StoreResult, Transactional};
 
 type Key = [u8; 24];
 
@@ -106,7 +105,7 @@ fn read(run: &mut Run<'_>, rows: u64) -> StoreResult {
 }
 
 /// Takes the first and the last row in turns, in one transaction.
-fn pop(store: &dyn Store, count: u64, sum: &mut Sum) -> StoreResult {
+fn pop(store: &dyn Transactional, count: u64, sum: &mut Sum) -> StoreResult {
     store.write(&mut |transaction| {
         let mut front = None;
         let mut back = None;

@@ -1,12 +1,21 @@
-//! The interface that the benchmark needs from a store.
-//!
-//! Invariant: an adapter does what a careful user of the store would write, no more. It keeps no cache of its own, and it
-//! sums up every byte that it reads.
+//! The calls that every compared store has: batches, single rows and ranges. The workloads are generic over
+//! [`Engine`], so they make no dynamic call.
 
 use std::path::PathBuf;
 
 use crate::data::{DataSet, Sum};
-use crate::error::Result;
+
+/// The result of a store's call, with the store's own error.
+pub(crate) type StoreResult<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// When a commit reaches the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Durability {
+    /// Not before [`Engine::sync`].
+    Unsynced,
+    /// Before it returns.
+    Durable,
+}
 
 /// Where a store lies and what it will be used for.
 #[derive(Clone, Debug)]
@@ -15,8 +24,7 @@ pub(crate) struct Place {
     pub(crate) directory: PathBuf,
     /// The data set, for stores that size a cache or a map by it.
     pub(crate) data: DataSet,
-    /// Whether single puts will be made durable. Otherwise nothing is, before [`Engine::sync`].
-    pub(crate) durable: bool,
+    pub(crate) durability: Durability,
     /// Whether no change log is kept, where a store could keep one.
     pub(crate) retention_off: bool,
     /// Whether to compress everything with LZ4.
@@ -35,9 +43,7 @@ pub(crate) enum Ability {
 /// Which way a range goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
-    /// Ascending.
     Forward,
-    /// Descending.
     Backward,
 }
 
@@ -48,36 +54,36 @@ pub(crate) trait Engine: Sized + Send + Sync {
     /// Whether it follows [`Place::compressed`].
     const COMPRESSES: bool = false;
 
-    /// The read handle of one thread.
     type Reader<'a>: Reader
     where
         Self: 'a;
 
     /// Opens the store at a place; creates it when the directory is empty.
-    fn open(place: &Place) -> Result<Self>;
+    fn open(place: &Place) -> StoreResult<Self>;
 
-    /// Closes it in order.
-    fn close(self) -> Result<()>;
+    fn close(self) -> StoreResult;
 
     /// A view of what is written by now, cheap enough to take one for each operation of a mixed load.
-    fn reader(&self) -> Result<Self::Reader<'_>>;
+    fn reader(&self) -> StoreResult<Self::Reader<'_>>;
 
-    /// Writes all rows in one commit, handed to the operating system but not synced.
-    fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> Result<()>;
+    /// Writes all rows in one commit.
+    fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> StoreResult;
 
-    /// Writes one row in a commit of its own, likewise.
-    fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
+    /// Writes one row in a commit of its own.
+    fn put(&self, key: &[u8], value: &[u8]) -> StoreResult {
         self.put_batch(&[(key, value)])
     }
 
-    /// Writes one row in a commit of its own that is on the disk when this returns.
-    fn put_durable(&self, key: &[u8], value: &[u8]) -> Result<()>;
+    /// Writes one row in a commit that is on the disk when this returns. The place must be [`Durability::Durable`].
+    fn put_durable(&self, key: &[u8], value: &[u8]) -> StoreResult {
+        self.put(key, value)
+    }
 
     /// Makes everything written by now durable.
-    fn sync(&self) -> Result<()>;
+    fn sync(&self) -> StoreResult;
 
     /// Makes the files as small as it can. Does nothing in a store without such a call.
-    fn compact(&mut self) -> Result<()> {
+    fn compact(&mut self) -> StoreResult {
         Ok(())
     }
 
@@ -90,15 +96,15 @@ pub(crate) trait Engine: Sized + Send + Sync {
 /// The read handle of one thread.
 pub(crate) trait Reader {
     /// Adds the value of `key` to `sum`; false when there is none.
-    fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool>;
+    fn get(&self, key: &[u8], sum: &mut Sum) -> StoreResult<bool>;
 
-    /// Adds keys and values of at most `rows_max` rows to `sum`, beginning with `from` or the outermost; gives how many
-    /// there were.
+    /// Adds keys and values of at most `rows_max` rows to `sum`, beginning with `from` or the outermost; returns
+    /// their number.
     fn scan(
-        &mut self,
+        &self,
         from: Option<&[u8]>,
         direction: Direction,
         rows_max: usize,
         sum: &mut Sum,
-    ) -> Result<u64>;
+    ) -> StoreResult<u64>;
 }

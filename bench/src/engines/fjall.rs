@@ -1,38 +1,63 @@
 //! fjall, a log-structured merge tree.
 //!
-//! Its documentation asks for a block cache that holds the data set where that fits into memory, so the cache is twice the
-//! data, 64 MiB at least. Large values go to blob files (key-value separation, with its defaults), as it advises for values of
-//! that size. Everything else, compression with LZ4 among it, is its default: a commit reaches the operating system, and
-//! `persist` syncs where a workload asks for it.
+//! Its documentation asks for a block cache that holds the data set where that fits into memory. Large values go to blob
+//! files (key-value separation, with its defaults), as it advises for values of that size. Everything else is its
+//! default, including compression with LZ4. An unsynced batch may stay in the buffer of the journal; every other commit
+//! reaches the operating system.
+//!
+//! Transactions are its single-writer ones. [`Engine`] bypasses them, and calls the plain database inside.
+//! A pop continues after the previous one. A new seek would pass all earlier tombstones, in quadratic time.
 
+use std::ops::Bound;
+use std::path::Path;
+
+use fjall::config::CompressionPolicy;
 use fjall::{
-    Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, PersistMode, Readable, Snapshot,
+    CompressionType, Guard, KeyspaceCreateOptions, KvSeparationOptions, PersistMode, Readable,
+    SingleWriterTxDatabase, SingleWriterTxKeyspace, SingleWriterWriteTx,
 };
 
-use super::{Direction, Engine, Place, Reader};
+use super::rows::{add_range, add_rows};
+use super::{
+    CACHE_BYTES, Direction, Durability, Engine, NO_ROW, Place, Reader, Setup, Snapshot, StoreResult,
+    Transaction, Transactional,
+};
 use crate::data::Sum;
-use crate::error::{During, Result};
 
-const NAME: &str = "fjall";
 /// Values of this size and more are separated.
 const LARGE_BYTES: usize = 4096;
 
 /// An open database with its one keyspace.
 pub(crate) struct Fjall {
-    database: Database,
-    rows: Keyspace,
-    durable: bool,
+    database: SingleWriterTxDatabase,
+    rows: SingleWriterTxKeyspace,
+    /// The mode of durable commits, if the commits are durable.
+    sync_mode: Option<PersistMode>,
 }
 
-/// One snapshot.
-pub(crate) struct FjallReader<'a> {
-    snapshot: Snapshot,
-    rows: &'a Keyspace,
+/// The keyspace inside a snapshot or a transaction.
+pub(crate) struct Table<'t, T> {
+    transaction: T,
+    rows: &'t SingleWriterTxKeyspace,
 }
 
 impl Fjall {
-    fn mode(&self) -> Option<PersistMode> {
-        self.durable.then_some(PersistMode::SyncData)
+    pub(super) fn create(directory: &Path, setup: Setup) -> StoreResult<Self> {
+        let blobs = (setup == Setup::LargeValues).then(KvSeparationOptions::default);
+        let options = KeyspaceCreateOptions::default().with_kv_separation(blobs);
+        Self::open_with(directory, CACHE_BYTES, options, setup.durability())
+    }
+
+    fn open_with(
+        directory: &Path,
+        cache_bytes: u64,
+        options: KeyspaceCreateOptions,
+        durability: Durability,
+    ) -> StoreResult<Self> {
+        let database = SingleWriterTxDatabase::builder(directory).cache_size(cache_bytes).open()?;
+        let rows = database.keyspace("rows", || options)?;
+        let sync_mode = (durability == Durability::Durable).then_some(PersistMode::SyncData);
+        Ok(Self { database, rows, sync_mode })
     }
 }
 
@@ -42,100 +67,159 @@ impl Engine for Fjall {
                                     else one persist at the end";
     const COMPRESSES: bool = true;
 
-    type Reader<'a> = FjallReader<'a>;
+    type Reader<'a> = Table<'a, fjall::Snapshot>;
 
-    fn open(place: &Place) -> Result<Self> {
-        let cache = place.data.cache_bytes();
-        let database =
-            Database::builder(&place.directory).cache_size(cache).open().during(NAME, "opening")?;
-        let large = place.data.value_bytes() >= LARGE_BYTES;
-        let mut options =
-            KeyspaceCreateOptions::default().with_kv_separation(large.then(KvSeparationOptions::default));
+    fn open(place: &Place) -> StoreResult<Self> {
+        let blobs = (place.data.value_bytes() >= LARGE_BYTES).then(KvSeparationOptions::default);
+        let mut options = KeyspaceCreateOptions::default().with_kv_separation(blobs);
         if place.compressed {
             // By default the first levels are not compressed.
-            options = options.data_block_compression_policy(fjall::config::CompressionPolicy::all(
-                fjall::CompressionType::Lz4,
-            ));
+            options = options.data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4));
         }
         if let Some(bytes) = place.data.buffer_bytes() {
             options = options.max_memtable_size(bytes);
         }
-        let rows = database.keyspace("rows", || options).during(NAME, "opening its keyspace")?;
-        Ok(Self { database, rows, durable: place.durable })
+        Self::open_with(&place.directory, place.data.cache_bytes(), options, place.durability)
     }
 
-    fn close(self) -> Result<()> {
-        self.database.persist(PersistMode::SyncAll).during(NAME, "persisting")
+    fn close(self) -> StoreResult {
+        self.sync()
     }
 
-    fn reader(&self) -> Result<Self::Reader<'_>> {
-        Ok(FjallReader { snapshot: self.database.snapshot(), rows: &self.rows })
+    fn reader(&self) -> StoreResult<Self::Reader<'_>> {
+        Ok(Table { transaction: self.database.read_tx(), rows: &self.rows })
     }
 
-    fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> Result<()> {
-        let mut batch = self.database.batch().durability(self.mode());
+    fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> StoreResult {
+        let mut batch = self.database.inner().batch().durability(self.sync_mode);
         for (key, value) in rows {
-            batch.insert(&self.rows, *key, *value);
+            batch.insert(self.rows.inner(), *key, *value);
         }
-        batch.commit().during(NAME, "committing")
+        Ok(batch.commit()?)
     }
 
-    fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.rows.insert(key, value).during(NAME, "inserting")
+    fn put(&self, key: &[u8], value: &[u8]) -> StoreResult {
+        Ok(self.rows.inner().insert(key, value)?)
     }
 
-    fn put_durable(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.put(key, value)?;
-        self.database.persist(PersistMode::SyncData).during(NAME, "persisting")
+    fn put_durable(&self, key: &[u8], value: &[u8]) -> StoreResult {
+        Engine::put(self, key, value)?;
+        Ok(self.database.persist(PersistMode::SyncData)?)
     }
 
-    fn sync(&self) -> Result<()> {
-        self.database.persist(PersistMode::SyncAll).during(NAME, "persisting")
+    fn sync(&self) -> StoreResult {
+        Ok(self.database.persist(PersistMode::SyncAll)?)
     }
 
-    fn compact(&mut self) -> Result<()> {
-        self.rows.rotate_memtable_and_wait().during(NAME, "flushing")?;
-        self.rows.major_compact().during(NAME, "compacting")
+    fn compact(&mut self) -> StoreResult {
+        self.rows.inner().rotate_memtable_and_wait()?;
+        Ok(self.rows.inner().major_compact()?)
     }
 }
 
-impl Reader for FjallReader<'_> {
-    fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool> {
-        let value = self.snapshot.get(self.rows, key).during(NAME, "getting")?;
-        Ok(value.map(|value| sum.add(&value)).is_some())
+impl Reader for Table<'_, fjall::Snapshot> {
+    fn get(&self, key: &[u8], sum: &mut Sum) -> StoreResult<bool> {
+        Ok(self.transaction.get(self.rows, key)?.map(|value| sum.add(&value)).is_some())
     }
 
     fn scan(
-        &mut self,
+        &self,
         from: Option<&[u8]>,
         direction: Direction,
         rows_max: usize,
         sum: &mut Sum,
-    ) -> Result<u64> {
+    ) -> StoreResult<u64> {
         let range = match (from, direction) {
-            (None, _) => self.snapshot.iter(self.rows),
-            (Some(key), Direction::Forward) => self.snapshot.range(self.rows, key..),
-            (Some(key), Direction::Backward) => self.snapshot.range(self.rows, ..=key),
+            (None, _) => self.transaction.iter(self.rows),
+            (Some(key), Direction::Forward) => self.transaction.range(self.rows, key..),
+            (Some(key), Direction::Backward) => self.transaction.range(self.rows, ..=key),
         };
-        let mut rows = 0;
-        match direction {
-            Direction::Forward => {
-                for row in range.take(rows_max) {
-                    let (key, value) = row.into_inner().during(NAME, "reading a range")?;
-                    sum.add(&key);
-                    sum.add(&value);
-                    rows += 1;
-                }
+        add_range(range.map(Guard::into_inner), direction, rows_max, sum)
+    }
+}
+
+impl Transactional for Fjall {
+    fn read(&self, work: &mut dyn FnMut(&dyn Snapshot) -> StoreResult) -> StoreResult {
+        work(&self.reader()?)
+    }
+
+    fn write(&self, work: &mut dyn FnMut(&mut dyn Transaction) -> StoreResult) -> StoreResult {
+        let mode = self.sync_mode.unwrap_or(PersistMode::Buffer);
+        let transaction = self.database.write_tx().durability(Some(mode));
+        let mut table = Table { transaction, rows: &self.rows };
+        work(&mut table)?;
+        Ok(table.transaction.commit()?)
+    }
+
+    fn list(&self, prefix: &[u8], rows_max: usize, sum: &mut Sum) -> StoreResult {
+        let snapshot = self.database.read_tx();
+        add_rows(snapshot.prefix(&self.rows, prefix).take(rows_max).map(Guard::into_inner), sum).map(drop)
+    }
+
+    fn len(&self) -> StoreResult<u64> {
+        Ok(self.database.read_tx().len(&self.rows)? as u64)
+    }
+
+    fn get(&self, key: &[u8], sum: &mut Sum) -> StoreResult {
+        sum.add(&self.rows.get(key)?.ok_or(NO_ROW)?);
+        Ok(())
+    }
+}
+
+impl Transaction for Table<'_, SingleWriterWriteTx<'_>> {
+    fn get(&mut self, key: &[u8], sum: &mut Sum) -> StoreResult {
+        if let Some(value) = self.transaction.get(self.rows, key)? {
+            sum.add(&value);
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, key: &[u8], value: &[u8]) -> StoreResult {
+        self.transaction.insert(self.rows, key, value);
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &[u8]) -> StoreResult {
+        self.transaction.remove(self.rows, key);
+        Ok(())
+    }
+
+    fn last(&mut self, prefix: &[u8], sum: &mut Sum) -> StoreResult {
+        let (key, value) =
+            self.transaction.prefix(self.rows, prefix).next_back().ok_or(NO_ROW)?.into_inner()?;
+        sum.add_row(&key, &value);
+        Ok(())
+    }
+
+    fn pop(
+        &mut self,
+        prefix: &[u8],
+        direction: Direction,
+        position: &mut Option<Vec<u8>>,
+        sum: &mut Sum,
+    ) -> StoreResult {
+        let row = match (position.as_deref(), direction) {
+            (None, Direction::Forward) => self.transaction.prefix(self.rows, prefix).next(),
+            (None, Direction::Backward) => self.transaction.prefix(self.rows, prefix).next_back(),
+            (Some(key), Direction::Forward) => {
+                self.transaction.range::<&[u8], _>(self.rows, (Bound::Excluded(key), Bound::Unbounded)).next()
             }
-            Direction::Backward => {
-                for row in range.rev().take(rows_max) {
-                    let (key, value) = row.into_inner().during(NAME, "reading a range")?;
-                    sum.add(&key);
-                    sum.add(&value);
-                    rows += 1;
-                }
+            (Some(key), Direction::Backward) => self.transaction.range(self.rows, ..key).next_back(),
+        };
+        let (key, value) = row.ok_or(NO_ROW)?.into_inner()?;
+        sum.add_row(&key, &value);
+        *position = Some(key.to_vec());
+        self.delete(&key)
+    }
+
+    fn delete_every_second(&mut self, sum: &mut Sum) -> StoreResult {
+        for (at, row) in self.transaction.iter(self.rows).enumerate() {
+            let (key, value) = row.into_inner()?;
+            sum.add_row(&key, &value);
+            if at % 2 == 0 {
+                self.transaction.remove(self.rows, key);
             }
         }
-        Ok(rows)
+        Ok(())
     }
 }

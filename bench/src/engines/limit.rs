@@ -16,9 +16,9 @@ use pentad_engine::key_hash;
 
 use self::record::Record;
 use self::table::{Slot, Table};
-use super::{Ability, Direction, Engine, Place, Reader};
+use super::{Ability, Direction, Engine, Place, Reader, StoreResult};
 use crate::data::Sum;
-use crate::error::{Error, Result};
+use crate::error::Error;
 use crate::mapped::Mapped;
 
 const NO_ORDER: &str = "the bare limit keeps no order";
@@ -39,12 +39,6 @@ struct Writer {
     /// Where the log ends.
     tail: usize,
     buffer: Vec<u8>,
-}
-
-/// Reads the present.
-#[derive(Debug)]
-pub(crate) struct LimitReader<'a> {
-    limit: &'a Limit,
 }
 
 impl Limit {
@@ -79,7 +73,7 @@ impl Limit {
         self.table.set(slot, hash, (start / record::UNIT) as u64);
     }
 
-    fn append(&self, rows: &[(&[u8], &[u8])]) -> Result<()> {
+    fn append(&self, rows: &[(&[u8], &[u8])]) -> StoreResult {
         let mut writer = self.writer();
         let mut buffer = std::mem::take(&mut writer.buffer);
         buffer.clear();
@@ -88,11 +82,9 @@ impl Limit {
         }
         let end = writer.tail + buffer.len();
         if end > self.log.bytes().len() {
-            return Err(Error::Engine {
-                engine: "limit",
-                doing: "appending",
-                reason: format!("{end} bytes do not fit in the {} that are mapped", self.log.bytes().len()),
-            });
+            return Err(
+                format!("{end} bytes do not fit in the {} that are mapped", self.log.bytes().len()).into()
+            );
         }
         self.file.write_all_at(&buffer, writer.tail as u64).map_err(Error::file(&self.path))?;
         let mut at = 0;
@@ -111,9 +103,9 @@ impl Engine for Limit {
     const SETTINGS: &'static str = "no store: a table of 8-byte slots over a mapped log; no checksums, no order, \
                                     no compaction; a mark for what the design could reach";
 
-    type Reader<'a> = LimitReader<'a>;
+    type Reader<'a> = &'a Self;
 
-    fn open(place: &Place) -> Result<Self> {
+    fn open(place: &Place) -> StoreResult<Self> {
         let path = place.directory.join("limit.log");
         let length = File::open(&path).and_then(|file| file.metadata()).map_or(0, |metadata| metadata.len());
         let mut options = OpenOptions::new();
@@ -141,26 +133,26 @@ impl Engine for Limit {
         Ok(limit)
     }
 
-    fn close(self) -> Result<()> {
+    fn close(self) -> StoreResult {
         let tail = self.writer().tail as u64;
         drop(self.log);
-        self.file.set_len(tail).map_err(Error::file(&self.path))
+        Ok(self.file.set_len(tail).map_err(Error::file(&self.path))?)
     }
 
-    fn reader(&self) -> Result<Self::Reader<'_>> {
-        Ok(LimitReader { limit: self })
+    fn reader(&self) -> StoreResult<Self::Reader<'_>> {
+        Ok(self)
     }
 
-    fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> Result<()> {
+    fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> StoreResult {
         self.append(rows)
     }
 
-    fn put_durable(&self, _: &[u8], _: &[u8]) -> Result<()> {
-        Err(Error::Engine { engine: "limit", doing: "putting", reason: NO_DURABLE_PUT.to_owned() })
+    fn put_durable(&self, _: &[u8], _: &[u8]) -> StoreResult {
+        Err(NO_DURABLE_PUT.into())
     }
 
-    fn sync(&self) -> Result<()> {
-        self.file.sync_data().map_err(Error::file(&self.path))
+    fn sync(&self) -> StoreResult {
+        Ok(self.file.sync_data().map_err(Error::file(&self.path))?)
     }
 
     fn lacks(ability: Ability) -> Option<&'static str> {
@@ -171,14 +163,14 @@ impl Engine for Limit {
     }
 }
 
-impl Reader for LimitReader<'_> {
+impl Reader for &Limit {
     #[inline]
-    fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool> {
-        let (_, record) = self.limit.find(key, key_hash(key));
+    fn get(&self, key: &[u8], sum: &mut Sum) -> StoreResult<bool> {
+        let (_, record) = self.find(key, key_hash(key));
         Ok(record.map(|record| sum.add(record.value)).is_some())
     }
 
-    fn scan(&mut self, _: Option<&[u8]>, _: Direction, _: usize, _: &mut Sum) -> Result<u64> {
-        Err(Error::Engine { engine: "limit", doing: "reading a range", reason: NO_ORDER.to_owned() })
+    fn scan(&self, _: Option<&[u8]>, _: Direction, _: usize, _: &mut Sum) -> StoreResult<u64> {
+        Err(NO_ORDER.into())
     }
 }

@@ -1,134 +1,220 @@
 //! redb, a copy-on-write B+tree in one file.
 //!
-//! Its cache keeps its default of 1 GiB. Workloads that say "nothing durable until the end" commit with
-//! `Durability::None` and end with an empty commit at `Durability::Immediate`, which makes all of them durable. Such commits keep
-//! the pages that they replace until then, which is why its file grows in loads and overwrites; its author's benchmark uses
-//! them in the same way. `compact` is not called: it needs the database to itself.
+//! For [`Engine`] its cache keeps the default of 1 GiB, unless memory is limited. Unsynced commits use
+//! `Durability::None`, and an empty commit at `Durability::Immediate` makes all of them durable. Until then they keep
+//! the pages that they replace, so the file grows in loads and overwrites. Its author's benchmark does the same.
+
+use std::ops::Bound;
+use std::path::Path;
 
 use redb::{
-    Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction,
+    AccessGuard, Builder, CompactionMode, Database, Range, ReadOnlyTable, ReadableDatabase, ReadableTable,
+    ReadableTableMetadata, Table, TableDefinition,
 };
 
-use super::{Direction, Engine, Place, Reader};
+use super::{
+    CACHE_BYTES, Direction, Durability, Engine, NO_ROW, Place, Reader, Setup, Snapshot, StoreResult,
+    Transaction, Transactional,
+};
 use crate::data::Sum;
-use crate::error::{During, Result};
 
-const NAME: &str = "redb";
-const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("rows");
+type Bytes = &'static [u8];
+type Row<'t> = (AccessGuard<'t, Bytes>, AccessGuard<'t, Bytes>);
 
-/// An open database.
+const TABLE: TableDefinition<'static, Bytes, Bytes> = TableDefinition::new("rows");
+
 pub(crate) struct Redb {
     database: Database,
-    durability: Durability,
-}
-
-/// One read transaction with its table.
-pub(crate) struct RedbReader {
-    table: ReadOnlyTable<&'static [u8], &'static [u8]>,
+    durability: redb::Durability,
 }
 
 impl Redb {
-    fn write(
-        &self,
-        durability: Durability,
-        write: impl FnOnce(&WriteTransaction) -> std::result::Result<(), redb::Error>,
-    ) -> Result<()> {
-        let mut transaction = self.database.begin_write().during(NAME, "beginning a write")?;
-        transaction.set_durability(durability).during(NAME, "setting the durability")?;
-        write(&transaction).during(NAME, "writing")?;
-        transaction.commit().during(NAME, "committing")
+    pub(super) fn create(directory: &Path, setup: Setup) -> StoreResult<Self> {
+        Self::open_with(
+            directory,
+            Database::builder().set_cache_size(CACHE_BYTES.try_into()?),
+            setup.durability(),
+        )
     }
+
+    fn open_with(directory: &Path, builder: &Builder, durability: Durability) -> StoreResult<Self> {
+        let durability = match durability {
+            Durability::Unsynced => redb::Durability::None,
+            Durability::Durable => redb::Durability::Immediate,
+        };
+        Ok(Self { database: builder.create(directory.join("store.redb"))?, durability })
+    }
+
+    fn transact(&self, work: impl FnOnce(&mut Table<'_, Bytes, Bytes>) -> StoreResult) -> StoreResult {
+        let mut transaction = self.database.begin_write()?;
+        transaction.set_durability(self.durability)?;
+        work(&mut transaction.open_table(TABLE)?)?;
+        Ok(transaction.commit()?)
+    }
+}
+
+fn rows_of_prefix<'t>(
+    table: &'t impl ReadableTable<Bytes, Bytes>,
+    prefix: &[u8],
+) -> StoreResult<Range<'t, Bytes, Bytes>> {
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX);
+    let end = last.map(|last| [&prefix[..last], &[prefix[last] + 1]].concat());
+    Ok(table.range((Bound::Included(prefix), end.as_deref().map_or(Bound::Unbounded, Bound::Excluded)))?)
+}
+
+/// Adds all rows, and returns their number. The rows of redb are guards, and no slices.
+fn add_rows<'t>(rows: impl Iterator<Item = redb::Result<Row<'t>>>, sum: &mut Sum) -> StoreResult<u64> {
+    let mut count = 0;
+    for row in rows {
+        let (key, value) = row?;
+        sum.add_row(key.value(), value.value());
+        count += 1;
+    }
+    Ok(count)
 }
 
 impl Engine for Redb {
     const SETTINGS: &'static str = "cache of 1 GiB (its default); Durability::None and one Immediate commit at the end where \
                                     nothing has to be durable before, else Immediate; compact() only in `records`";
 
-    type Reader<'a> = RedbReader;
+    type Reader<'a> = ReadOnlyTable<Bytes, Bytes>;
 
-    fn open(place: &Place) -> Result<Self> {
+    fn open(place: &Place) -> StoreResult<Self> {
         let mut builder = Database::builder();
         if place.data.memory_part.is_some() {
-            builder
-                .set_cache_size(usize::try_from(place.data.cache_bytes()).during(NAME, "sizing the cache")?);
+            builder.set_cache_size(place.data.cache_bytes().try_into()?);
         }
-        let database = builder.create(place.directory.join("store.redb")).during(NAME, "opening")?;
-        let durability = if place.durable { Durability::Immediate } else { Durability::None };
-        Ok(Self { database, durability })
+        Self::open_with(&place.directory, &builder, place.durability)
     }
 
-    fn close(self) -> Result<()> {
+    fn close(self) -> StoreResult {
         drop(self.database);
         Ok(())
     }
 
-    fn reader(&self) -> Result<Self::Reader<'_>> {
-        let transaction = self.database.begin_read().during(NAME, "beginning a read")?;
-        let table = transaction.open_table(TABLE).during(NAME, "opening its table")?;
-        Ok(RedbReader { table })
+    fn reader(&self) -> StoreResult<Self::Reader<'_>> {
+        Ok(self.database.begin_read()?.open_table(TABLE)?)
     }
 
-    fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> Result<()> {
-        self.write(self.durability, |transaction| {
-            let mut table = transaction.open_table(TABLE)?;
-            for (key, value) in rows {
-                table.insert(key, value)?;
-            }
-            Ok(())
-        })
+    fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> StoreResult {
+        self.transact(|table| rows.iter().try_for_each(|(key, value)| table.put(key, value)))
     }
 
-    fn put_durable(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.put(key, value)
+    fn sync(&self) -> StoreResult {
+        let mut transaction = self.database.begin_write()?;
+        transaction.set_durability(redb::Durability::Immediate)?;
+        Ok(transaction.commit()?)
     }
 
-    fn sync(&self) -> Result<()> {
-        self.write(Durability::Immediate, |_| Ok(()))
-    }
-
-    fn compact(&mut self) -> Result<()> {
-        self.database.compact(redb::CompactionMode::Maximum).map(drop).during(NAME, "compacting")
+    fn compact(&mut self) -> StoreResult {
+        self.database.compact(CompactionMode::Maximum)?;
+        Ok(())
     }
 }
 
-impl Reader for RedbReader {
-    fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool> {
-        let value = self.table.get(key).during(NAME, "getting")?;
-        Ok(value.map(|value| sum.add(value.value())).is_some())
+impl Reader for ReadOnlyTable<Bytes, Bytes> {
+    fn get(&self, key: &[u8], sum: &mut Sum) -> StoreResult<bool> {
+        Ok(ReadableTable::get(self, key)?.map(|value| sum.add(value.value())).is_some())
     }
 
     fn scan(
-        &mut self,
+        &self,
         from: Option<&[u8]>,
         direction: Direction,
         rows_max: usize,
         sum: &mut Sum,
-    ) -> Result<u64> {
+    ) -> StoreResult<u64> {
         let range = match (from, direction) {
-            (None, _) => self.table.range(..),
-            (Some(key), Direction::Forward) => self.table.range(key..),
-            (Some(key), Direction::Backward) => self.table.range(..=key),
+            (None, _) => ReadableTable::range(self, ..)?,
+            (Some(key), Direction::Forward) => ReadableTable::range(self, key..)?,
+            (Some(key), Direction::Backward) => ReadableTable::range(self, ..=key)?,
         };
-        let range = range.during(NAME, "opening a range")?;
-        let mut rows = 0;
         match direction {
-            Direction::Forward => {
-                for row in range.take(rows_max) {
-                    let (key, value) = row.during(NAME, "reading a range")?;
-                    sum.add(key.value());
-                    sum.add(value.value());
-                    rows += 1;
-                }
-            }
-            Direction::Backward => {
-                for row in range.rev().take(rows_max) {
-                    let (key, value) = row.during(NAME, "reading a range")?;
-                    sum.add(key.value());
-                    sum.add(value.value());
-                    rows += 1;
-                }
-            }
+            Direction::Forward => add_rows(range.take(rows_max), sum),
+            Direction::Backward => add_rows(range.rev().take(rows_max), sum),
         }
-        Ok(rows)
+    }
+}
+
+impl Transactional for Redb {
+    fn read(&self, work: &mut dyn FnMut(&dyn Snapshot) -> StoreResult) -> StoreResult {
+        work(&self.reader()?)
+    }
+
+    fn write(&self, work: &mut dyn FnMut(&mut dyn Transaction) -> StoreResult) -> StoreResult {
+        self.transact(|table| work(table))
+    }
+
+    fn list(&self, prefix: &[u8], rows_max: usize, sum: &mut Sum) -> StoreResult {
+        let table = self.reader()?;
+        add_rows(rows_of_prefix(&table, prefix)?.take(rows_max), sum).map(drop)
+    }
+
+    /// Unsynced commits stay in the cache until a durable one follows.
+    fn write_out(&self) -> StoreResult {
+        self.sync()
+    }
+
+    fn len(&self) -> StoreResult<u64> {
+        Ok(self.reader()?.len()?)
+    }
+}
+
+impl Transaction for Table<'_, Bytes, Bytes> {
+    fn get(&mut self, key: &[u8], sum: &mut Sum) -> StoreResult {
+        if let Some(value) = ReadableTable::get(self, key)? {
+            sum.add(value.value());
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, key: &[u8], value: &[u8]) -> StoreResult {
+        self.insert(key, value)?;
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &[u8]) -> StoreResult {
+        self.remove(key)?;
+        Ok(())
+    }
+
+    fn last(&mut self, prefix: &[u8], sum: &mut Sum) -> StoreResult {
+        let (key, value) = rows_of_prefix(self, prefix)?.next_back().ok_or(NO_ROW)??;
+        sum.add_row(key.value(), value.value());
+        Ok(())
+    }
+
+    fn pop(
+        &mut self,
+        prefix: &[u8],
+        direction: Direction,
+        _: &mut Option<Vec<u8>>,
+        sum: &mut Sum,
+    ) -> StoreResult {
+        let key = {
+            let row = match (prefix, direction) {
+                ([], Direction::Forward) => self.pop_first()?,
+                ([], Direction::Backward) => self.pop_last()?,
+                (_, Direction::Forward) => rows_of_prefix(self, prefix)?.next().transpose()?,
+                (_, Direction::Backward) => rows_of_prefix(self, prefix)?.next_back().transpose()?,
+            };
+            let (key, value) = row.ok_or(NO_ROW)?;
+            sum.add_row(key.value(), value.value());
+            if prefix.is_empty() {
+                return Ok(());
+            }
+            key.value().to_vec()
+        };
+        self.delete(&key)
+    }
+
+    fn delete_every_second(&mut self, sum: &mut Sum) -> StoreResult {
+        let mut is_kept = true;
+        self.retain(|key, value| {
+            sum.add_row(key, value);
+            is_kept = !is_kept;
+            is_kept
+        })?;
+        Ok(())
     }
 }

@@ -5,70 +5,60 @@
 //! no order. Dead entries stay until a compaction is asked for that nobody else may read during; it is not asked for here.
 
 use std::fs::{File, OpenOptions};
-use std::path::PathBuf;
 
 use simd_r_drive::DataStore;
 use simd_r_drive::traits::{DataStoreReader, DataStoreWriter};
 
-use super::{Ability, Direction, Engine, Place, Reader};
+use super::{Ability, Direction, Engine, Place, Reader, StoreResult};
 use crate::data::Sum;
-use crate::error::{During, Error, Result};
+use crate::error::Error;
 
-const NAME: &str = "simd-r-drive";
 const NO_ORDER: &str = "keeps neither keys nor an order";
 
-/// An open store.
 pub(crate) struct SimdRDrive {
     store: DataStore,
     file: File,
-}
-
-/// Reads the present.
-pub(crate) struct SimdRDriveReader<'a> {
-    store: &'a DataStore,
-}
-
-fn path_in(place: &Place) -> PathBuf {
-    place.directory.join("store.bin")
 }
 
 impl Engine for SimdRDrive {
     const SETTINGS: &'static str = "it has none; it never syncs, so fdatasync on its file is added where a workload asks \
                                     for durability";
 
-    type Reader<'a> = SimdRDriveReader<'a>;
+    type Reader<'a> = &'a DataStore;
 
-    fn open(place: &Place) -> Result<Self> {
-        let path = path_in(place);
-        let store = DataStore::open(&path).during(NAME, "opening")?;
+    fn open(place: &Place) -> StoreResult<Self> {
+        let path = place.directory.join("store.bin");
+        let store = DataStore::open(&path)?;
         let file = OpenOptions::new().append(true).open(&path).map_err(Error::file(&path))?;
         Ok(Self { store, file })
     }
 
-    fn close(self) -> Result<()> {
+    fn close(self) -> StoreResult {
         drop(self.store);
         Ok(())
     }
 
-    fn reader(&self) -> Result<Self::Reader<'_>> {
-        Ok(SimdRDriveReader { store: &self.store })
+    fn reader(&self) -> StoreResult<Self::Reader<'_>> {
+        Ok(&self.store)
     }
 
-    fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> Result<()> {
-        self.store.batch_write(rows).map(drop).during(NAME, "writing a batch")
+    fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> StoreResult {
+        self.store.batch_write(rows)?;
+        Ok(())
     }
 
-    fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.store.write(key, value).map(drop).during(NAME, "writing")
+    fn put(&self, key: &[u8], value: &[u8]) -> StoreResult {
+        self.store.write(key, value)?;
+        Ok(())
     }
 
-    fn put_durable(&self, key: &[u8], value: &[u8]) -> Result<()> {
+    fn put_durable(&self, key: &[u8], value: &[u8]) -> StoreResult {
         self.put(key, value)?;
         self.sync()
     }
 
-    fn sync(&self) -> Result<()> {
-        self.file.sync_data().during(NAME, "syncing its file")
+    fn sync(&self) -> StoreResult {
+        Ok(self.file.sync_data()?)
     }
 
     fn lacks(ability: Ability) -> Option<&'static str> {
@@ -76,13 +66,13 @@ impl Engine for SimdRDrive {
     }
 }
 
-impl Reader for SimdRDriveReader<'_> {
-    fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool> {
-        let entry = self.store.read(key).during(NAME, "reading")?;
+impl Reader for &DataStore {
+    fn get(&self, key: &[u8], sum: &mut Sum) -> StoreResult<bool> {
+        let entry = self.read(key)?;
         Ok(entry.map(|entry| sum.add(&entry)).is_some())
     }
 
-    fn scan(&mut self, _: Option<&[u8]>, _: Direction, _: usize, _: &mut Sum) -> Result<u64> {
-        Err(Error::Engine { engine: NAME, doing: "reading a range", reason: NO_ORDER.to_owned() })
+    fn scan(&self, _: Option<&[u8]>, _: Direction, _: usize, _: &mut Sum) -> StoreResult<u64> {
+        Err(NO_ORDER.into())
     }
 }

@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Ability, Direction, Engine, Fjall, Limit, Lmdb, Pentad, PentadEngine, Place, Reader, Redb, SimdRDrive,
+    Ability, Direction, Durability, Engine, Fjall, Limit, Lmdb, Pentad, PentadEngine, Place, Reader, Redb,
+    SimdRDrive,
 };
 use crate::data::{DataSet, Shape, Size, Sum};
 
@@ -28,7 +29,7 @@ fn check<E: Engine>() {
     let place = Place {
         directory: directory.path().to_owned(),
         data,
-        durable: true,
+        durability: Durability::Durable,
         retention_off: true,
         compressed: false,
     };
@@ -52,7 +53,7 @@ fn check<E: Engine>() {
     model.insert(last.to_vec(), b"alone".to_vec());
     engine.sync().unwrap();
 
-    let mut reader = engine.reader().unwrap();
+    let reader = engine.reader().unwrap();
     for key in keys.iter() {
         let (mut found, mut expected) = (Sum::default(), Sum::default());
         let is_there = reader.get(key, &mut found).unwrap();
@@ -62,7 +63,7 @@ fn check<E: Engine>() {
     }
 
     if E::lacks(Ability::Order).is_none() {
-        let mut scan = |from, direction, rows| {
+        let scan = |from, direction, rows| {
             let mut sum = Sum::default();
             (reader.scan(from, direction, rows, &mut sum).unwrap(), sum)
         };

@@ -5,12 +5,11 @@
 use std::fs;
 use std::path::Path;
 
-use pentad_bench_publish::{Machine, check, write_block};
-
 use super::session::{FAILED, Group};
 use super::{chart, page};
 use crate::application::OWNED_LIST;
 use crate::error::{Error, Result};
+use crate::publish::{Machine, check, write_block};
 use crate::report::Report;
 
 /// Fails unless `report` may be published from `commit`, once `passes` passes have replaced the `measured` groups.
@@ -69,10 +68,10 @@ fn write_chart(report: &Report, root: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use clap::ValueEnum;
-    use pentad_bench_publish::{PAGES, ROOT};
     use pentad_bench_results::{Goal, Heading, Unit};
 
     use super::*;
+    use crate::publish::{PAGES, ROOT};
 
     /// A run of all groups on a quiet machine.
     fn report(passes: usize) -> Report {

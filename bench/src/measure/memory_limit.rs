@@ -13,13 +13,13 @@ const MOUNT: &str = "/sys/fs/cgroup";
 
 /// A group that processes can join.
 #[derive(Debug)]
-pub(crate) struct MemoryLimit {
+pub struct MemoryLimit {
     directory: PathBuf,
 }
 
 impl MemoryLimit {
     /// Makes a group below the one of this process that may take so many bytes.
-    pub(crate) fn make(bytes: u64) -> Result<Self> {
+    pub fn make(bytes: u64) -> Result<Self> {
         let groups = fs::read_to_string("/proc/self/cgroup").map_err(|error| refused(&error.to_string()))?;
         let (parent, limit) = find(&groups).ok_or_else(|| refused("no memory controller is mounted"))?;
         let directory = parent.join(format!("pentad-bench-{}", std::process::id()));
@@ -32,12 +32,12 @@ impl MemoryLimit {
     }
 
     /// The directory through which a process joins the control group.
-    pub(crate) fn directory(&self) -> &Path {
+    pub fn directory(&self) -> &Path {
         &self.directory
     }
 
     /// Puts this process into the group.
-    pub(crate) fn join(directory: &Path) -> Result<()> {
+    pub fn join(directory: &Path) -> Result<()> {
         let file = directory.join("cgroup.procs");
         fs::write(&file, std::process::id().to_string()).map_err(Error::file(&file))
     }

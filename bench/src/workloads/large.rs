@@ -54,7 +54,7 @@ pub(super) fn fill<E: Engine>(place: &Place) -> Result<()> {
         put_from(&engine, data, loaded, FILL_ROWS, || true)?;
         wait_until_idle()?;
     }
-    engine.close()
+    Ok(engine.close()?)
 }
 
 /// Puts the rows from `next` on while `goes_on` says so, and syncs. Returns the number of rows in the store.
@@ -72,7 +72,8 @@ fn put_from(
         let keys = data.keys(numbers.clone());
         engine.put_batch(&Vec::from_iter(keys.iter().zip(numbers.map(|number| values.get(number, 0)))))?;
     }
-    engine.sync().map(|()| next)
+    engine.sync()?;
+    Ok(next)
 }
 
 /// Opens the store with an empty page cache, and reads it.
@@ -84,7 +85,8 @@ pub(super) fn read<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()
     let begun = Instant::now();
     let engine = E::open(place)?;
     outcome.figure(WORKLOAD, "open", Unit::Milliseconds, begun.elapsed().as_secs_f64() * 1e3);
-    let (mut reader, mut random) = (engine.reader()?, Random::new(17));
+    let reader = engine.reader()?;
+    let mut random = Random::new(17);
     let mut draw = || random.below(data.entries());
     for row in ["random get, first seconds", "random get, next seconds"] {
         repeat(row, outcome, || {
@@ -109,12 +111,12 @@ pub(super) fn read<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()
                 let mut sum = Sum::default();
                 let found = reader.scan(Some(data.keys([draw()]).get(0)), direction, rows, &mut sum);
                 std::hint::black_box(sum);
-                found
+                Ok(found?)
             })?,
         }
     }
     drop(reader);
-    engine.close()
+    Ok(engine.close()?)
 }
 
 /// Repeats `read` for a fixed time. It returns the number of its rows, or 0 for a wrong answer.

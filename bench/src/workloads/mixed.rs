@@ -32,7 +32,7 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
         let (spent, sum) = two_threads(&engine, data, operations, reads_per_cent, round as u64)?;
         outcome.rate("mixed", row, operations * THREADS, spent, Some(sum.number()));
     }
-    engine.close()
+    Ok(engine.close()?)
 }
 
 /// Each thread does `operations`. Returns their time, and the sum of their reads.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::basic::{w03_get, w05_ranges};
 use super::{batches, mixed};
 use crate::data::Random;
-use crate::engines::{Direction, Engine, Place};
+use crate::engines::{Direction, Durability, Engine, Place};
 use crate::error::{Error, Result};
 use crate::measure::{Latencies, Meter, flush, wait_for_rest};
 use crate::outcome::{Outcome, Unit};
@@ -36,11 +36,10 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
     let sum = w03_get::get_all(&engine, &random)?;
     outcome.rate(NAME, get, rows / 5, meter.stop()?, Some(sum.number()));
 
-    let mut reader = engine.reader()?;
+    let reader = engine.reader()?;
     // The first ranges only warm the store up.
-    w05_ranges::read_ranges(&mut reader, &draws(4, rows / 250), Direction::Forward)?;
-    let (count, spent, sum) =
-        w05_ranges::read_ranges(&mut reader, &draws(5, rows / 100), Direction::Forward)?;
+    w05_ranges::read_ranges(&reader, &draws(4, rows / 250), Direction::Forward)?;
+    let (count, spent, sum) = w05_ranges::read_ranges(&reader, &draws(5, rows / 100), Direction::Forward)?;
     outcome.rate(NAME, ranges, count, spent, Some(sum.number()));
     drop(reader);
 
@@ -50,7 +49,7 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
 
     let directory = place.directory.with_file_name("durable");
     fs::create_dir(&directory).map_err(Error::file(&directory))?;
-    let engine = E::open(&Place { directory, durable: true, ..place.clone() })?;
+    let engine = E::open(&Place { directory, durability: Durability::Durable, ..place.clone() })?;
     let (keys, mut times) = (data.keys(0..rows / 500), Latencies::default());
     flush(&place.directory)?;
     for (at, key) in (0..).zip(keys.iter()) {
@@ -60,5 +59,5 @@ pub(super) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
     }
     outcome.figure(NAME, durable, Unit::Microseconds, times.quantile_us(500));
     w03_get::get_all(&engine, &keys)?;
-    engine.close()
+    Ok(engine.close()?)
 }

@@ -26,8 +26,8 @@ pub(crate) const ALLOWED: &[&str] = &[
     "crates/engine/src/env/uptime.rs",
     "crates/engine/src/env/windows/system.rs",
     // These are no part of the store.
-    "bench/src/application/stores/lmdb.rs",
-    "bench/src/engines/lmdb/environment.rs",
+    "bench/src/engines/lmdb.rs",
+    "bench/src/lmdb.rs",
     "bench/src/mapped.rs",
     "bindings/python/src/buffer.rs",
     "bindings/python/src/process/fork.rs",

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::application::stores::StoreResult;
+use crate::engines::StoreResult;
 
 /// A sleep before every call would cost more processor time than the calls.
 const SLEEP_MIN: Duration = Duration::from_millis(1);

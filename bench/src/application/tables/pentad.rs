@@ -5,8 +5,8 @@ use std::path::Path;
 use pentad_any::{Codec, Durability, Options, Store, TableDefinition};
 
 use super::{Account, Accounts, add_account};
-use crate::application::stores::{NO_ROW, StoreResult};
 use crate::data::Sum;
+use crate::engines::{NO_ROW, StoreResult};
 
 const ACCOUNTS: TableDefinition<u64, Account> = TableDefinition::new("accounts").with_codec(Codec::Postcard);
 

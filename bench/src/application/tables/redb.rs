@@ -5,8 +5,8 @@ use std::path::Path;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, Table, TableDefinition};
 
 use super::{Account, Accounts, add_account};
-use crate::application::stores::{CACHE_BYTES, NO_ROW, StoreResult};
 use crate::data::Sum;
+use crate::engines::{CACHE_BYTES, NO_ROW, StoreResult};
 
 type Value = (i64, &'static str);
 

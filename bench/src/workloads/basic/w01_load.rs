@@ -23,5 +23,5 @@ pub(crate) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
         warm(&place.directory)?;
     }
     w05_ranges::after_load(&engine, data, outcome)?;
-    engine.close()
+    Ok(engine.close()?)
 }

@@ -45,7 +45,7 @@ pub(crate) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
         let sum = w03_get::get_all(&engine, &data.keys(0..single + THREADS * each))?;
         outcome.sum("W2", EIGHT, sum.number());
     }
-    engine.close()
+    Ok(engine.close()?)
 }
 
 fn one_thread<E: Engine>(place: &Place, store: Option<&E>, puts: u64, outcome: &mut Outcome) -> Result<()> {
@@ -107,7 +107,7 @@ fn eight_threads<E: Engine>(
         let meter = Meter::start()?;
         let mut times = in_threads(each, &|at| {
             let value = values.get(before + at, 0);
-            engine.put_durable(keys.get(usize::try_from(at).expect("few")), value)
+            Ok(engine.put_durable(keys.get(usize::try_from(at).expect("few")), value)?)
         })?;
         let spent = meter.stop()?;
         outcome.rate("W2", EIGHT, THREADS * each, spent, None);

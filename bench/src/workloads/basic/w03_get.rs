@@ -75,12 +75,12 @@ pub(crate) fn cold<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()
     let engine = E::open(place)?;
     let sum = get_all(&engine, &keys)?.number();
     outcome.rate("W3", "open and random gets, with an empty page cache", gets, meter.stop()?, Some(sum));
-    engine.close()
+    Ok(engine.close()?)
 }
 
 /// Gets every key, all of which exist.
 pub(crate) fn get_all<E: Engine>(engine: &E, keys: &Keys) -> Result<Sum> {
-    let mut reader = engine.reader()?;
+    let reader = engine.reader()?;
     let mut sum = Sum::default();
     for key in keys.iter() {
         if !reader.get(key, &mut sum)? {

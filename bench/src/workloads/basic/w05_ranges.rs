@@ -27,7 +27,7 @@ pub(crate) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -
         }
         return Ok(());
     }
-    let mut reader = engine.reader()?;
+    let reader = engine.reader()?;
     // The first scan after opening also faults in what was not touched yet; it is not the figure.
     let expected = reader.scan(None, Direction::Forward, usize::MAX, &mut Sum::default())?;
     let mut sum = Sum::default();
@@ -40,8 +40,8 @@ pub(crate) fn run<E: Engine>(engine: &E, data: DataSet, outcome: &mut Outcome) -
 
     let ranges = (data.entries() / RANGE_ROWS as u64).min(RANGES_MAX);
     let keys = data.keys(Random::new(5).draws(ranges, data.entries()));
-    add_ranges(&mut reader, &keys, Direction::Forward, FORWARD, outcome)?;
-    add_ranges(&mut reader, &keys, Direction::Backward, BACKWARD, outcome)
+    add_ranges(&reader, &keys, Direction::Forward, FORWARD, outcome)?;
+    add_ranges(&reader, &keys, Direction::Backward, BACKWARD, outcome)
 }
 
 /// Adds the figures of the process that loaded the store.
@@ -52,7 +52,7 @@ pub(crate) fn after_load<E: Engine>(engine: &E, data: DataSet, outcome: &mut Out
     }
     let keys = data.keys(Random::new(55).draws(RANGES_AFTER_LOAD, data.entries()));
     let before = page_faults()?;
-    add_ranges(&mut engine.reader()?, &keys, Direction::Forward, AFTER_LOAD, outcome)?;
+    add_ranges(&engine.reader()?, &keys, Direction::Forward, AFTER_LOAD, outcome)?;
     // A store that wrote its pages without reading them has to map them now.
     let faults = (page_faults()? - before) as f64 / RANGES_AFTER_LOAD as f64;
     outcome.figure("W5", "page faults for each of these ranges", Unit::ShareLessIsBetter, faults);
@@ -60,7 +60,7 @@ pub(crate) fn after_load<E: Engine>(engine: &E, data: DataSet, outcome: &mut Out
 }
 
 fn add_ranges<R: Reader>(
-    reader: &mut R,
+    reader: &R,
     keys: &Keys,
     direction: Direction,
     row: &str,
@@ -73,7 +73,7 @@ fn add_ranges<R: Reader>(
 
 /// Reads a range from each key on. Returns the number of rows, their time and their sum.
 pub(crate) fn read_ranges<R: Reader>(
-    reader: &mut R,
+    reader: &R,
     keys: &Keys,
     direction: Direction,
 ) -> Result<(u64, Spent, Sum)> {

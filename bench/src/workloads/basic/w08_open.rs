@@ -41,7 +41,7 @@ pub(crate) fn run<E: Engine>(place: &Place, after: After, outcome: &mut Outcome)
         Unit::Milliseconds,
         opened.cpu.as_secs_f64() * 1e3,
     );
-    engine.close()
+    Ok(engine.close()?)
 }
 
 /// Overwrites the first rows and leaves the store open, so that the end of the process takes it down.
