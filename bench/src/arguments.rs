@@ -202,7 +202,6 @@ impl RunArguments {
         self.workloads.iter().map(known).collect()
     }
 
-    /// The data sets of the run.
     pub(crate) fn data_sets(&self) -> Vec<DataSet> {
         let data = |(size, shape)| DataSet { size, shape, quick: self.quick, memory_part: self.memory_part };
         if !self.sizes.is_empty() || !self.shapes.is_empty() {

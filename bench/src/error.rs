@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The result type of this crate.
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 /// Why a run ended without figures.

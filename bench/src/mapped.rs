@@ -24,7 +24,6 @@ impl Mapped {
         Ok(Self { map })
     }
 
-    /// All of it.
     #[inline]
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.map

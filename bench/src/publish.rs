@@ -13,6 +13,6 @@ mod sources;
 pub(crate) use machine::Machine;
 pub(crate) use page::write_block;
 pub use publication::Publication;
-pub(crate) use rules::check;
+pub(crate) use rules::{Scale, check};
 #[cfg(test)]
 pub(crate) use sources::{PAGES, ROOT};

@@ -14,4 +14,4 @@ pub(crate) use basic::raw_puts::Kind as RawKind;
 #[cfg(feature = "cluster")]
 pub(crate) use basic::raw_puts::RawFile;
 pub(crate) use short::{MIXED as SHORT_MIXED, NAME as SHORT, ROWS as SHORT_ROWS};
-pub(crate) use stages::{Stage, WORKLOADS};
+pub(crate) use stages::{Position, Stage, WORKLOADS};

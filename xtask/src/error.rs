@@ -5,7 +5,6 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 
-/// The result of a task.
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 /// Why a task has failed.

@@ -11,7 +11,6 @@ fn at<T>(path: &Path, result: io::Result<T>) -> Result<T> {
     result.map_err(|source| Error::File { path: path.to_owned(), source })
 }
 
-/// Reads a file.
 pub(crate) fn read(path: &Path) -> Result<String> {
     at(path, fs::read_to_string(path))
 }

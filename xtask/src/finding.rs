@@ -13,9 +13,7 @@ pub(crate) struct Finding {
     pub(crate) line: usize,
     /// The short name of the rule.
     pub(crate) rule: &'static str,
-    /// The defect.
     pub(crate) problem: String,
-    /// The remedy.
     pub(crate) remedy: String,
 }
 

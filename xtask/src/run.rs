@@ -86,7 +86,6 @@ impl Task {
         Self { command, shown }
     }
 
-    /// A cargo command.
     pub(crate) fn cargo(arguments: &[&str]) -> Self {
         let mut task = Self::program(workspace::cargo(), arguments);
         // Beside tests, a compiler gets only the time in which they wait.
@@ -154,7 +153,7 @@ impl Task {
         self.watch_tests(&mut |_| {})
     }
 
-    /// The same, and passes each line of standard output to `watch`.
+    /// Runs a test command like [`Self::run_tests`], and passes each line of standard output to `watch`.
     pub(crate) fn watch_tests(mut self, watch: &mut dyn FnMut(&str)) -> Result<Tests> {
         println!("+ {}", self.shown);
         let mut child =
@@ -172,8 +171,8 @@ impl Task {
         Ok(tests)
     }
 
-    /// The same without forwarding, for programs that run in parallel. Returns the output, standard error
-    /// first.
+    /// Runs a test command without forwarding, for programs that run in parallel. Returns the output, standard
+    /// error first.
     pub(crate) fn run_tests_apart(mut self) -> (String, Result<Tests>) {
         let output = match self.command.output() {
             Ok(output) => output,

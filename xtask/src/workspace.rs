@@ -42,7 +42,6 @@ impl Workspace {
         &self.root
     }
 
-    /// The target directory.
     pub(crate) fn target(&self) -> &Path {
         &self.target
     }

@@ -60,7 +60,6 @@ pub(crate) struct Other<'a> {
 }
 
 impl<'a> Other<'a> {
-    /// The workspace in `directory`.
     pub(crate) fn at(main: &'a Workspace, directory: &str) -> Result<Self> {
         let mut options = vec![format!("--manifest-path={directory}/Cargo.toml")];
         options.extend(shared_build(main)?);

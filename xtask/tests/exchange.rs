@@ -4,7 +4,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 use pentad_testkit::{Process, copy_tree, read_tree};
 
@@ -22,24 +22,26 @@ impl Pentad<'_> {
         command
     }
 
-    /// Returns the output after a success, or the message after a failure.
-    fn expect(&self, succeeds: bool, arguments: &str) -> String {
+    /// Returns the exit status, the output and the messages.
+    fn finish(&self, arguments: &str) -> (ExitStatus, String, String) {
         // Wine's server would keep a pipe open for seconds.
         let [out, err] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
         let mut command = self.command(arguments);
         command.stdin(Stdio::null()).stdout(out.reopen().unwrap()).stderr(err.reopen().unwrap());
         let status = command.status().unwrap();
         let [out, err] = [out, err].map(|file| fs::read_to_string(file).unwrap());
-        assert_eq!(status.success(), succeeds, "{} `{arguments}`: {out}{err}", self.0);
-        if succeeds { out } else { err }
+        (status, out, err)
     }
 
     fn run(&self, arguments: &str) -> String {
-        self.expect(true, arguments)
+        let (status, output, message) = self.finish(arguments);
+        assert!(status.success(), "{} `{arguments}`: {output}{message}", self.0);
+        output
     }
 
     fn refuses(&self, arguments: &str, reason: &str) {
-        let message = self.expect(false, arguments);
+        let (status, output, message) = self.finish(arguments);
+        assert!(!status.success(), "{} `{arguments}`: {output}{message}", self.0);
         assert!(message.contains(reason), "`{arguments}`: {message}");
     }
 }

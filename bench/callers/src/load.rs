@@ -47,7 +47,6 @@ pub struct Loaded {
     pub p99_us: f64,
 }
 
-/// The key with this number.
 fn key(number: u64) -> [u8; 8] {
     number.to_be_bytes()
 }

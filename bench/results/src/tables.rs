@@ -1,15 +1,15 @@
-//! Tables in Markdown. A head or a line is a text with ` | ` between its cells.
+//! Tables in Markdown. A header or a line is a text with ` | ` between its cells.
 
 use crate::results::{Row, grouped};
 
 /// A table below the text `above`. Without lines, both are left out.
-pub fn table(above: &str, head: &str, lines: impl IntoIterator<Item = String>) -> String {
+pub fn table(above: &str, header: &str, lines: impl IntoIterator<Item = String>) -> String {
     let lines = String::from_iter(lines.into_iter().map(|line| format!("| {line} |\n")));
     if lines.is_empty() {
         return lines;
     }
-    let gap = if above.is_empty() { "" } else { "\n\n" };
-    format!("{above}{gap}| {head} |\n|{}\n{lines}\n", " --- |".repeat(head.split('|').count()))
+    let blank_line = if above.is_empty() { "" } else { "\n\n" };
+    format!("{above}{blank_line}| {header} |\n|{}\n{lines}\n", " --- |".repeat(header.split('|').count()))
 }
 
 /// The rows of one heading, with a line for each name. `cell` gets a row, and the row in the first column.

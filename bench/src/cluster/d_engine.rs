@@ -6,6 +6,7 @@ use pentad_bench_callers::{Load, Loaded};
 
 use super::load::failed;
 use super::program::{Program, free_ports};
+use super::rows::Way;
 use crate::error::{Error, Result};
 
 pub(super) struct DEngine {
@@ -36,8 +37,8 @@ impl DEngine {
     }
 
     /// Runs a load in the process of the leader, or in that of the client.
-    pub(super) fn run(&mut self, load: Load, is_embedded: bool) -> Result<Loaded> {
-        let program = &mut self.programs[if is_embedded { self.leader } else { NODES }];
+    pub(super) fn run(&mut self, load: Load, way: Way) -> Result<Loaded> {
+        let program = &mut self.programs[if way == Way::Embedded { self.leader } else { NODES }];
         program.tell(&serde_json::to_string(&load).map_err(Error::json("a load"))?)?;
         let line = answer(program)?;
         serde_json::from_str(&line).map_err(Error::json(&line))

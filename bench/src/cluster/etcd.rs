@@ -110,7 +110,7 @@ impl Etcd {
         Ok(etcd)
     }
 
-    /// The same callers for another server of the protocol, which leads.
+    /// Connects to another server of etcd's protocol, which leads.
     pub(super) async fn connect(address: &str) -> Result<Self> {
         Ok(Self { _nodes: Vec::new(), leader: leader(&[address.to_owned()]).await? })
     }
@@ -169,13 +169,11 @@ async fn look(addresses: &[String]) -> Result<Option<Channel>> {
     Ok(leader)
 }
 
-/// A connection to `address`.
 async fn channel(address: &str) -> Result<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(failed("connect"))?;
     endpoint.tcp_nodelay(true).connect().await.map_err(failed("connect"))
 }
 
-/// One unary call.
 async fn unary<Q, A>(channel: Channel, path: &'static str, question: Q) -> Result<A>
 where
     Q: prost::Message + Send + Sync + 'static,

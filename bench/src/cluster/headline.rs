@@ -14,20 +14,11 @@ use super::etcd::{self, Etcd};
 use super::load::{Loaded, VALUE_BYTES, failed};
 use super::node::{REDIS, SWITCHES, runtime};
 use super::program::Program;
-use super::rows::Row;
+use super::rows::{Row, Way};
 use super::trio::Trio;
 use crate::engines::rocksdb_library;
 use crate::error::{Error, Result};
 use crate::headline::{Group, Pass};
-
-/// How the callers reach Pentad.
-#[derive(Clone, Copy, PartialEq)]
-enum Way {
-    /// They run in the leader's process.
-    Embedded,
-    Client,
-    EtcdProtocol,
-}
 
 /// A line of the headline, the name of a row, its load, and the way of its callers.
 type Case = (Heading, &'static str, Row, Way);
@@ -124,7 +115,7 @@ async fn rival(pass: &mut Pass<'_>, group: Group, cases: &[Case], millis: u64) -
         let library = rocksdb_library(&cluster.process_id().to_string());
         pass.notes.push(format!("0.2.4, on {}", library.as_deref().unwrap_or("its own RocksDB")));
         for &(_, _, row, way) in cases {
-            all.push(cluster.run(row.load(millis), way == Way::Embedded)?);
+            all.push(cluster.run(row.load(millis), way)?);
         }
     } else if let Some((program, version)) = etcd::find() {
         let cluster = Etcd::start(&program, pass.directory).await?;

@@ -17,7 +17,7 @@ use crate::measure::context_switches;
 
 /// The line that makes the node serve the Redis protocol. The answer is the address.
 pub(super) const REDIS: &str = "redis";
-/// The same for the protocol of etcd.
+/// The line that makes the node serve etcd's protocol. The answer is the address.
 pub(super) const ETCD: &str = "etcd";
 /// The line that asks for the context switches of the process so far.
 pub(super) const SWITCHES: &str = "switches";

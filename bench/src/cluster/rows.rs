@@ -21,3 +21,12 @@ impl Row {
         Load { operation: self.operation, callers: self.callers, value_bytes: VALUE_BYTES, millis }
     }
 }
+
+/// How the callers reach a cluster.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Way {
+    /// They run in the leader's process.
+    Embedded,
+    Client,
+    EtcdProtocol,
+}

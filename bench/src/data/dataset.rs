@@ -114,12 +114,10 @@ pub(crate) struct DataSet {
 }
 
 impl DataSet {
-    /// How many entries.
     pub(crate) fn entries(self) -> u64 {
         self.size.entries() / if self.quick { 10 } else { 1 }
     }
 
-    /// Bytes per value.
     pub(crate) fn value_bytes(self) -> usize {
         self.size.value_bytes()
     }

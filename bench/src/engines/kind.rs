@@ -2,7 +2,6 @@
 
 use clap::ValueEnum;
 
-/// A store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ValueEnum)]
 #[value(rename_all = "kebab-case")]
 pub(crate) enum EngineKind {

@@ -4,7 +4,7 @@
 //! sized for the data, finds them; keys are compared. There is no checksum, no order and no compaction,
 //! and nothing is durable before `sync`. Opening reads the whole log. It is not a store: it only shows the limit.
 
-mod record;
+mod entry;
 mod table;
 
 use std::fs::{File, OpenOptions};
@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pentad_engine::key_hash;
 
-use self::record::Record;
+use self::entry::Entry;
 use self::table::{Slot, Table};
 use super::{Ability, Direction, Engine, Place, Reader, StoreResult};
 use crate::data::Sum;
@@ -48,16 +48,16 @@ impl Limit {
 
     /// The slot of a key and its entry, or the slot where the search ended.
     #[inline]
-    fn find(&self, key: &[u8], hash: u64) -> (usize, Option<Record<'_>>) {
+    fn find(&self, key: &[u8], hash: u64) -> (usize, Option<Entry<'_>>) {
         let mut slot = self.table.first(hash);
         loop {
             match self.table.look(slot, hash) {
                 Slot::Empty => return (slot, None),
                 Slot::Candidate(position) => {
-                    let start = usize::try_from(position).expect("64-bit machine") * record::UNIT;
-                    let record = record::read(self.log.bytes(), start);
-                    if record.key == key {
-                        return (slot, Some(record));
+                    let start = usize::try_from(position).expect("64-bit machine") * entry::UNIT;
+                    let entry = entry::read(self.log.bytes(), start);
+                    if entry.key == key {
+                        return (slot, Some(entry));
                     }
                 }
                 Slot::Other => {}
@@ -67,10 +67,10 @@ impl Limit {
     }
 
     /// Points the table to the entry at `start`.
-    fn index(&self, record: &Record<'_>, start: usize) {
-        let hash = key_hash(record.key);
-        let (slot, _) = self.find(record.key, hash);
-        self.table.set(slot, hash, (start / record::UNIT) as u64);
+    fn index(&self, entry: &Entry<'_>, start: usize) {
+        let hash = key_hash(entry.key);
+        let (slot, _) = self.find(entry.key, hash);
+        self.table.set(slot, hash, (start / entry::UNIT) as u64);
     }
 
     fn append(&self, rows: &[(&[u8], &[u8])]) -> StoreResult {
@@ -78,7 +78,7 @@ impl Limit {
         let mut buffer = std::mem::take(&mut writer.buffer);
         buffer.clear();
         for (key, value) in rows {
-            record::write(key, value, &mut buffer);
+            entry::write(key, value, &mut buffer);
         }
         let end = writer.tail + buffer.len();
         if end > self.log.bytes().len() {
@@ -89,9 +89,9 @@ impl Limit {
         self.file.write_all_at(&buffer, writer.tail as u64).map_err(Error::file(&self.path))?;
         let mut at = 0;
         while at < buffer.len() {
-            let record = record::read(&buffer, at);
-            self.index(&record, writer.tail + at);
-            at += record.length;
+            let entry = entry::read(&buffer, at);
+            self.index(&entry, writer.tail + at);
+            at += entry.length;
         }
         writer.tail = end;
         writer.buffer = buffer;
@@ -112,7 +112,7 @@ impl Engine for Limit {
         let file = options.read(true).write(true).create(true).truncate(false).open(&path);
         let file = file.map_err(Error::file(&path))?;
         // Overwrites write the data several times; unwritten room costs neither disk nor memory.
-        let length = length.next_multiple_of(record::UNIT as u64);
+        let length = length.next_multiple_of(entry::UNIT as u64);
         let room = length + place.data.logical_bytes() * 16 + (4 << 30);
         file.set_len(room).map_err(Error::file(&path))?;
         let log =
@@ -121,13 +121,13 @@ impl Engine for Limit {
             Self { path, file, log, table: Table::new(place.data.entries()), writer: Mutex::default() };
         let mut at = 0;
         while (at as u64) < length {
-            let record = record::read(limit.log.bytes(), at);
+            let entry = entry::read(limit.log.bytes(), at);
             // No data set has an empty key: behind the last entry of a log that was not closed there are only zeros.
-            if record.key.is_empty() {
+            if entry.key.is_empty() {
                 break;
             }
-            limit.index(&record, at);
-            at += record.length;
+            limit.index(&entry, at);
+            at += entry.length;
         }
         limit.writer().tail = at;
         Ok(limit)
@@ -166,8 +166,8 @@ impl Engine for Limit {
 impl Reader for &Limit {
     #[inline]
     fn get(&self, key: &[u8], sum: &mut Sum) -> StoreResult<bool> {
-        let (_, record) = self.find(key, key_hash(key));
-        Ok(record.map(|record| sum.add(record.value)).is_some())
+        let (_, entry) = self.find(key, key_hash(key));
+        Ok(entry.map(|entry| sum.add(entry.value)).is_some())
     }
 
     fn scan(&self, _: Option<&[u8]>, _: Direction, _: usize, _: &mut Sum) -> StoreResult<u64> {

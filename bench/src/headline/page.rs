@@ -11,7 +11,7 @@ use crate::report::{Layout, Report};
 
 pub(super) const LAYOUT: Layout = Layout { json: "headline.json", markdown: "headline.md", text };
 
-const HEAD: &str = "row | beside | Pentad | ratio | range";
+const HEADER: &str = "row | beside | Pentad | ratio | range";
 /// A table of columns leaves out a range within this factor.
 const NARROW_RANGE: f64 = 1.2;
 
@@ -94,9 +94,9 @@ fn embedded_figures(report: &Report) -> String {
     };
     let lines = embedded_lines(&report.results);
     let rivals = lines.first().map(|line| rival_cells(line, |row| format!("÷ {}", row.first().rival)));
-    let head = format!("row | `pentad-any`{}", rivals.unwrap_or_default());
+    let header = format!("row | `pentad-any`{}", rivals.unwrap_or_default());
     let sizes = report.results.rows.iter().filter(|row| !is_speed(row));
-    table("", &head, lines.iter().map(|line| ours(line[0]) + &rival_cells(line, cell)))
+    table("", &header, lines.iter().map(|line| ours(line[0]) + &rival_cells(line, cell)))
         + &table("", "both indexes | for each key", sizes.map(ours))
         + &report.list_conditions(|_| true)
 }
@@ -115,8 +115,8 @@ pub(super) fn summary(report: &Report) -> String {
         let row = slowest(rows);
         line(&(title(row) + &count), row)
     });
-    table("## The headline", HEAD, headline)
-        + &table("## Costs", HEAD, costs.iter().flatten().map(|row| line(&title(row), row)))
+    table("## The headline", HEADER, headline)
+        + &table("## Costs", HEADER, costs.iter().flatten().map(|row| line(&title(row), row)))
 }
 
 /// The rows behind the headline.
@@ -126,7 +126,7 @@ pub(super) fn details(report: &Report) -> String {
     let (methods, others): (Vec<&Row>, _) = rows.partition(|row| row.group == Group::Methods.name());
     let methods = methods.iter().map(|row| format!("{} | {}", row.first().name, cells(row)));
     table("## Every method", "method | trait | ÷ the engine | range", methods)
-        + &table("## The other rows", HEAD, others.iter().map(|row| line(&row.first().name, row)))
+        + &table("## The other rows", HEADER, others.iter().map(|row| line(&row.first().name, row)))
 }
 
 fn missed_goals(results: &Results) -> String {
@@ -135,7 +135,7 @@ fn missed_goals(results: &Results) -> String {
         let is_missed = row.ratios().is_none_or(|it| goal.margin(it.median) < 1.0);
         is_missed.then(|| format!("{} | {goal}", line(&title(row), row)))
     });
-    table("## Missed goals", &format!("{HEAD} | goal"), lines)
+    table("## Missed goals", &format!("{HEADER} | goal"), lines)
 }
 
 /// Whether the ratio divides speeds, and not costs.
@@ -211,7 +211,7 @@ mod tests {
         for line in [
             "| calls: slow (worst of 2) | it | 100 /s | 1.05 | 0.50–3.00 |\n",
             "| fast | it | 200 /s | 2.10 | 1.00–6.00 |",
-            &table("## Costs", HEAD, ["put | a sync | 200 µs | 2.00 | 2.00–2.00".to_owned()]),
+            &table("## Costs", HEADER, ["put | a sync | 200 µs | 2.00 | 2.00–2.00".to_owned()]),
             "| calls | etcd | 100 /s | **no figure** |",
             "- etcd: not installed.",
         ] {

@@ -9,7 +9,7 @@ use super::session::{FAILED, Group};
 use super::{chart, page};
 use crate::application::OWNED_LIST;
 use crate::error::{Error, Result};
-use crate::publish::{Machine, check, write_block};
+use crate::publish::{Machine, Scale, check, write_block};
 use crate::report::Report;
 
 /// Fails unless `report` may be published from `commit`, once `passes` passes have replaced the `measured` groups.
@@ -31,7 +31,8 @@ pub(super) fn check_plan(report: &Report, commit: &str, measured: &[&str], passe
         counts.push(passes as usize);
     }
     let Some(fewest) = counts.into_iter().min() else { return refuse("a run without figures") };
-    check(&report.machine, fewest, report.quick).map_err(Error::Report)
+    let scale = if report.quick { Scale::Quick } else { Scale::Full };
+    check(&report.machine, fewest, scale).map_err(Error::Report)
 }
 
 /// Replaces the blocks for which the run has figures. Each block names its run.

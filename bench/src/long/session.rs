@@ -16,7 +16,7 @@ use crate::outcome::{Collector, Outcome};
 use crate::passes::{check_space, order, run_stage, scratch};
 use crate::report::Report;
 use crate::stage::settings;
-use crate::workloads::Stage;
+use crate::workloads::{Position, Stage};
 
 /// Up to this many bytes of keys and values, all stores keep their data through a pass, so that the stages of different
 /// stores follow each other closely. Larger data sets run one store after the other, or they would push each other out of
@@ -30,7 +30,10 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
     let plan: Vec<(DataSet, Vec<Stage>)> = data_sets
         .iter()
         .enumerate()
-        .map(|(at, data)| (*data, Stage::needed(&workloads, *data, at == 0 && !arguments.add)))
+        .map(|(at, data)| {
+            let position = if at == 0 && !arguments.add { Position::First } else { Position::Later };
+            (*data, Stage::needed(&workloads, *data, position))
+        })
         .filter(|(_, stages)| !stages.is_empty())
         .collect();
     if plan.is_empty() {

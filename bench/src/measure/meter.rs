@@ -22,7 +22,6 @@ pub(crate) struct Meter {
 /// The time that a piece of work took.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Spent {
-    /// Wall clock.
     pub(crate) wall: Duration,
     /// Processor time of all threads of the process, user and system.
     pub(crate) cpu: Duration,
@@ -36,7 +35,6 @@ impl std::ops::AddAssign for Spent {
 }
 
 impl Meter {
-    /// Starts now.
     pub(crate) fn start() -> Result<Self> {
         let cpu = cpu_time()?;
         Ok(Self { started: Instant::now(), cpu })

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::sources::ROOT;
-use super::{Machine, check, write_block};
+use super::{Machine, Scale, check, write_block};
 
 /// A run that has met the rules.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ impl Publication {
             std::env::current_exe().map_err(|error| format!("the path of this program: {error}"))?;
         let mut machine = Machine::look(&program)?;
         machine.sample_processors()?;
-        check(&machine, passes, false)?;
+        check(&machine, passes, Scale::Full)?;
         Ok(Self { machine, passes })
     }
 

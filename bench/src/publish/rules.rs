@@ -8,10 +8,17 @@ use super::sources::NO_COMMIT;
 const PASSES_MIN: usize = 3;
 const NAMED_FILES_MAX: usize = 5;
 
+/// Whether a run has all its rows, or the tenth of `--quick`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scale {
+    Full,
+    Quick,
+}
+
 /// Fails with every rule that a run breaks.
-pub(crate) fn check(machine: &Machine, passes: usize, is_quick: bool) -> Result<(), String> {
+pub(crate) fn check(machine: &Machine, passes: usize, scale: Scale) -> Result<(), String> {
     let mut reasons = Vec::new();
-    if is_quick {
+    if scale == Scale::Quick {
         reasons.push("a run with --quick".to_owned());
     }
     if passes < PASSES_MIN {
@@ -47,18 +54,18 @@ mod tests {
     fn each_broken_rule_is_named() {
         let here = Machine::look("/tmp".as_ref()).unwrap();
         let good = Machine { commit: "abc".into(), processors: 2, busy_processors: Some(0.1), ..here };
-        assert_eq!(check(&good, 3, false), Ok(()));
+        assert_eq!(check(&good, 3, Scale::Full), Ok(()));
         let changed = Machine { commit: "abc+".into(), changes: vec!["main.rs".into()], ..good.clone() };
         let without_git = Machine { commit: NO_COMMIT.into(), ..good.clone() };
         let busy = Machine { busy_processors: Some(1.0), ..good.clone() };
         let unsampled = Machine { busy_processors: None, ..good.clone() };
         for (result, reason) in [
-            (check(&good, 2, false), "fewer than 3 passes"),
-            (check(&good, 3, true), "--quick"),
-            (check(&changed, 3, false), "a changed tree (main.rs)"),
-            (check(&without_git, 3, false), "without a commit"),
-            (check(&busy, 3, false), "a busy machine"),
-            (check(&unsampled, 3, false), "unknown"),
+            (check(&good, 2, Scale::Full), "fewer than 3 passes"),
+            (check(&good, 3, Scale::Quick), "--quick"),
+            (check(&changed, 3, Scale::Full), "a changed tree (main.rs)"),
+            (check(&without_git, 3, Scale::Full), "without a commit"),
+            (check(&busy, 3, Scale::Full), "a busy machine"),
+            (check(&unsampled, 3, Scale::Full), "unknown"),
         ] {
             let error = result.unwrap_err();
             assert!(error.contains(reason), "{error}");

@@ -19,6 +19,13 @@ use crate::outcome::Outcome;
 pub(crate) const WORKLOADS: [&str; 9] =
     ["W1", "W2", "W3", "W5", "W8", "mixed", "large", "documents", "records"];
 
+/// The position of a data set in the report.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Position {
+    First,
+    Later,
+}
+
 /// The work of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "kebab-case")]
@@ -47,7 +54,7 @@ pub(crate) enum Stage {
     LargeRead,
     /// Loads and reads values that would compress.
     Documents,
-    /// The same with compression.
+    /// Loads and reads those values with compression.
     Compressed,
     /// Compacts and reads real records, with and without compression.
     Records,
@@ -104,12 +111,12 @@ impl Stage {
     }
 
     /// The stages that the chosen workloads need on one data set. A stage that depends little on the data
-    /// set, or takes very long, runs only with the `first` data set.
-    pub(crate) fn needed(workloads: &[String], data: DataSet, first: bool) -> Vec<Self> {
+    /// set, or takes very long, runs only with the first data set.
+    pub(crate) fn needed(workloads: &[String], data: DataSet, position: Position) -> Vec<Self> {
         let has_figures =
             |stage: Self| stage.workloads().iter().any(|name| workloads.iter().any(|w| w == name));
         let fits = |stage: Self| match stage {
-            Self::Durable | Self::Documents | Self::Compressed | Self::Records => first,
+            Self::Durable | Self::Documents | Self::Compressed | Self::Records => position == Position::First,
             // It would show nothing with ten million entries that it does not show with one.
             Self::Mixed => data.size != Size::V100Ten,
             Self::LargeLoad | Self::LargeFill | Self::LargeRead => data.memory_part.is_some(),
@@ -165,7 +172,7 @@ impl fmt::Display for Stage {
 
 #[cfg(test)]
 mod tests {
-    use super::{Stage, WORKLOADS};
+    use super::{Position, Stage, WORKLOADS};
     use crate::data::{DataSet, Shape, Size};
 
     const SMALL: DataSet =
@@ -183,13 +190,13 @@ mod tests {
 
     #[test]
     fn a_workload_brings_the_load_that_it_reads_and_nothing_else() {
-        let needed = |name: &str, first| Stage::needed(&[name.to_owned()], SMALL, first);
-        assert_eq!(needed("W3", true), [Stage::Load, Stage::Read, Stage::ColdRead]);
-        assert_eq!(needed("W2", true), [Stage::Durable]);
-        assert_eq!(needed("W2", false), []);
-        assert_eq!(needed("W8", false), [Stage::Load, Stage::Open, Stage::Kill, Stage::OpenKilled]);
+        let needed = |name: &str, position| Stage::needed(&[name.to_owned()], SMALL, position);
+        assert_eq!(needed("W3", Position::First), [Stage::Load, Stage::Read, Stage::ColdRead]);
+        assert_eq!(needed("W2", Position::First), [Stage::Durable]);
+        assert_eq!(needed("W2", Position::Later), []);
+        assert_eq!(needed("W8", Position::Later), [Stage::Load, Stage::Open, Stage::Kill, Stage::OpenKilled]);
         let ten = DataSet { size: Size::V100Ten, ..SMALL };
-        assert_eq!(Stage::needed(&["mixed".to_owned()], ten, true), []);
-        assert_eq!(needed("records", false), []);
+        assert_eq!(Stage::needed(&["mixed".to_owned()], ten, Position::First), []);
+        assert_eq!(needed("records", Position::Later), []);
     }
 }

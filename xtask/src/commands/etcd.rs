@@ -23,7 +23,11 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
 
 pub(crate) fn perform(workspace: &Workspace, Arguments { parts }: &Arguments) -> Result<String> {
     let parts = Vec::from_iter(parts.iter().map(String::as_str));
-    let command = published::command(workspace, parts.iter().any(|part| !USUAL_PARTS.contains(part)))?;
+    let command = if parts.iter().all(|part| USUAL_PARTS.contains(part)) {
+        published::command(workspace)?
+    } else {
+        published::optimised_command(workspace)?
+    };
     let python = published::install(workspace, "etcd")?.join("programs/bin/python");
     let arguments = [&["-B", "interop/clients/etcd-programs/try_all.py"], &parts[..]].concat();
     Task::program(python, &arguments).directory(workspace.root()).variable("PENTAD", &command).run()?;

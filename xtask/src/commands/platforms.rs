@@ -37,7 +37,7 @@ const TESTED: [&str; 2] = ["--package=pentad-engine", "--package=pentad-local-ba
 /// Parts of the names of the exhaustive and the largest tests. An emulator runs them only by name.
 const TOO_LONG: &str = "every_operation every_byte every_call:: every_shape planted:: over_time:: replay:: \
                         like_a_length f09_emptying f09_stores_of f09_deletes_leave a_million_rows more_keys_than";
-/// The same for the tests of the kernel's memory management. qemu also crashes at a thread in a forked child.
+/// Parts of the names of tests that need the kernel's memory management. qemu also crashes at a thread in a forked child.
 const NEED_THE_KERNEL: &str =
     "page_cache::a page_cache::eviction page_cache::f longer_than_the_memory f27_a_forked_child";
 

@@ -16,9 +16,14 @@ use crate::workspace::Workspace;
 const RECIPE: [&str; 3] = ["install", "requirements.txt", "package-lock.json"];
 
 /// The path of `pentad`. The variable `PENTAD` names a command that is already built.
-pub(crate) fn command(workspace: &Workspace, is_optimised: bool) -> Result<String> {
-    if !is_optimised || env::var_os("PENTAD").is_some() {
-        return build::command(workspace, "PENTAD");
+pub(crate) fn command(workspace: &Workspace) -> Result<String> {
+    build::command(workspace, "PENTAD")
+}
+
+/// The path of a release build of `pentad`, unless the variable `PENTAD` names another command.
+pub(crate) fn optimised_command(workspace: &Workspace) -> Result<String> {
+    if env::var_os("PENTAD").is_some() {
+        return command(workspace);
     }
     workspace.cargo(&["build", "--release", "--locked", "--bin", "pentad"]).run()?;
     Ok(workspace.target().join("release/pentad").display().to_string())

@@ -9,7 +9,7 @@ use crate::workspaces::Other;
 /// Runs all programs. The variable `PENTAD` names a command that is already built.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     interop::install_needs(&["clients".to_owned()])?;
-    let command = published::command(workspace, false)?;
+    let command = published::command(workspace)?;
     let clients = Other::at(workspace, "interop")?.variable("PENTAD", &command);
     let package = "--package=pentad-interop-clients";
     let home = published::install(workspace, "redis")?;

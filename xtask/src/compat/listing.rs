@@ -60,7 +60,11 @@ impl<'t> Listing<'t> {
 fn without_private_fields(fact: &str) -> &str {
     let tuple = fact.strip_suffix(')').and_then(|fact| fact.split_once('('));
     match tuple {
-        Some((head, fields)) if head.starts_with("struct ") && fields.split(", ").all(|it| it == "_") => head,
+        Some((declaration, fields))
+            if declaration.starts_with("struct ") && fields.split(", ").all(|it| it == "_") =>
+        {
+            declaration
+        }
         _ => fact,
     }
 }

@@ -11,7 +11,6 @@ pub(super) const PAGE: &str = "docs/internals/faults.md";
 pub(super) struct Case {
     /// The number: 7 for F07.
     pub(super) id: u32,
-    /// The fault.
     pub(super) fault: String,
     /// The parts that no test covers; often empty.
     pub(super) open: String,

@@ -18,7 +18,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     examine(&Tree::of_git(workspace.root())?)
 }
 
-/// The same, after printing the table of all cases.
+/// Prints the table of all cases, and then checks them.
 pub(crate) fn report(workspace: &Workspace) -> Result<String> {
     let tree = Tree::of_git(workspace.root())?;
     println!("{}", table(&cases::of_page(&tree).0, &of_cases(&of_tree(&tree))));
@@ -64,11 +64,8 @@ fn findings(cases: &[Case], tests: &[Test]) -> Vec<Finding> {
 fn table(cases: &[Case], tests: &[Test]) -> String {
     let mut text = String::new();
     for case in cases {
-        let of_case = |ignored: bool| {
-            let wanted = move |test: &&Test| test.ignored == ignored && test.ids().contains(&case.id);
-            tests.iter().filter(wanted).map(|test| test.name.as_str()).collect::<Vec<_>>()
-        };
-        let (run, ignored) = (of_case(false), of_case(true));
+        let of_case = tests.iter().filter(|test| test.ids().contains(&case.id));
+        let (ignored, run): (Vec<&Test>, Vec<&Test>) = of_case.partition(|test| test.ignored);
         let count = match run.len() {
             0 => "NO TEST".to_owned(),
             1 => "1 test".to_owned(),
@@ -77,14 +74,14 @@ fn table(cases: &[Case], tests: &[Test]) -> String {
         let line =
             |text: &mut String, line: &str| writeln!(text, "     {line}").expect("writing to a string");
         writeln!(text, "F{:02}  {:<78} {count}", case.id, case.fault).expect("writing to a string");
-        for name in run.iter().take(NAMES_SHOWN) {
-            line(&mut text, name);
+        for test in run.iter().take(NAMES_SHOWN) {
+            line(&mut text, &test.name);
         }
         if run.len() > NAMES_SHOWN {
             line(&mut text, &format!("and {} more", run.len() - NAMES_SHOWN));
         }
-        for name in ignored {
-            line(&mut text, &format!("ignored: {name}"));
+        for test in ignored {
+            line(&mut text, &format!("ignored: {}", test.name));
         }
         if !case.open.is_empty() {
             line(&mut text, &format!("not tested: {}", case.open));

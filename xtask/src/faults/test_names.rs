@@ -6,7 +6,6 @@
 
 use crate::tidy::{File, Tree};
 
-/// A test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Test {
     pub(crate) name: String,
@@ -42,8 +41,8 @@ fn of_file(file: &File) -> Vec<Test> {
     let mut found = Vec::new();
     for place in source.places_of("fn") {
         let before = &code[..place];
-        let head = &before[before.rfind([';', '{', '}']).map_or(0, |end| end + 1)..];
-        let attributes: Vec<&str> = attributes(head).collect();
+        let preamble = &before[before.rfind([';', '{', '}']).map_or(0, |end| end + 1)..];
+        let attributes: Vec<&str> = attributes(preamble).collect();
         if !attributes.iter().any(|path| *path == "test" || path.ends_with("::test")) {
             continue;
         }
@@ -60,8 +59,8 @@ fn of_file(file: &File) -> Vec<Test> {
 }
 
 /// The paths of the attributes in the text before a function.
-fn attributes(head: &str) -> impl Iterator<Item = &str> {
-    head.split("#[").skip(1).map(|rest| rest.split(['(', ']', '=']).next().unwrap_or_default().trim())
+fn attributes(preamble: &str) -> impl Iterator<Item = &str> {
+    preamble.split("#[").skip(1).map(|rest| rest.split(['(', ']', '=']).next().unwrap_or_default().trim())
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub(crate) fn findings(file: &File) -> Vec<Finding> {
         }
         let opening = file.text.lines().next().unwrap_or_default();
         if opening.strip_prefix("//!").is_none_or(|words| words.trim().is_empty()) {
-            add("head", "has no header comment", "open it with `//!`: its purpose and its invariant");
+            add("header", "has no header comment", "open it with `//!`: its purpose and its invariant");
         }
         let lines = file.text.lines().count();
         if lines > LINES_MAX {
@@ -69,7 +69,7 @@ mod tests {
         }
         assert_eq!(rules(&format!("{}/a.md", JARGON[0].0), ""), "words");
         for text in ["use std::io;\n", "", "//!\nfn f() {}\n", "#![cfg(unix)]\n//! Late.\n"] {
-            assert_eq!(rules("a.rs", text), "head", "{text}");
+            assert_eq!(rules("a.rs", text), "header", "{text}");
         }
     }
 

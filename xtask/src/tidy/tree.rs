@@ -61,7 +61,6 @@ impl Tree {
         }
     }
 
-    /// The file at `path`.
     pub(crate) fn file(&self, path: &str) -> Option<&File> {
         self.files.iter().find(|file| file.path == path)
     }
@@ -71,19 +70,16 @@ impl Tree {
         &self.binaries
     }
 
-    /// All files.
     pub(crate) fn files(&self) -> impl Iterator<Item = &File> {
         self.files.iter()
     }
 
-    /// The Rust files.
     pub(crate) fn rust(&self) -> impl Iterator<Item = &File> {
         self.files.iter().filter(|file| file.source.is_some())
     }
 }
 
 impl File {
-    /// A file with its text.
     pub(crate) fn new(path: &str, text: String) -> Self {
         let is_source = path.ends_with(".rs") && !path.contains("/generated/");
         let source = is_source.then(|| Source::of(&text));

@@ -25,6 +25,13 @@ const USAGE: &str = "usage: bare_slatedb URL load FILE | overwrite FILE | put KE
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
+/// Whether a batch reads its keys before it writes them.
+#[derive(Clone, Copy, PartialEq)]
+enum Write {
+    Blind,
+    AfterLookup,
+}
+
 fn main() -> Result<()> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -55,22 +62,22 @@ async fn run(url: &url::Url, verb: &[&str]) -> Result<()> {
     let db = Db::builder(url.path(), objects(url)?).with_db_cache(cache, 0).build().await?;
     match verb {
         ["put", key, value] => drop(db.put(key, value).await?),
-        ["load", file] => write(&db, file, false).await?,
-        ["overwrite", file] => write(&db, file, true).await?,
+        ["load", file] => write(&db, file, Write::Blind).await?,
+        ["overwrite", file] => write(&db, file, Write::AfterLookup).await?,
         _ => return Err(USAGE.into()),
     }
     db.flush().await?;
     Ok(db.close().await?)
 }
 
-async fn write(db: &Db, file: &str, reads_first: bool) -> Result<()> {
+async fn write(db: &Db, file: &str, kind: Write) -> Result<()> {
     let text = fs::read(file)?;
     let rows = text.split(|byte| *byte == b'\n').filter_map(|line| {
         let tab = line.iter().position(|byte| *byte == b'\t')?;
         Some((&line[..tab], &line[tab + 1..]))
     });
     for rows in rows.collect::<Vec<_>>().chunks(BATCH_ROWS) {
-        if reads_first {
+        if kind == Write::AfterLookup {
             let lookups = stream::iter(rows).map(|(key, _)| db.get(key)).buffer_unordered(LOOKUPS_AT_ONCE);
             lookups.try_for_each(async |_| Ok(())).await?;
         }

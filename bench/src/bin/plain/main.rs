@@ -79,8 +79,8 @@ fn measure() -> Result<String> {
         let ours = show(row.values().median, Unit::Milliseconds);
         format!("{} | {} | {ours} | {speed} | {cost}", row.first().name, row.group)
     });
-    let head = "row | beside | Pentad | ratio of speed | ratio of processor time";
-    let figures = table("", head, lines);
+    let header = "row | beside | Pentad | ratio of speed | ratio of processor time";
+    let figures = table("", header, lines);
     println!("{figures}");
     Ok(figures)
 }

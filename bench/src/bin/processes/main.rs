@@ -75,8 +75,8 @@ fn measure(rows: u64) -> Result<String> {
         writers.iter().map(Worker::answer).sum()
     })?;
     let above = format!("{rows} rows, SQLite {}, {}", rusqlite::version(), heed::lmdb_version().string);
-    let head = format!(" | Pentad, per second | ÷ {}", RIVALS.join(" | ÷ "));
-    let mut figures = table(&above, &head, [idle, busy, puts]);
+    let header = format!(" | Pentad, per second | ÷ {}", RIVALS.join(" | ÷ "));
+    let mut figures = table(&above, &header, [idle, busy, puts]);
 
     let mut pauses = Vec::new();
     for _ in 0..PASSES {

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const EMPTY: u64 = 0;
 const POSITION_BITS: u32 = 48;
 
-/// The slots.
 #[derive(Debug)]
 pub(super) struct Table {
     slots: Vec<AtomicU64>,

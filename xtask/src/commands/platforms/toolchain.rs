@@ -55,7 +55,6 @@ impl<'a> Toolchain<'a> {
         Ok(Self { workspace, home, prefix })
     }
 
-    /// A cargo command for `target`.
     pub(super) fn cargo(&self, target: &str, line: &[&str]) -> Result<Task> {
         let libraries = self.prefix.join("lib/rustlib").join(target).join("lib");
         if !libraries.exists() {

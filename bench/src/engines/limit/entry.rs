@@ -6,11 +6,11 @@
 pub(super) const UNIT: usize = 8;
 
 /// Two bytes of key length, two of value length.
-const HEAD: usize = 4;
+const HEADER_BYTES: usize = 4;
 
 /// An entry in the log.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Record<'a> {
+pub(super) struct Entry<'a> {
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
     /// Where the next one begins, from the start of this one.
@@ -30,13 +30,13 @@ pub(super) fn write(key: &[u8], value: &[u8], to: &mut Vec<u8>) {
 
 /// The entry that begins at `at`.
 #[inline]
-pub(super) fn read(log: &[u8], at: usize) -> Record<'_> {
+pub(super) fn read(log: &[u8], at: usize) -> Entry<'_> {
     let number = |at: usize| u16::from_le_bytes([log[at], log[at + 1]]);
     let key_length = usize::from(number(at));
-    let start = at + HEAD;
+    let start = at + HEADER_BYTES;
     let end = start + key_length + usize::from(number(at + 2));
     let (key, value) = log[start..end].split_at(key_length);
-    Record { key, value, length: (end - at).next_multiple_of(UNIT) }
+    Entry { key, value, length: (end - at).next_multiple_of(UNIT) }
 }
 
 #[cfg(test)]
@@ -53,9 +53,9 @@ mod tests {
         }
         let mut at = 0;
         for (key, value) in entries {
-            let record = read(&log, at);
-            assert_eq!((record.key, record.value), (key, value));
-            at += record.length;
+            let entry = read(&log, at);
+            assert_eq!((entry.key, entry.value), (key, value));
+            at += entry.length;
             assert_eq!(at % UNIT, 0);
         }
         assert_eq!(at, log.len());
