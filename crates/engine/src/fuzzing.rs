@@ -4,8 +4,8 @@
 //! Invariant: each function depends on its input alone, and panics if and only if the engine misbehaves. It
 //! opens no file, starts no thread and reads no clock. Compiled only with the feature `fuzz`.
 //!
-//! [`decoders`] tests every decoder of the format. [`store_image`] builds the files of a store from its input
-//! and applies every operation of a store; [`record_log_image`] does the same for a record log. Other targets
+//! [`decoders()`] tests every decoder of the format. [`store_image()`] builds the files of a store from its input
+//! and applies every operation of a store; [`record_log_image()`] does the same for a record log. Other targets
 //! use [`Source`] and [`Mutator`] too.
 //!
 //! A *seed* is one of several valid stores. Its *image* maps each path to the bytes of that file.

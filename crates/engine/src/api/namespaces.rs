@@ -128,8 +128,8 @@ impl Batch {
     /// [namespace](crate::Store::namespace) or the store's own keyspace. Operations before the first call
     /// belong to the keyspace of the handle that commits the batch.
     ///
-    /// The commit fails with [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) if `handle` belongs
-    /// to another store, and with [`ErrorKind::KeyNotFound`](crate::ErrorKind::KeyNotFound) if the namespace
+    /// The commit fails with [`ErrorKind::InvalidInput`] if `handle` belongs
+    /// to another store, and with [`ErrorKind::KeyNotFound`] if the namespace
     /// was dropped.
     pub fn in_namespace(&mut self, handle: &Store) -> &mut Self {
         self.contents.enter(handle.place());

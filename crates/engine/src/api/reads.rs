@@ -284,7 +284,7 @@ impl Store {
     /// that page, whatever was written since.
     ///
     /// Each page is a consistent view at the moment of its call. For one view across all pages use a
-    /// [`Snapshot`](crate::Snapshot), or its sequence.
+    /// [`Snapshot`], or its sequence.
     ///
     /// ```
     /// use pentad_engine::{Order, Store};

@@ -152,7 +152,7 @@ impl Transaction {
     /// writes fails with [`ErrorKind::KeyNotFound`] if the namespace was dropped. A namespace that was
     /// dropped and made again since the transaction began is a conflict.
     pub fn in_namespace(&mut self, handle: &Store) -> &mut Self {
-        // A `Place` is a keyspace together with the incarnation of its store, which tells the store from all
+        // A place is a keyspace together with the incarnation of its store, which tells the store from all
         // others, even from its restored copies.
         let place = handle.place();
         let home = self.scopes[HOME_SCOPE].place();

@@ -58,10 +58,10 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Poisoned`](crate::ErrorKind::Poisoned) means that the outcome is unknown until the store
+    /// [`ErrorKind::Poisoned`] means that the outcome is unknown until the store
     /// is opened again. If the process that leads a shared store is paused, the outcome is unknown until a
     /// later commit of this handle succeeds. With every other kind nothing was written;
-    /// [`ErrorKind::ConditionFailed`](crate::ErrorKind::ConditionFailed) is the kind for a condition of
+    /// [`ErrorKind::ConditionFailed`] is the kind for a condition of
     /// [`Batch::ensure`].
     pub fn commit(&self, batch: Batch) -> Result<Outcome> {
         self.commit_with(|empty_batch| *empty_batch = batch)
@@ -170,7 +170,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Poisoned`](crate::ErrorKind::Poisoned) when the sync fails.
+    /// [`ErrorKind::Poisoned`] when the sync fails.
     pub fn sync(&self) -> Result<()> {
         self.handle.run(Job::Sync).map(drop)
     }
@@ -270,7 +270,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// As [`Store::commit`], and [`ErrorKind::WrongType`](crate::ErrorKind::WrongType) when the value is not
+    /// As [`Store::commit`], and [`ErrorKind::WrongType`] when the value is not
     /// a number.
     pub fn increment(&self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
         let outcome = self.commit_with(|batch| {

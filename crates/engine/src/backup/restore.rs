@@ -51,7 +51,7 @@ impl Backups {
     /// - [`ErrorKind::InvalidInput`]: `to` exists, and is not an empty directory.
     /// - [`ErrorKind::StoreNotFound`]: there is no such backup.
     /// - [`ErrorKind::Locked`]: backups are being removed, or another restore fills `to`.
-    /// - [`ErrorKind::Cancelled`]: `progress` returned [`ControlFlow::Break`](std::ops::ControlFlow::Break).
+    /// - [`ErrorKind::Cancelled`]: `progress` returned [`ControlFlow::Break`].
     /// - Any error that prevents a read or write.
     ///
     /// Nothing is left at `to` then, unless only a final sync failed.
@@ -97,7 +97,7 @@ impl Backups {
     }
 
     /// Like [`Backups::restore`], but accepts a damaged backup and lists the damage in the report. The new
-    /// store may refuse to open; [`repair`](crate::repair) then copies its good entries.
+    /// store may refuse to open; [`repair`](crate::repair()) then copies its good entries.
     ///
     /// # Errors
     ///

@@ -15,6 +15,7 @@
 //! leader are used again. A steady stream of short puts therefore allocates nothing, with or without a sync.
 
 pub(crate) mod buffer_pool;
+mod condition;
 mod encoding;
 mod operation;
 mod payload;
@@ -33,9 +34,10 @@ use crate::format::limits::{BATCH_OPERATIONS_MAX, COMMIT_OPERATIONS_MAX};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::options::{Durability, Options};
 
+pub(crate) use self::condition::{Condition, IfUnmet};
 pub(crate) use self::encoding::{put_bounds, take_bound};
 pub(crate) use self::operation::{
-    Condition, Content, Contents, IfUnmet, Operation, Span, StoreKeyspace, StoredValue, SystemValue,
+    Content, Contents, Operation, Span, StoreKeyspace, StoredValue, SystemValue,
 };
 pub use self::payload::Payload;
 pub(crate) use self::payload::PayloadSource;

@@ -10,7 +10,7 @@
 //! 5. the operations on system entries.
 //!
 //! An enum is a tag, followed by the fields of its variant. Each `put_*` function writes one part, and the
-//! matching `take_*` function reads it. A `Place` is a keyspace together with the id of its store. A
+//! matching `take_*` function reads it. A place is a keyspace together with the id of its store. A
 //! condition without a place applies to the keyspace of the handle that commits the batch.
 //!
 //! Invariant: the decoded batch has the same effect as the original. A stream is copied in pieces, and never

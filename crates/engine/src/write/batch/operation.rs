@@ -29,6 +29,7 @@ use pentad_core::limits::clip_key;
 
 use self::omission::is_short_row;
 use super::buffer_pool::{self, POOLED_BYTES_MIN};
+use super::condition::{Condition, IfUnmet};
 use super::payload::{Payload, PayloadSource};
 use super::reads::{RangeCondition, bytes_of};
 use super::{Expect, Expiry, Outcome};
@@ -81,25 +82,6 @@ pub(crate) enum StoredValue {
     Stream(StagedStream),
     /// A part of a record in a record log.
     Shared(SharedValue),
-}
-
-/// A condition on a key.
-#[derive(Clone, Debug)]
-pub(crate) struct Condition {
-    /// The keyspace of the key; `None` for that of the committing handle.
-    pub(crate) place: Option<StoreKeyspace>,
-    pub(crate) key: Span,
-    pub(crate) expect: Expect,
-    pub(crate) if_unmet: IfUnmet,
-}
-
-/// What becomes of a commit whose condition does not hold.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum IfUnmet {
-    /// It fails with an error.
-    Fail,
-    /// It succeeds, but is not applied.
-    Skip,
 }
 
 /// One step of a batch. It applies to the keyspace of the last `Enter` before it, or else to that of the
