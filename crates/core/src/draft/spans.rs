@@ -1,9 +1,7 @@
 //! Intervals of keys: `End`, the direction from which a range reads an interval, and `Spans`, a set of
 //! intervals.
 //!
-//! A `Cut` is a position between two keys, such as "before `b`" or "after `b`". A `Span` has the keys between
-//! two cuts, so it needs no inclusive and exclusive bounds. A *listing* walks through a span from one end.
-//! The methods of `End` let the same code serve both directions.
+//! A *listing* walks through a span from one end. The methods of `End` let the same code serve both directions.
 //!
 //! A transaction keeps its deleted ranges in `Spans`.
 
@@ -56,6 +54,14 @@ impl End {
     #[inline]
     pub fn excludes(self, span: &Span, key: &[u8]) -> bool {
         !self.meets_first(self.cut(span), key)
+    }
+
+    /// The span that a listing from this end passes between the cuts `from` and `to`.
+    pub(crate) fn span_between(self, from: Cut, to: Cut) -> Span {
+        match self {
+            Self::Front => from..to,
+            Self::Back => to..from,
+        }
     }
 
     /// Shrinks `remaining` at this end, so that it begins after the span `passed`.

@@ -58,9 +58,9 @@ impl Source for Stored {
         Poll::Ready(pop(&mut self.keys, end).map(|key| Ok((key, Bytes::new()))))
     }
 
-    fn seek_past(&mut self, gap: &Span, end: End) {
-        // Keep the keys that this end meets after the far side of the gap.
-        self.keys.retain(|key| end.meets_first(end.opposite().cut(gap), key));
+    fn seek_past(&mut self, deleted: &Span, end: End) {
+        // Keep the keys that this end meets after the far side of the span.
+        self.keys.retain(|key| end.meets_first(end.opposite().cut(deleted), key));
     }
 
     fn restart(&mut self, span: &Span) {
@@ -104,19 +104,45 @@ fn draining_a_queue_examines_one_row_for_each_and_leaves_two_conditions() {
     // Take all rows, from the front and the back in turn. Each row has a range of its own.
     for number in 0..ROWS {
         let mut rows = draft.rows(Cut::START..Cut::END, Dependency::PartRead, open);
-        let is_reverse = number % 2 == 1;
-        let (taken_key, _) = next_row(&mut rows, End::of(is_reverse)).unwrap();
+        let end = if number % 2 == 0 { End::Front } else { End::Back };
+        let (taken_key, _) = next_row(&mut rows, end).unwrap();
         draft.write(&taken_key, Write::Delete);
     }
 
-    // Each end examines just one deleted row in all. From then on it starts in a gap, and seeks past that
-    // gap.
+    // Each end examines just one deleted row in all. From then on it starts in a deleted span, and seeks
+    // past that span.
     assert_eq!(ROWS_EXAMINED.get(), ROWS + 2);
     // The two ends have met in the middle, between the keys 198 and 200.
     assert_eq!(
         draft.reads.ranges(),
         [Cut::START..Cut::after(key(ROWS - 2)), Cut::before(key(ROWS))..Cut::END]
     );
+}
+
+#[test]
+fn deleted_rows_are_examined_once_by_a_range_its_restarts_and_later_ranges() {
+    let all = || Cut::START..Cut::END;
+    for end in [End::Front, End::Back] {
+        let mut draft = draft();
+        let kept = key(ROWS);
+        for key in stored_keys().filter(|key| *key != kept) {
+            draft.write(&key, Write::Delete);
+        }
+        let examined_for_first_row = |rows: &mut Merge<Stored>| {
+            ROWS_EXAMINED.set(0);
+            assert_eq!(next_row(rows, end).unwrap().0, kept);
+            ROWS_EXAMINED.get()
+        };
+
+        // A later delete must not keep the range from sharing the spans that it joins.
+        let mut rows = draft.rows(all(), Dependency::PartRead, open);
+        draft.delete_range(Cut::around(key(4 * ROWS)));
+        assert!(examined_for_first_row(&mut rows) >= ROWS / 2);
+
+        rows.restart(all());
+        assert_eq!(examined_for_first_row(&mut rows), 1);
+        assert_eq!(examined_for_first_row(&mut draft.rows(all(), Dependency::PartRead, open)), 1);
+    }
 }
 
 #[test]
@@ -146,7 +172,7 @@ fn f16_a_draft_reads_and_commits_like_an_ordered_map() {
         let mut draft = draft();
         let mut stored = BTreeMap::from_iter(stored_keys().map(|key| (key, Bytes::new())));
         let mut model = stored.clone();
-        // The open ranges, each with the rows that it has yet to return.
+        // The open ranges, each with all its rows, and with the rows that it has yet to return.
         let mut ranges = Vec::new();
         for step in 0..200 {
             let start = below(4 * round);
@@ -159,8 +185,8 @@ fn f16_a_draft_reads_and_commits_like_an_ordered_map() {
                 }
                 1..4 => {
                     let in_span = model.clone().into_iter().filter(|(key, _)| contains(&span, key));
-                    let expected = VecDeque::from_iter(in_span);
-                    ranges.push((expected, draft.rows(span, Dependency::PartRead, open)));
+                    let all = VecDeque::from_iter(in_span);
+                    ranges.push((all.clone(), all, draft.rows(span, Dependency::PartRead, open)));
                 }
                 4..10 => {
                     model.remove(&key(start));
@@ -173,8 +199,13 @@ fn f16_a_draft_reads_and_commits_like_an_ordered_map() {
                 }
             }
 
-            // Every open range advances by one row, at a random end.
-            for (expected, rows) in &mut ranges {
+            // Every open range advances by one row, at a random end. Some restart first.
+            for (all, expected, rows) in &mut ranges {
+                if below(16) == 0 {
+                    let part = Cut::before(key(below(4 * round)))..Cut::after(key(below(6 * round)));
+                    *expected = all.iter().filter(|(key, _)| contains(&part, key)).cloned().collect();
+                    rows.restart(part);
+                }
                 let end = End::of(below(2) == 0);
                 assert!(next_row(rows, end) == pop(expected, end), "round {round}, step {step}");
             }

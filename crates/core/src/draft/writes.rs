@@ -8,8 +8,7 @@
 //! 2. A range also *sorts* the new entries into an `Overlay`, which it merges with the stored rows.
 //! 3. A count also adds the new keys to a sorted set.
 //!
-//! The delete of a range has no entry. It cancels the earlier entries in its *span*, its interval of keys,
-//! and is kept in a set of spans.
+//! The delete of a range has no entry. It cancels the earlier entries in its span, and is kept in a set of spans.
 //!
 //! So an entry is *cancelled* in two ways. An entry that a repeated key replaces leaves the list of entries
 //! during the hashing. An entry that a deleted range cancels keeps its position until a compaction, so that
@@ -21,14 +20,13 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::turns::{Cut, Span};
 use bytes::Bytes;
-use rpds::RedBlackTreeMapSync;
 
 use crate::draft::key_index::KeyIndex;
 use crate::draft::log::{Change, HeldValue, Log, OwnValue, Write};
+use crate::draft::overlay::{DeletedSpans, Overlay, Puts};
 use crate::draft::spans::Spans;
 
 /// An entry counts as this many bytes beside its key and its value.
@@ -48,29 +46,13 @@ pub struct Memory {
     pub alignment: usize,
 }
 
-/// The writes as ranges see them. A clone takes constant time. It does not see later puts, but shares the
-/// gaps.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Overlay {
-    /// The value of each put. It is `None` for a stream, whose bytes are not in memory.
-    pub(crate) puts: RedBlackTreeMapSync<Bytes, Option<Bytes>>,
-    gaps: Arc<Mutex<Spans>>,
-}
-
-impl Overlay {
-    /// The *gaps*: spans in which the transaction has deleted all stored rows. They only grow. A later put in
-    /// a gap stands in `puts`, and leaves the gap as it is.
-    pub(crate) fn gaps(&self) -> MutexGuard<'_, Spans> {
-        self.gaps.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// The first entries of the log in key order.
 #[derive(Debug, Default)]
 struct SortedIndex {
     /// How many entries of the log this index covers.
     entries: usize,
-    overlay: Overlay,
+    puts: Puts,
+    deleted: DeletedSpans,
     /// The keys that only get a new deadline.
     renewed: BTreeSet<Bytes>,
 }
@@ -84,14 +66,14 @@ impl SortedIndex {
         let key = Bytes::copy_from_slice(log.key(at));
         self.renewed.remove(&key);
         match log.read(at, alignment) {
-            Some(OwnValue::Put(value)) => self.overlay.puts.insert_mut(key, value),
+            Some(OwnValue::Put(value)) => self.puts.insert_mut(key, value),
             // The entry only sets a deadline.
             None => {
                 self.renewed.insert(key);
             }
             Some(OwnValue::Deleted) => {
-                self.overlay.puts.remove_mut(&key);
-                self.overlay.gaps().insert(Cut::around(key));
+                self.puts.remove_mut(&key);
+                self.deleted.insert(Cut::around(key));
             }
         }
     }
@@ -133,7 +115,7 @@ pub struct Writes<V, E> {
     sorted: Option<Box<SortedIndex>>,
     /// Made by the first count.
     counted: Option<Box<CountedKeys>>,
-    /// The ranges that the commit deletes. The gaps of the overlay also have the deletes of single keys, and
+    /// The ranges that the commit deletes. The spans of `sorted` also have the deletes of single keys, and
     /// serve only the reads of ranges.
     deleted_ranges: Spans,
     /// The bytes of the values of all entries that are not cancelled.
@@ -187,16 +169,15 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
 
         // Take the puts and the new deadlines in the span out of the sorted index. Deletes of single keys may
         // stay, because they do nothing after the delete of the range.
-        let SortedIndex { overlay, renewed, .. } = self.sort_new_entries();
+        let SortedIndex { puts, deleted, renewed, .. } = self.sort_new_entries();
         let bounds = Cut::bounds(span.clone());
-        let mut cancelled_keys =
-            Vec::from_iter(overlay.puts.range(bounds.clone()).map(|(key, _)| key.clone()));
+        let mut cancelled_keys = Vec::from_iter(puts.range(bounds.clone()).map(|(key, _)| key.clone()));
         for key in &cancelled_keys {
-            overlay.puts.remove_mut(key);
+            puts.remove_mut(key);
         }
         cancelled_keys.extend(renewed.extract_if(bounds, |_| true));
 
-        overlay.gaps().insert(span.clone());
+        deleted.insert(span.clone());
         self.deleted_ranges.insert(span);
 
         // Cancel their entries, because the commit applies the log after the deleted ranges.
@@ -310,7 +291,11 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
 
     /// The writes so far, for a range; `None` if there are none.
     pub(crate) fn overlay(&mut self) -> Option<Overlay> {
-        if self.is_empty() { None } else { Some(self.sort_new_entries().overlay.clone()) }
+        if self.is_empty() {
+            return None;
+        }
+        let sorted = self.sort_new_entries();
+        Some(Overlay::new(&sorted.puts, &sorted.deleted))
     }
 
     /// Hashes the new entries. A repeated key takes the position of its first write.
