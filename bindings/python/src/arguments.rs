@@ -157,7 +157,6 @@ pub(crate) fn durability_of(name: &str) -> PyResult<Durability> {
     }
 }
 
-/// Converts seconds to a duration.
 pub(crate) fn seconds_of(seconds: f64) -> PyResult<Duration> {
     Duration::try_from_secs_f64(seconds)
         .map_err(|_| PyValueError::new_err(format!("a time must be 0 seconds or more, not {seconds}")))
@@ -168,7 +167,6 @@ pub(crate) fn range_of(start: Option<Key>, stop: Option<Key>) -> KeyRange {
     KeyRange::new((start.map_or(Unbounded, Included), stop.map_or(Unbounded, Excluded)))
 }
 
-/// The keys of a slice.
 pub(crate) fn range_of_slice(slice: &Bound<'_, PySlice>) -> PyResult<KeyRange> {
     if !slice.getattr("step")?.is_none() {
         return Err(PyValueError::new_err(

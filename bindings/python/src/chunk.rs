@@ -49,7 +49,6 @@ impl Chunk {
         Some((&self.bytes[start..key_end], &self.bytes[key_end..value_end]))
     }
 
-    /// The key of the last row.
     pub(crate) fn last_key(&self) -> Option<&[u8]> {
         let last = self.ends.len().checked_sub(1)?;
         let start = last.checked_sub(1).map_or(0, |before| self.ends[before].1);

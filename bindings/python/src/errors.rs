@@ -48,7 +48,6 @@ exceptions! {
     WrongTypeError,
 }
 
-/// The exception for a keyspace error.
 pub(crate) fn of_keyspace(error: pentad_keyspace::Error) -> PyErr {
     let text = error.to_string();
     let engine = error.cause::<pentad_engine::Error>().map(pentad_engine::Error::kind);
@@ -91,7 +90,6 @@ pub(crate) fn of_keyspace(error: pentad_keyspace::Error) -> PyErr {
     }
 }
 
-/// The exception for an error of the engine.
 pub(crate) fn of_engine(error: pentad_engine::Error) -> PyErr {
     of_keyspace(pentad_local_backend::keyspace_error(error))
 }

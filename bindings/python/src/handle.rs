@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use pentad_any::{AsyncStore, ContinuousBackup, Holders};
 use pentad_client::Client;
 use pentad_keyspace::expiries::Snapshots;
+use pentad_keyspace::turns::CallStyle;
 use pentad_keyspace::{Batch, Keyspace, Outcome};
 use pentad_local_backend::Directory;
 use pyo3::exceptions::PyTypeError;
@@ -175,7 +176,10 @@ impl Handle {
         &self,
         namespaces: impl IntoIterator<Item = &'n str>,
     ) -> PyResult<()> {
-        wait(self.holders().wait_for_own(true, || namespaces.into_iter().map(str::to_owned).collect()))
+        wait(
+            self.holders()
+                .wait_for_own(CallStyle::Blocking, || namespaces.into_iter().map(str::to_owned).collect()),
+        )
     }
 
     pub(crate) fn snapshots(&self) -> &Snapshots {
@@ -279,7 +283,6 @@ impl Handle {
         (Arc::as_ptr(&self.root).addr(), &self.name)
     }
 
-    /// Whether this is the main keyspace.
     pub(crate) fn is_main(&self) -> bool {
         self.name.is_empty()
     }

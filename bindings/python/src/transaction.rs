@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use pentad_any::Holding;
+use pentad_keyspace::draft::End;
 use pentad_keyspace::{Expiry, KeyRange, Lookup, Row, Scan, Transaction as Running};
 use pyo3::exceptions::PyKeyError;
 use pyo3::prelude::*;
@@ -93,23 +94,19 @@ impl Transaction {
         &mut self,
         py: Python<'py>,
         prefix: Option<Key>,
-        reverse: bool,
+        end: End,
     ) -> PyResult<Option<Pair<'py>>> {
-        let scan = Scan { reverse, ..Scan::new(prefix.map_or(KeyRange::ALL, KeyRange::prefix)) };
+        let scan =
+            Scan { reverse: end == End::Back, ..Scan::new(prefix.map_or(KeyRange::ALL, KeyRange::prefix)) };
         let running = self.running()?;
         let row = py.detach(|| wait(running.first(scan)))?.map(Row::into_pair);
         Ok(row.map(|(key, value)| (PyBytes::new(py, &key), PyBytes::new(py, &value))))
     }
 
-    fn pop<'py>(
-        &mut self,
-        py: Python<'py>,
-        prefix: Option<Key>,
-        reverse: bool,
-    ) -> PyResult<Option<Pair<'py>>> {
+    fn pop<'py>(&mut self, py: Python<'py>, prefix: Option<Key>, end: End) -> PyResult<Option<Pair<'py>>> {
         let prefix = prefix.as_ref().map_or(&[][..], AsRef::as_ref);
         let running = self.running()?;
-        let row = py.detach(|| wait(running.pop_of_prefix(prefix, reverse)))?.map(Row::into_pair);
+        let row = py.detach(|| wait(running.pop_of_prefix(prefix, end)))?.map(Row::into_pair);
         Ok(row.map(|(key, value)| (PyBytes::new(py, &key), PyBytes::new(py, &value))))
     }
 }
@@ -280,25 +277,25 @@ impl Transaction {
     /// The first row whose key begins with `prefix`, or None. The commit depends only on the keys up to that row.
     #[pyo3(signature = (prefix=None, /))]
     fn first<'py>(&mut self, py: Python<'py>, prefix: Option<Key>) -> PyResult<Option<Pair<'py>>> {
-        self.end_row(py, prefix, false)
+        self.end_row(py, prefix, End::Front)
     }
 
     /// Like `first`, from the other end.
     #[pyo3(signature = (prefix=None, /))]
     fn last<'py>(&mut self, py: Python<'py>, prefix: Option<Key>) -> PyResult<Option<Pair<'py>>> {
-        self.end_row(py, prefix, true)
+        self.end_row(py, prefix, End::Back)
     }
 
     /// Like `first`, and deletes the row.
     #[pyo3(signature = (prefix=None, /))]
     fn pop_first<'py>(&mut self, py: Python<'py>, prefix: Option<Key>) -> PyResult<Option<Pair<'py>>> {
-        self.pop(py, prefix, false)
+        self.pop(py, prefix, End::Front)
     }
 
     /// Like `last`, and deletes the row.
     #[pyo3(signature = (prefix=None, /))]
     fn pop_last<'py>(&mut self, py: Python<'py>, prefix: Option<Key>) -> PyResult<Option<Pair<'py>>> {
-        self.pop(py, prefix, true)
+        self.pop(py, prefix, End::Back)
     }
 
     /// The values of many keys in the given order, with None for absent keys.

@@ -22,8 +22,8 @@ use crate::process::wakeups;
 
 /// Changes as they are committed: an iterator that waits for the next commit.
 ///
-/// Every commit arrives once, in order and complete. If the watch falls behind the retained commits, it
-/// raises NotRetainedError once and continues after the gap. After any other error, every call raises it again.
+/// Every commit arrives once, in order and complete. If the watch falls behind the retained commits, it raises
+/// NotRetainedError once and continues after the lost commits. After any other error, every call raises it again.
 #[pyclass(frozen, module = "pentad", name = "Watch")]
 pub(crate) struct Watch {
     /// Locked only by threads that are not attached to the interpreter.
@@ -40,8 +40,8 @@ impl Watch {
     pub(crate) fn begin(handle: &Arc<Handle>, request: WatchRequest) -> PyResult<Self> {
         let keyspace = handle.keyspace()?;
         if request.from.is_some() && !matches!(handle.place()?, Place::Cluster(_)) {
-            // A store without replicas rejects a first commit that is no longer retained. A cluster reports
-            // the gap as the first event.
+            // A store without replicas rejects a first commit that is no longer retained. A cluster reports the
+            // loss as the first event.
             wait(keyspace.watch(WatchRequest { skip_lost: false, ..request.clone() }))?;
         }
         let events = OfProcess::new(Mutex::new(wait(handle.snapshots().watch(keyspace, request))?));

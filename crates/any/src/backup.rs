@@ -3,10 +3,13 @@
 //! This file has the simple calls, `Store::backup` and `Store::restore`, and the checks of addresses that the
 //! modules share. These terms recur:
 //!
-//! - A *place* is where a store lives: a directory, a cluster or a bucket.
-//! - A *single* backup has one state of the store. A *continuous* backup begins with a full copy, and then
-//!   adds the new log in *rounds*.
-//! - The *target* is the directory or the bucket that keeps the backups.
+//! - A *single* backup has one state of the store. A *continuous* backup begins with a full copy, and then adds the
+//!   new log in rounds.
+//! - The *source* is the store, and the *target* is the directory or the bucket that keeps its backups.
+//! - In a *loan*, the source keeps the files of its present state for a backup. A *manifest* lists them.
+//! - A bucket or an encrypted directory keeps the files of a target in an *archive*, as objects. A change takes effect
+//!   only when the archive has *published* a new *index*, the object that lists the others.
+//! - If the engine finds a damaged file in the target, it writes a *marker*, so that the file is copied again.
 //!
 //! | module | contents |
 //! | --- | --- |

@@ -1,8 +1,7 @@
 //! `Database`: implements the five traits, and dereferences to the methods of a store.
 //!
-//! The *five traits* are the interfaces in `pentad-traits`: `AsyncDataStoreReader`, `AsyncDataStoreWriter`,
-//! `StoreEngine`, `KvBackend` and `ClientApi`. The type `Interfaces` implements them once, for any keyspace.
-//! The macro at the end of this file forwards each trait method to `Database::interfaces`.
+//! The type `Interfaces` implements the five traits once, for any keyspace. The macro at the end of this file
+//! forwards each trait method to `Database::interfaces`.
 //!
 //! Invariant: no inherent method has the name of a trait method, because it would shadow it.
 

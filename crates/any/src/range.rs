@@ -1,9 +1,8 @@
 //! Ranges of a store, a snapshot or a transaction, as an iterator, a stream and a cursor.
 //!
-//! `AsyncRange` is the stream, and the blocking `Range` wraps it. Both take their rows from a `Source`, which
-//! can be read from the *front*, its least key, or from the *back*. A source reads one *view*, a fixed state
-//! of the store. A `Range` has its view from the start. An `AsyncRange` of a store *opens*, which means that
-//! it takes its view, at the first poll.
+//! `AsyncRange` is the stream, and the blocking `Range` wraps it. Both take their rows from a `Source`, which can
+//! be read from the *front*, its least key, or from the *back*. A source reads one view. A `Range` has its view
+//! from the start. An `AsyncRange` of a store *opens*, which means that it takes its view, at the first poll.
 //!
 //! For a directory, the source is the engine's own range, `Source::Engine`. It is always ready, and the
 //! methods here test for it separately, because that is the hot path.
@@ -20,6 +19,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::{Stream, TryStreamExt as _};
+use pentad_core::draft::End;
 use pentad_keyspace::budget::Budget;
 use pentad_keyspace::{Bytes, Keyspace, Result, wait};
 
@@ -28,11 +28,6 @@ pub(crate) use self::source::Source;
 
 /// A key and its value, or an error.
 type Item = Result<(Bytes, Bytes)>;
-
-/// The value of a parameter `is_back` that reads from the least key.
-const FROM_FRONT: bool = false;
-/// The value of a parameter `is_back` that reads from the greatest key.
-const FROM_BACK: bool = true;
 
 /// Keys and values in the order of the keys. A cluster sends them page by page, as the iterator advances.
 /// [`Range::cursor`] is faster if you need not keep the rows, and can seek.
@@ -57,8 +52,8 @@ pub struct Range(pub(crate) AsyncRange);
 #[must_use = "a range reads nothing until it is polled"]
 pub struct AsyncRange {
     source: Source,
-    /// Whether the stream reads from the back.
-    pub(crate) is_reverse: bool,
+    /// The end from which the stream reads.
+    pub(crate) end: End,
     /// Makes the stream yield now and then, because a source that is always ready would starve other tasks.
     pub(crate) budget: Budget,
     /// Keeps the store open. This field is declared after `source`, so that a drop releases the view first.
@@ -68,7 +63,7 @@ pub struct AsyncRange {
 impl AsyncRange {
     #[inline]
     pub(crate) fn new(source: Source, keyspace: &Arc<dyn Keyspace>) -> Self {
-        Self { source, is_reverse: false, budget: Budget::default(), keyspace: Arc::clone(keyspace) }
+        Self { source, end: End::Front, budget: Budget::default(), keyspace: Arc::clone(keyspace) }
     }
 
     /// Converts the stream to an iterator. It takes the view now, if the source has none yet.
@@ -89,13 +84,15 @@ impl AsyncRange {
 
     /// The next row of one end, with an owned key and value.
     #[inline(always)]
-    pub(crate) fn poll_owned(&mut self, is_back: bool, context: &mut Context<'_>) -> Poll<Option<Item>> {
+    pub(crate) fn poll_owned(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Item>> {
         #[cfg(feature = "directory")]
-        if !is_back && let Source::Engine(rows) = &mut self.source {
-            return Poll::Ready(source::next_of_engine(rows, FROM_FRONT));
+        if end == End::Front
+            && let Source::Engine(rows) = &mut self.source
+        {
+            return Poll::Ready(source::next_of_engine(rows, End::Front));
         }
         ready!(self.poll_open(context));
-        self.source.poll_any(is_back, context)
+        self.source.poll_any(end, context)
     }
 
     /// For tables: lends the key and the value of the next row of one end to `convert`, which decodes them.
@@ -103,18 +100,18 @@ impl AsyncRange {
     #[inline]
     pub(crate) fn poll_with<T>(
         &mut self,
-        is_back: bool,
+        end: End,
         context: &mut Context<'_>,
         convert: impl FnOnce(&[u8], &[u8]) -> Result<T>,
     ) -> Poll<Option<Result<T>>> {
         ready!(self.poll_open(context));
         #[cfg(feature = "directory")]
         if let Source::Engine(rows) = &mut self.source {
-            let row = rows.next_with(is_back, convert);
+            let row = rows.next_with(end == End::Back, convert);
             // The `?` returns the error of the engine, and leaves the result of `convert`.
             return Poll::Ready(row.map(|row| row.map_err(pentad_local_backend::keyspace_error)?));
         }
-        let row = ready!(self.source.poll_any(is_back, context));
+        let row = ready!(self.source.poll_any(end, context));
         Poll::Ready(row.map(|row| row.and_then(|(key, value)| convert(&key, &value))))
     }
 
@@ -123,17 +120,17 @@ impl AsyncRange {
     #[inline]
     pub(crate) fn poll_with_value<T>(
         &mut self,
-        is_back: bool,
+        end: End,
         context: &mut Context<'_>,
         convert: impl FnOnce(&[u8], Bytes) -> Result<T>,
     ) -> Poll<Option<Result<T>>> {
         #[cfg(feature = "directory")]
         if let Source::Engine(rows) = &mut self.source {
-            let row = rows.next_with_value(is_back, |key, value| convert(key, value.into()));
+            let row = rows.next_with_value(end == End::Back, |key, value| convert(key, value.into()));
             // The `?` returns the error of the engine, and leaves the result of `convert`.
             return Poll::Ready(row.map(|row| row.map_err(pentad_local_backend::keyspace_error)?));
         }
-        let row = ready!(self.poll_owned(is_back, context));
+        let row = ready!(self.poll_owned(end, context));
         Poll::Ready(row.map(|row| row.and_then(|(key, value)| convert(&key, value))))
     }
 
@@ -146,7 +143,7 @@ impl AsyncRange {
 
     /// The remaining rows in the opposite order.
     pub fn rev(self) -> Self {
-        Self { is_reverse: !self.is_reverse, ..self }
+        Self { end: self.end.opposite(), ..self }
     }
 
     /// Only the keys. Their values are not read, except in a transaction.
@@ -167,7 +164,7 @@ impl Stream for AsyncRange {
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
         ready!(this.budget.spend(context));
-        this.poll_owned(this.is_reverse, context)
+        this.poll_owned(this.end, context)
     }
 }
 
@@ -204,13 +201,13 @@ impl Iterator for Range {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        self.0.source.next(FROM_FRONT)
+        self.0.source.next(End::Front)
     }
 }
 
 impl DoubleEndedIterator for Range {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.0.source.next(FROM_BACK)
+        self.0.source.next(End::Back)
     }
 }

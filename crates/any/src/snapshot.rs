@@ -1,4 +1,4 @@
-//! `Snapshot` and `AsyncSnapshot`: the reads of one *view*, which is a store at one sequence and one time.
+//! `Snapshot` and `AsyncSnapshot`: the reads of one view.
 //!
 //! Every place implements the trait `View`, and most methods here only forward to it. For a directory, gets,
 //! readers and ranges call the engine directly, because a call through the trait allocates its future.
@@ -40,9 +40,8 @@ pub struct AsyncSnapshot {
     /// The name of the namespace that `view` reads; empty for the main keyspace.
     #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables need the name"))]
     pub(crate) namespace: String,
-    /// Whether the caller has chosen the commit, so that the view may be long out of date.
     #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables ask"))]
-    pub(crate) is_past: bool,
+    pub(crate) age: ViewAge,
 }
 
 /// The engine's snapshot behind `view`, if that is the view of a directory.
@@ -121,18 +120,20 @@ with_blocking!(
     }
 );
 
+/// Whether a view counts as the present state of its store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ViewAge {
+    Present,
+    /// The caller has chosen the commit, so the view may be long out of date.
+    Past,
+}
+
 impl AsyncSnapshot {
-    pub(crate) fn new(view: Arc<dyn View>, store: &AsyncStore, is_past: bool) -> Self {
+    pub(crate) fn new(view: Arc<dyn View>, store: &AsyncStore, age: ViewAge) -> Self {
         // A watch that continues this snapshot looks the view up, to report the keys that have expired since.
         store.shared.snapshots.register(&view);
         let keyspace = Arc::clone(store.keyspace());
-        Self {
-            view,
-            namespace: keyspace.name().to_owned(),
-            keyspace,
-            shared: Arc::clone(&store.shared),
-            is_past,
-        }
+        Self { view, namespace: keyspace.name().to_owned(), keyspace, shared: Arc::clone(&store.shared), age }
     }
 
     /// The last commit that the snapshot sees.

@@ -4,8 +4,7 @@
 //! and blocks on its futures. This file has the two types and their conversions. The child modules add the
 //! reads, the writes, the namespaces and the maintenance.
 //!
-//! The *five traits* are the interfaces in `pentad-traits`, such as `StoreEngine`. `Database` implements
-//! them.
+//! `Database` implements the five traits.
 //!
 //! Invariant: neither handle implements one of the five traits, so no import changes the meaning of a call.
 
@@ -16,6 +15,7 @@ mod writes;
 
 use std::sync::Arc;
 
+use pentad_core::turns::CallStyle;
 use pentad_keyspace::expiries::Snapshots;
 use pentad_keyspace::{Capabilities, Interfaces, Keyspace};
 
@@ -120,9 +120,9 @@ pub struct AsyncStore {
     /// Set in a handle from `open_namespace`: the watches of that handle and its clones, which its `close`
     /// ends. `None` if `close` closes the whole store.
     own_watches: Option<Arc<OpenWatches>>,
-    /// Whether a [`Store`] wraps this handle. Its commits then run on the calling thread, which saves two
+    /// `Blocking` if a [`Store`] wraps this handle. Its commits then run on the calling thread, which saves two
     /// wakeups.
-    pub(crate) may_block: bool,
+    pub(crate) call_style: CallStyle,
 }
 
 /// The state of all clones and namespaces of a handle. It does not keep the store open.
@@ -160,7 +160,7 @@ impl AsyncStore {
             origin: Origin::Keyspace,
             shared: Arc::default(),
             own_watches: None,
-            may_block: false,
+            call_style: CallStyle::Async,
         }
     }
 
@@ -179,7 +179,7 @@ impl AsyncStore {
 
     /// This store with methods that block.
     pub fn to_blocking(&self) -> Store {
-        Store(Self { may_block: true, ..self.clone() })
+        Store(Self { call_style: CallStyle::Blocking, ..self.clone() })
     }
 
     /// This store behind the five traits.
@@ -213,7 +213,7 @@ impl Store {
 
     /// This store for asynchronous code.
     pub fn to_async(&self) -> AsyncStore {
-        AsyncStore { may_block: false, ..self.0.clone() }
+        AsyncStore { call_style: CallStyle::Async, ..self.0.clone() }
     }
 
     /// This store behind the five traits.

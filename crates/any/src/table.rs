@@ -1,11 +1,12 @@
 //! Typed tables for every place. `pentad-core` defines their bytes, so the engine reads the same rows.
 //!
-//! A table is not an object in the store. Its rows are ordinary keys that begin with the table's name and a
-//! zero byte. So a `Table` is only a pair of a *place*, here the handle through which it reads and writes,
-//! and a `Layout`, which converts keys and values to bytes.
+//! A table is not an object in the store. Its rows are ordinary keys that begin with the table's name and a zero
+//! byte. So a `Table` is only a pair of the handle through which it reads and writes, and a `Layout`, which
+//! converts keys and values to bytes.
 //!
-//! The first put to a table also writes a *record* with the name of its key type into the *catalog*, a
-//! namespace of the store. Later calls *check* their key type against that record.
+//! The first put to a table also writes its *definition* into the table catalog. This entry has only the name of
+//! the key type, and not the rest of the program's `TableDefinition`. Later calls *check* their key type against
+//! it. Two key types *agree* if each can read the keys of the other.
 //!
 //! This file has the type, and the methods `table` that create it. The modules add its calls for each handle.
 //!
@@ -15,19 +16,19 @@
 //! | `listing` | the list of tables, and their drop |
 //! | `layout`, `value` | the bytes of the rows of an open table, and the types of its values |
 //! | `catalog`, `key_types` | the recorded key types, and which other types can read them |
-//! | `checks`, `records` | how stores, snapshots, transactions and batches consult and change the catalog |
+//! | `checks`, `definitions` | how stores, snapshots, transactions and batches consult and change the catalog |
 
 mod catalog;
 mod checks;
 mod counter;
 mod cursor;
+mod definitions;
 mod key_types;
 mod keys;
 mod layout;
 mod listing;
 mod page;
 mod reads;
-mod records;
 mod value;
 mod watch;
 mod writes;
@@ -102,27 +103,27 @@ use crate::{
 ///
 /// # The check of the key type
 ///
-/// The store keeps a *record* of each table's key type, and a call checks its own type against that record. A
-/// handle remembers the checks of 16,384 tables. The check has these limits:
+/// The store keeps a *definition* of each table, which names its key type, and a call checks its own type against
+/// it. A handle remembers the checks of 16,384 tables. The check has these limits:
 ///
-/// - A record restricts the key type only while its table has rows. The record stays after `drop_table`, and
+/// - A definition restricts the key type only while its table has rows. The definition stays after `drop_table`, and
 ///   the next put may replace it.
-/// - A handle trusts a check for 60 s, or for 1 s if the table has no record. So it notices another program's
+/// - A handle trusts a check for 60 s, or for 1 s if the table has no definition. So it notices another program's
 ///   new type late. If another handle has dropped a namespace, open it again: puts may otherwise go without a
-///   record for that time.
+///   definition for that time.
 /// - A table from before 0.1.1 or from `pentad-engine` is unlisted and unchecked until its next put through
 ///   `pentad-any`.
 /// - Of two simultaneous first writers with different types, the second fails, unless its batch has a
 ///   `request` id. An optimistic transaction with over 1 MiB of values misses a rival whose commit overlaps
 ///   its own.
 /// - A client skips the check if its token does not cover the whole table, or if a server before 0.1.1
-///   refuses it the records. `tables` needs a token for the whole namespace, and `--table` one for the whole
+///   refuses it the definitions. `tables` needs a token for the whole namespace, and `--table` one for the whole
 ///   table.
-/// - `pentad copy` takes the records along, and refuses a table of another type. An export has them only with
-///   `--all-namespaces`, and its import then replaces the records of the target. If a token cannot reach the
-///   records, a copy moves the rows without them. Both verbs say when they leave types out.
+/// - `pentad copy` takes the definitions along, and refuses a table of another type. An export has them only with
+///   `--all-namespaces`, and its import then replaces the definitions of the target. If a token cannot reach the
+///   definitions, a copy moves the rows without them. Both verbs say when they leave types out.
 ///
-/// If a record is wrong, delete its key (`docs/format.md`) in the namespace `pentad-tables`. Then put a row
+/// If a definition is wrong, delete its key (`docs/format.md`) in the namespace `pentad-tables`. Then put a row
 /// with the right type. This example does so for a table of the main keyspace:
 ///
 /// ```

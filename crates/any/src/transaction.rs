@@ -4,13 +4,13 @@
 //! `AsyncTransaction` wraps the core, and `Transaction` is its blocking form. `transact` works as follows:
 //!
 //! 1. It begins a transaction, calls the user's function, and commits. That is one *run*.
-//! 2. After a conflict, the core waits for a *turn*: for a limited time, other writes to the keys of the lost
-//!    run wait for this transaction. The next run then begins on a new snapshot.
+//! 2. After a conflict, the core waits for a turn on the keys of the lost run. The next run then begins on a new
+//!    snapshot.
 //!
-//! An *exclusive* transaction (`begin_write`, in `exclusive`) locks namespaces instead, and runs once.
-//! `writes` has the writes, and `reader` reads through a shared reference. Before the core commits,
-//! `commit_run` and its blocking twin `commit_blocking` wait if the caller holds the lock of another
-//! transaction (`holders`), and check the key types of the typed tables that were written.
+//! An exclusive transaction (`begin_write`, in `exclusive`) locks namespaces instead, and runs once. `writes` has
+//! the writes, and `reader` reads through a shared reference. Before the core commits, `commit_run` and its
+//! blocking twin `commit_blocking` wait if the caller holds the lock of another transaction (`holders`), and check
+//! the key types of the typed tables that were written.
 
 mod exclusive;
 mod holders;
@@ -22,6 +22,8 @@ use std::ops::RangeBounds;
 use std::pin::pin;
 use std::sync::Arc;
 
+use pentad_core::draft::End;
+use pentad_core::turns::CallStyle;
 use pentad_keyspace::turns::{Watchdog, holding};
 use pentad_keyspace::{
     At, Bytes, Error, ErrorKind, KeyRange, Outcome, Result, Row, Scan, View, wait, yield_periodically,
@@ -35,9 +37,6 @@ use crate::store::Shared;
 use crate::{AsyncRange, AsyncStore, Range, Store};
 
 // The values of the argument `reverse` of the core's `first_of_prefix` and `pop_of_prefix`.
-const ASCENDING: bool = false;
-const DESCENDING: bool = true;
-
 /// A running transaction. It reads one snapshot and its own writes, and commits only if its reads still hold.
 /// Dropping it discards its writes. After a failed read it does not commit, even if the caller has ignored
 /// the error.
@@ -304,22 +303,22 @@ with_blocking!(
 
         /// The first row whose key starts with `prefix`. The commit depends only on the keys up to that row.
         pub async fn first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.core.first_of_prefix(prefix.as_ref(), ASCENDING).await?.map(Row::into_pair))
+            Ok(self.core.first_of_prefix(prefix.as_ref(), End::Front).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::first`], from the other end.
         pub async fn last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.core.first_of_prefix(prefix.as_ref(), DESCENDING).await?.map(Row::into_pair))
+            Ok(self.core.first_of_prefix(prefix.as_ref(), End::Back).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::first`], and deletes the row at the commit.
         pub async fn pop_first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.core.pop_of_prefix(prefix.as_ref(), ASCENDING).await?.map(Row::into_pair))
+            Ok(self.core.pop_of_prefix(prefix.as_ref(), End::Front).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::last`], and deletes the row at the commit.
         pub async fn pop_last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.core.pop_of_prefix(prefix.as_ref(), DESCENDING).await?.map(Row::into_pair))
+            Ok(self.core.pop_of_prefix(prefix.as_ref(), End::Back).await?.map(Row::into_pair))
         }
 
         /// Adds `delta` to the decimal number at `key`, and returns the sum, like [`Store::increment`]. It
@@ -384,21 +383,19 @@ impl AsyncTransaction {
 
     /// If the caller holds the lock of another transaction, waits for the locks on the written namespaces, so
     /// that the commit cannot deadlock. An exclusive transaction skips this, because it has its own lock.
-    /// `blocks_thread` says whether the caller is blocking code.
-    async fn wait_for_own_lock(&self, blocks_thread: bool) -> Result<()> {
+    async fn wait_for_own_lock(&self, style: CallStyle) -> Result<()> {
         if self.holding.is_some() {
             return Ok(());
         }
         let namespaces = || self.core.written_namespaces().map(str::to_owned).collect();
-        self.shared.holders.wait_for_own(blocks_thread, namespaces).await
+        self.shared.holders.wait_for_own(style, namespaces).await
     }
 
     async fn commit_run(&mut self) -> Result<Outcome> {
-        let blocks_thread = false;
-        self.wait_for_own_lock(blocks_thread).await?;
+        self.wait_for_own_lock(CallStyle::Async).await?;
         #[cfg(feature = "tables")]
         if self.has_unchecked_tables() {
-            return futures_util::FutureExt::boxed(self.commit_to_tables(blocks_thread)).await;
+            return futures_util::FutureExt::boxed(self.commit_to_tables(CallStyle::Async)).await;
         }
         self.core.commit().await
     }
@@ -496,14 +493,13 @@ impl Transaction {
     }
 
     fn commit_blocking(&mut self) -> Result<Outcome> {
-        let blocks_thread = true;
         let inner = &mut self.inner;
         if inner.holding.is_none() && !inner.shared.holders.is_empty() {
-            wait(inner.wait_for_own_lock(blocks_thread))?;
+            wait(inner.wait_for_own_lock(CallStyle::Blocking))?;
         }
         #[cfg(feature = "tables")]
         if inner.has_unchecked_tables() {
-            return wait(inner.commit_to_tables(blocks_thread));
+            return wait(inner.commit_to_tables(CallStyle::Blocking));
         }
         inner.core.commit_blocking()
     }

@@ -9,6 +9,10 @@
 //! | `Lease` | lets the calls of an exclusive transaction renew its lock |
 //! | `Watchdog` | takes the turn from a future that nobody polls |
 //!
+//! The *holder* of a lock is its exclusive transaction. An *entry* of the queue is a turn or a write. It has a
+//! *number*, which gives its order of arrival, and a turn also has a random *id*, by which its commit names it. The
+//! keys of a write are *unknown* if the queue cannot see them, and then overlap those of every entry.
+//!
 //! `docs/internals/transactions.md` has the design.
 
 mod key_set;
@@ -21,7 +25,7 @@ mod watchdog;
 
 pub use key_set::KeySet;
 #[doc(hidden)]
-pub use lease::{Call, Lease, Observer, Renewals};
+pub use lease::{Call, CallStyle, Lease, Observer, Renewals};
 pub use queue::{FENCE, Queue, Ticket};
 #[doc(hidden)]
 pub use queue::{TURNED_AWAY, Timer};

@@ -11,9 +11,6 @@
 //! The methods cannot fail, and must not copy a key or a value beyond its limit. In place of such a step they
 //! append a *refusal*: the put of a staged value that no store has. So every backend fails the commit, even
 //! one that knows nothing of refusals, and even if the step is moved to another batch.
-//!
-//! A *sequence* is the number of a commit. Most entries have a key. An entry can also be stored under the
-//! 64-bit hash of a key alone, without the key, because the trait `AsyncDataStoreWriter` offers that.
 
 use std::any::Any;
 use std::sync::Arc;

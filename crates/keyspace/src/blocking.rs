@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt as _};
 
-/// A waker that unparks a thread.
 struct Unpark(Thread);
 
 impl Wake for Unpark {

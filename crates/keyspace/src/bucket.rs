@@ -19,7 +19,7 @@ pub trait SharedBucket: Debug + RefUnwindSafe + Send + Sync + 'static {
     /// [`Batch::request`](crate::Batch::request).
     fn open_writer(&self) -> Result<Arc<dyn Keyspace>>;
 
-    /// The newest claim and its number, if that is higher than `after`. Numbers begin at 1 and have no gaps.
+    /// The newest claim and its number, if that is higher than `after`. Numbers begin at 1 and skip none.
     fn newest_claim(&self, after: u64) -> Result<Option<(u64, Bytes)>>;
 
     /// Adds a claim, unless there is one with this number. A claim never changes.

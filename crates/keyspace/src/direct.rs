@@ -1,8 +1,7 @@
 //! The *direct path*: the traits through which a `Transaction` reaches a store in the same process.
 //!
-//! A transaction buffers its reads and writes in one *draft* for each namespace. With most backends, its
-//! commit turns the drafts into a batch of conditions and operations. A store in this process offers two
-//! shortcuts:
+//! With most backends, the commit of a transaction turns its drafts into a batch of conditions and operations. A
+//! store in this process offers two shortcuts:
 //!
 //! - `View::direct` returns a `DirectView`, which answers reads without a future.
 //! - `Keyspace::direct` returns a `DirectKeyspace`, which takes the drafts as they are. The store itself
@@ -42,8 +41,8 @@ pub trait DirectRows: Send {
     /// The next row from `end`.
     fn next_from(&mut self, end: End) -> Option<Result<Row>>;
 
-    /// Moves `end` past the keys of `gap`. That end has already reached the gap.
-    fn seek_past(&mut self, gap: &Span, end: End);
+    /// Moves `end` past the keys of `deleted`, a span that this end has reached.
+    fn seek_past(&mut self, deleted: &Span, end: End);
 
     /// Begins again with the rows of `span`. That span lies within the span with which the rows were opened,
     /// so a server need not check the rights of its client again.

@@ -1,4 +1,4 @@
-//! The *effects* of a call: which keys it uses, and how.
+//! The effects of a call: which keys it uses, and how.
 //!
 //! An `Effect` is an `Action`, such as a read or a write, on a `Target`, such as a key or a range. A message,
 //! a batch and the drafts of a transaction each list their effects by passing them to a `Visitor`. For
@@ -10,9 +10,8 @@
 //! Write    Key("b")    the put
 //! ```
 //!
-//! A server checks a client's token against that list, and computes the size of a write from it.
-//! `written_keys` takes from it the keys for the queue of *turns*, in which a write waits for transactions on
-//! the same keys.
+//! A server checks a client's token against that list, and computes the size of a write from it. `written_keys`
+//! takes from it the keys for the queue of turns.
 //!
 //! Invariant: the list has every key that the call changes, or on which its answer depends. The matches have
 //! no wildcards, so a new step does not compile until it names its effects.

@@ -92,7 +92,7 @@ pub trait Files: Send + Sync {
     fn hold_log(&self, backup: &str, copied: u64) -> bool;
 }
 
-/// The record of a backup, and the segments that it names.
+/// The manifest of a backup, and the segments that it names.
 pub trait BackupFiles: Send + Sync {
     /// The encoded description of the backup.
     fn record(&self) -> &[u8];

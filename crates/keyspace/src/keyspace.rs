@@ -1,12 +1,10 @@
-//! `Keyspace`: the trait that every backend implements. A keyspace is the main set of keys of a store, or one
-//! of its named *namespaces*.
+//! `Keyspace`: the trait that every backend implements.
 //!
 //! The file first declares the types that the methods take and return, and then the trait. Its core is three
 //! calls: `view` gives a consistent state to read, `commit` applies a batch atomically, and `watch` streams
 //! the changes. Many other methods have defaults that build on these.
 //!
-//! A *sequence* is the number of a commit. The *batch log* is the recent part of the log, whose commits can
-//! be read by sequence. A commit is *retained* while the batch log has it.
+//! A commit is *retained* while the batch log has it.
 //!
 //! The trait has four methods that commit. A backend must implement only `commit`; the others default to it:
 //!
@@ -287,9 +285,9 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// `None` means that the backend grants no turn this time, and an optimistic transaction then runs
     /// without one.
     ///
-    /// The returned flag says whether the turn is a *lock*. No turn keeps a key from expiring, so a condition
-    /// on an expiring key could fail in every attempt. Under a lock, the commit may replace such conditions
-    /// by a [fence](pentad_core::turns::FENCE): one condition that holds while the lock is intact.
+    /// The returned flag says whether the turn is a lock. No turn keeps a key from expiring, so a condition on an
+    /// expiring key could fail in every attempt. Under a lock, the commit may replace such conditions by a
+    /// [fence](pentad_core::turns::FENCE): one condition that holds while the lock is intact.
     async fn claim(&self, _claim: &Claim) -> Result<Option<(Turn, bool)>> {
         Ok(None)
     }

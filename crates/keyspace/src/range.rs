@@ -1,8 +1,7 @@
 //! `KeyRange`: a range of keys in the order of unsigned bytes. Scans, conditions and range deletes take it.
 //!
-//! Transactions use another form of a range, the `Span` of `pentad-turns`. A span lies between two *cuts*,
-//! and a cut is the position just before or just after a key. `KeyRange::of` and `into_span` convert between
-//! the two forms.
+//! Transactions use another form of a range, the `Span` of `pentad-core`. `KeyRange::of` and `into_span` convert
+//! between the two forms.
 
 use std::ops::{Bound, RangeBounds};
 

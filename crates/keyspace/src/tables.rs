@@ -1,7 +1,7 @@
 //! The facts about typed tables that batches and servers need. `pentad-any` has the tables themselves.
 //!
-//! A table lives in a namespace. Its keys begin with its *start*: the name of the table and a NUL byte. The
-//! *catalog* is a namespace with one *record* for each table:
+//! A table lives in a namespace. Its keys begin with its *start*: the name of the table and a NUL byte. The table
+//! catalog has one *definition* for each table:
 //!
 //! ```text
 //! key:   namespace, 0xff, name of the table, 0x00
@@ -10,8 +10,8 @@
 //!
 //! The file has three parts:
 //!
-//! 1. Functions that build and check the records of the catalog.
-//! 2. `DroppedRecords`, which deletes the records of a namespace in the commit that drops the namespace.
+//! 1. Functions that build and check the definitions of the catalog.
+//! 2. `DroppedRecords`, which deletes the definitions of a namespace in the commit that drops the namespace.
 //! 3. The notes in which a `Batch` remembers the tables that it changes, for `pentad-any` to check at the
 //!    commit.
 
@@ -47,7 +47,7 @@ pub fn split_catalog_key(key: &[u8]) -> Option<(&str, &[u8])> {
     Some((str::from_utf8(&key[..at]).ok()?, &key[at + 1..]))
 }
 
-/// Whether an entry has the form of a record of the catalog. A later version may have more key types, so any
+/// Whether an entry has the form of a definition of the catalog. A later version may have more key types, so any
 /// short name in printable ASCII passes as the type.
 pub fn is_catalog_record(key: &[u8], value: &[u8]) -> bool {
     let Some((_, [table @ .., 0])) = split_catalog_key(key) else { return false };
@@ -57,7 +57,7 @@ pub fn is_catalog_record(key: &[u8], value: &[u8]) -> bool {
     is_table_name && is_type_name
 }
 
-/// The records of the tables in the namespaces that a batch drops. If the records stayed, the catalog would
+/// The definitions of the tables in the namespaces that a batch drops. If the definitions stayed, the catalog would
 /// still show the names of those namespaces.
 ///
 /// A caller runs `delete_in` before the commit, and `hide_in` on its outcome. The user then sees the outcome
@@ -68,10 +68,10 @@ pub struct DroppedRecords {
 }
 
 impl DroppedRecords {
-    /// Finds the records, and appends their deletes to `batch`. It appends nothing if the outcome could not
-    /// tell how many records the commit has deleted, or if the batch drops the catalog itself.
+    /// Finds the definitions, and appends their deletes to `batch`. It appends nothing if the outcome could not
+    /// tell how many definitions the commit has deleted, or if the batch drops the catalog itself.
     pub async fn delete_in(batch: &mut Batch, keyspace: &dyn Keyspace) -> Result<Self> {
-        if !can_count_records(batch) {
+        if !can_count_definitions(batch) {
             return Ok(Self::default());
         }
         let mut keys = BTreeSet::new();
@@ -80,8 +80,8 @@ impl DroppedRecords {
             if name == CATALOG {
                 return Ok(Self::default());
             }
-            match records_of(keyspace, name).await {
-                Ok(records) => keys.extend(records),
+            match definitions_of(keyspace, name).await {
+                Ok(definitions) => keys.extend(definitions),
                 // The drop must also work for a token that cannot read, on an older server, and in a damaged
                 // store.
                 Err(error)
@@ -93,7 +93,7 @@ impl DroppedRecords {
             }
         }
         if !keys.is_empty() {
-            // Another commit may delete a record first. The previous values show which ones this commit has
+            // Another commit may delete a definition first. The previous values show which ones this commit has
             // deleted.
             batch.in_namespace(CATALOG).with_previous();
         }
@@ -103,34 +103,34 @@ impl DroppedRecords {
         Ok(Self { keys })
     }
 
-    /// Takes the deletes of the records out of the `outcome` of the batch.
+    /// Takes the deletes of the definitions out of the `outcome` of the batch.
     pub fn hide_in(&self, mut outcome: Outcome) -> Outcome {
-        // The deletes of the records are the last steps, so they have the last previous values. A record that
+        // The deletes of the definitions are the last steps, so they have the last previous values. A definition that
         // was already gone has `None`.
-        let first_record = outcome.previous.len().saturating_sub(self.keys.len());
-        let records = outcome.previous.split_off(first_record);
-        let deleted_records = records.iter().flatten().count();
-        outcome.deleted = outcome.deleted.saturating_sub(deleted_records as u64);
+        let first_definition = outcome.previous.len().saturating_sub(self.keys.len());
+        let definitions = outcome.previous.split_off(first_definition);
+        let deleted_definitions = definitions.iter().flatten().count();
+        outcome.deleted = outcome.deleted.saturating_sub(deleted_definitions as u64);
         outcome
     }
 }
 
-/// Whether the outcome can tell how many records the batch has deleted.
+/// Whether the outcome can tell how many definitions the batch has deleted.
 ///
 /// The count needs previous values, which a batch returns for all its writes or for none. The previous values
 /// of other writes may be too long for an outcome. So either the caller has asked for them, or the batch must
 /// have nothing but drops.
 ///
-/// A batch with a request id never qualifies. Its repeat would get the first outcome, but find no records to
+/// A batch with a request id never qualifies. Its repeat would get the first outcome, but find no definitions to
 /// take out of that outcome.
-fn can_count_records(batch: &Batch) -> bool {
+fn can_count_definitions(batch: &Batch) -> bool {
     let drops = batch.steps.iter().filter(|step| matches!(step, Step::DropNamespace(_))).count();
     let may_return_previous = batch.previous || drops == batch.len();
     batch.request.is_none() && may_return_previous
 }
 
-/// The keys of the records of all tables in `namespace`.
-async fn records_of(keyspace: &dyn Keyspace, namespace: &str) -> Result<Vec<Bytes>> {
+/// The keys of the definitions of all tables in `namespace`.
+async fn definitions_of(keyspace: &dyn Keyspace, namespace: &str) -> Result<Vec<Bytes>> {
     // The main keyspace cannot be dropped.
     if namespace.is_empty() {
         return Ok(Vec::new());
@@ -161,6 +161,15 @@ impl TableId {
     }
 }
 
+/// How a write changes a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteKind {
+    /// It may store a row, and so may have to record the key type.
+    Put,
+    /// It deletes rows, or changes their deadlines.
+    NoPut,
+}
+
 /// A table that a commit changes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TableWrite {
@@ -186,7 +195,8 @@ pub(crate) struct BatchWrites {
 #[doc(hidden)]
 impl Batch {
     /// Records that the next step changes a table.
-    pub fn note_table_write(&mut self, table: &TableId, is_put: bool) {
+    pub fn note_table_write(&mut self, table: &TableId, kind: WriteKind) {
+        let is_put = kind == WriteKind::Put;
         let noted = self.tables.get_or_insert_default();
         // Find the namespace of the next step. Only the steps since the last call need a look.
         if noted.steps_seen > self.steps.len() {

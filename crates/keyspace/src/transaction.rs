@@ -4,16 +4,15 @@
 //! 1. `begin` takes a view of the store.
 //! 2. A read first looks at the transaction's own writes, and then at the view. The commit then *depends* on
 //!    the key or range that was read from the view.
-//! 3. A write only goes into a buffer.
-//! 4. `commit` applies the writes if nothing that it depends on has changed. Otherwise it fails with a
-//!    conflict, and `again` begins the next attempt. That attempt waits for a *turn*: other writes to its
-//!    keys wait for it.
+//! 3. A write only goes into a buffer. A *renewal* is a write that changes only the deadline of a key.
+//! 4. `commit` applies the writes if nothing that it depends on has changed. Otherwise it fails with a conflict,
+//!    and `again` begins the next attempt. That attempt waits for a turn.
 //!
-//! The transaction has one *part* for each namespace that it uses. A part has the view of its namespace, and
-//! a *draft*: the buffered writes and the list of reads.
+//! The transaction has one *part* for each namespace that it uses. A part has the view of its namespace, and a
+//! draft.
 //!
-//! An *exclusive* transaction locks whole namespaces before it takes its view. It keeps the lock through a
-//! *lease*, which each call renews, so it loses the lock if it stays idle for too long.
+//! An exclusive transaction takes its view once it has its lock, and each call renews its lease. The lock is
+//! *honoured* if the store has confirmed that it keeps the lock while the transaction is active.
 //!
 //! Most reads begin with `begin_call`, which fails if the transaction has ended or has lost its lock. The
 //! guard `_call` makes an exclusive transaction count as active while the read runs. Reads pass their result
@@ -101,7 +100,7 @@ pub struct Transaction {
     holder: Option<Holder>,
     /// The turn of this attempt, until its commit begins. The first attempt has one only if it is exclusive.
     turn: Option<GrantedTurn>,
-    /// Whether `set_expiry` has buffered a *renewal*, a write that changes only the deadline of a key.
+    /// Whether `set_expiry` has buffered a renewal.
     has_renewals: bool,
     /// Puts that record the types of tables in their catalog. The commit adds them, and no turn covers them.
     catalog_steps: Vec<Step>,
@@ -363,7 +362,7 @@ impl Transaction {
         let unwritten_keys = Vec::from_iter(unwritten);
         let read = self.part().read_values(unwritten_keys).await;
         let mut stored_values = self.checked(read)?.into_iter();
-        // The stored values fill the gaps in `own_values`, in order.
+        // The stored values fill the empty slots of `own_values`, in order.
         let values = own_values.into_iter().map(|own| match own {
             Some(value) => value,
             None => Ok(stored_values.next().flatten()),
@@ -549,17 +548,17 @@ impl Transaction {
 
     /// For the front ends: [`Transaction::first`] for a prefix.
     #[doc(hidden)]
-    pub async fn first_of_prefix(&self, prefix: &[u8], reverse: bool) -> Result<Option<Row>> {
-        let scan = Scan { reverse, limit: 1, ..Scan::new(KeyRange::ALL) };
+    pub async fn first_of_prefix(&self, prefix: &[u8], end: End) -> Result<Option<Row>> {
+        let scan = Scan { reverse: end == End::Back, limit: 1, ..Scan::new(KeyRange::ALL) };
         self.rows_of(prefix_span(prefix), &scan, Dependency::PartRead).next().await.transpose()
     }
 
     /// For the front ends: [`Transaction::pop`] for a prefix. A series of pops of one prefix reuses one open
     /// range.
     #[doc(hidden)]
-    pub async fn pop_of_prefix(&mut self, prefix: &[u8], reverse: bool) -> Result<Option<Row>> {
+    pub async fn pop_of_prefix(&mut self, prefix: &[u8], end: End) -> Result<Option<Row>> {
         let _call = self.begin_call().await?;
-        let row = poll_fn(|context| self.part_mut().poll_pop(prefix, End::of(reverse), context)).await;
+        let row = poll_fn(|context| self.part_mut().poll_pop(prefix, end, context)).await;
         self.checked(row.transpose())
     }
 }

@@ -4,9 +4,7 @@
 //! requests and the results of reads, and then the trait. Many methods have defaults that build on `get`,
 //! `info` and `scan`. A backend overrides a default if it has a faster way.
 //!
-//! An *entry* is a stored value with its metadata. Most entries have a key. A *prehashed* entry was stored
-//! under the 64-bit hash of a key alone, so scans by key do not list it. A *sequence* is the number of a
-//! commit. Times and deadlines are nanoseconds since 1970-01-01 UTC.
+//! Scans by key do not list hash-only entries. Times and deadlines are nanoseconds since 1970-01-01 UTC.
 //!
 //! Invariant: all reads of a view see the same commit, and evaluate deadlines at the same time.
 

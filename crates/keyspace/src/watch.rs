@@ -1,11 +1,10 @@
 //! Watches: the changes of a keyspace as a stream.
 //!
-//! A caller passes a [`WatchRequest`] to `Keyspace::watch`, and gets a [`Watch`], which is a stream of
-//! [`Event`]s. Each backend implements that stream. Commits are named by their *sequences*, the numbers that
-//! give their order.
+//! A caller passes a [`WatchRequest`] to `Keyspace::watch`, and gets a [`Watch`], which is a stream of [`Event`]s.
+//! Each backend implements that stream.
 //!
-//! A store *retains* only its recent commits, and prunes the older ones. A watch that begins too far back, or
-//! falls too far behind, therefore misses commits. [`WatchRequest::skip_lost`] decides what happens then.
+//! A store retains only its recent commits, and prunes the older ones. A watch that begins too far back, or falls
+//! too far behind, therefore misses commits. [`WatchRequest::skip_lost`] decides what happens then.
 //!
 //! Invariant: a watch reports each commit once and in order, or says that commits were lost.
 

@@ -1,8 +1,8 @@
 //! Implements `AsyncDataStoreReader` for a local store: reads of values in place, by key or by hash.
 //!
-//! This interface can store a value under the hash of a key alone, as a *hash-only entry*. A read by key must
-//! find such an entry too, so it calls the engine's `_with_hashed` methods. A read by hash calls the
-//! `_hashed` methods. Each method makes one call of the engine, and adds to an error what was being read.
+//! This interface can store hash-only entries. A read by key must find such an entry too, so it calls the engine's
+//! `_with_hashed` methods. A read by hash calls the `_hashed` methods. Each method makes one call of the engine,
+//! and adds to an error what was being read.
 //!
 //! Invariants: a lookup by key finds the entry of that key or the hash-only entry under its hash, whichever
 //! is newer, but never the entry of another key. No method waits for a commit or a sync.

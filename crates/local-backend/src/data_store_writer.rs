@@ -1,8 +1,7 @@
 //! Implements `AsyncDataStoreWriter` for a local store: writes, renames, copies and deletes.
 //!
-//! A write checks its payloads, submits a batch to the engine, and returns the *tail*: the offset of the end
-//! of the log after the commit. Most methods first build a lazy description of their work (`attempted`),
-//! which is formatted only for an error.
+//! A write checks its payloads, submits a batch to the engine, and returns the tail. Most methods first build a
+//! lazy description of their work (`attempted`), which is formatted only for an error.
 //!
 //! This interface can address an entry by its key or by the hash of its key. So its batches *merge hashes*: a
 //! key and its hash name one entry.

@@ -7,9 +7,8 @@
 //! handle to it lives, and a new namespace can then take its name. Reads of the current state go through
 //! `Directory::present`, which fails for such a stale handle.
 //!
-//! Invariants: reads copy no value, and are ready at their first poll unless they replay the log for an old
-//! commit. Deadlines go in and come out on the wall clock, even if *store time*, the engine's clock that
-//! never runs backwards, is ahead of it.
+//! Invariants: reads copy no value, and are ready at their first poll unless they replay the log for an old commit.
+//! Deadlines go in and come out on the wall clock, even if store time is ahead of it.
 
 mod batch;
 mod direct;

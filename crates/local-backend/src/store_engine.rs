@@ -1,9 +1,8 @@
 //! Implements `StoreEngine` for a local store. This interface is synchronous, so a write blocks until its
 //! commit has finished.
 //!
-//! A write returns the *sequence* of its commit. A caller can read that commit again by its sequence from the
-//! *batch log*, the recent commits that the store retains until they are pruned. Errors are plain messages:
-//! `text` converts an engine error.
+//! A write returns the sequence of its commit. A caller can read that commit again by its sequence from the batch
+//! log. Errors are plain messages: `text` converts an engine error.
 //!
 //! Invariant: every call is one commit, or reads one consistent view. A value that is returned as `Bytes`
 //! borrows from the store's memory map.

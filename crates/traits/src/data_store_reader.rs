@@ -1,8 +1,7 @@
 //! `AsyncDataStoreReader`: reads entries in place, by key or by key hash.
 //!
-//! This trait and [`AsyncDataStoreWriter`](crate::AsyncDataStoreWriter) are the interface of simd-r-drive,
-//! and use its words. The *payload* of an entry is its value. The *key hash* is the 64-bit XXH3 hash of a
-//! key. An entry is *live* until it is overwritten, deleted or expired.
+//! This trait and [`AsyncDataStoreWriter`](crate::AsyncDataStoreWriter) are the interface of simd-r-drive, and use
+//! its words. The *key hash* is the 64-bit XXH3 hash of a key.
 //!
 //! Invariant: a read returns bytes as they were written, or an error. A lookup by key compares keys, so two
 //! keys with the same hash are two entries. A payload that fails its checksum is never returned.

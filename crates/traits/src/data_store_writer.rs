@@ -1,9 +1,7 @@
 //! `AsyncDataStoreWriter`: writes, moves and deletes entries, by key or by key hash.
 //!
-//! This trait and [`AsyncDataStoreReader`](crate::AsyncDataStoreReader) are the interface of simd-r-drive,
-//! and use its words. The *payload* of an entry is its value. The *key hash* is the 64-bit XXH3 hash of a
-//! key. A write by hash stores an *entry without a key*, unless exactly one key has that hash. An entry is
-//! *live* until it is overwritten, deleted or expired.
+//! This trait and [`AsyncDataStoreReader`](crate::AsyncDataStoreReader) are the interface of simd-r-drive, and use
+//! its words. A write by hash stores an entry without a key, unless exactly one key has that hash.
 //!
 //! Invariant: each call but `transfer` is one commit, visible as a whole or not at all. A stream whose reader
 //! fails, or a batch with one invalid entry, leaves nothing behind.

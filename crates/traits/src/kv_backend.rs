@@ -1,8 +1,6 @@
 //! `KvBackend`: a store with text keys, deadlines, counters and compare-and-swap.
 //!
-//! The trait comes from zlayer-agent, and every backend of Pentad implements it. A key is *live* until it is
-//! deleted or reaches its deadline. Deadlines are in *store time*, the store's own clock, which never runs
-//! backwards.
+//! The trait comes from zlayer-agent, and every backend of Pentad implements it. Deadlines are in store time.
 //!
 //! Invariant: each method reads and writes at one instant. Counters lose no increment, and of two
 //! compare-and-swaps from the same value only one succeeds.

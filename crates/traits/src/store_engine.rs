@@ -1,8 +1,7 @@
 //! `StoreEngine`: an ordered store whose batches are atomic, numbered, and readable by their number.
 //!
-//! The trait comes from exoware, and every backend of Pentad implements it. Each commit takes the next
-//! *sequence*: 1, 2, 3. Besides the current value of each key, the store has a *batch log*, which retains the
-//! key-value pairs of commits under their sequences until they are pruned.
+//! The trait comes from exoware, and every backend of Pentad implements it. The batch log retains the key-value
+//! pairs of commits until they are pruned.
 //!
 //! Invariant: the commit that [`StoreEngine::current_sequence`] returns is readable, and every number up to
 //! it belongs to exactly one commit.

@@ -15,7 +15,6 @@ use crate::errors::of_keyspace;
 use crate::info::BackupInfo;
 use crate::process::interrupt::{run_observed, wait_on_thread};
 
-/// Describes one finding of damage.
 pub(crate) fn describe(damage: &Damage) -> String {
     let key = damage.key.as_ref().map(|key| format!(", the value of {}", pentad_engine::escape_key(key)));
     let key = key.unwrap_or_default();

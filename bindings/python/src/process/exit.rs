@@ -30,7 +30,6 @@ pub(crate) fn prepare(py: Python<'_>) -> PyResult<()> {
     Ok(())
 }
 
-/// Registers an open store.
 pub(crate) fn register(store: &Arc<Handle>) {
     let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
     open.retain(|store| store.strong_count() > 0);

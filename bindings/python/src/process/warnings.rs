@@ -24,7 +24,6 @@ pub(crate) fn forward_to_logging() {
     });
 }
 
-/// Logs all queued warnings.
 pub(crate) fn log_queued(py: Python<'_>) {
     while let Some(text) = next_queued() {
         if let Err(error) = log(py, &text) {

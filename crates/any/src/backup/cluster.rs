@@ -3,9 +3,8 @@
 //! A single backup calls `take`, and a continuous backup uses `ClusterSource`. Both take these steps:
 //!
 //! 1. `Node::by_preference` lists the nodes that answer, the best source first.
-//! 2. `Node::lend` asks one node for a *loan*. The node keeps the files of its present state for the
-//!    transfer, and sends the *record* that lists them.
-//! 3. `Transfer::send` requests the parts of these files that the *target*, the place of the backups, lacks.
+//! 2. `Node::lend` asks one node for a loan, and gets its manifest.
+//! 3. `Transfer::send` requests the parts of the lent files that the target lacks.
 //!
 //! The code blocks its thread. While it waits, it calls `progress` regularly, and a `Break` from that
 //! callback cancels the backup. Before the transfer, the done and the total bytes in these calls are 0.
@@ -153,7 +152,7 @@ impl Node {
         })?;
         let no_cluster_id = |_| Failure::new(FailureKind::Mismatch, "the node did not report its cluster id");
         Ok(Loan {
-            record: stream.record().to_vec(),
+            manifest: stream.record().to_vec(),
             owner: stream.cluster_id()[..].try_into().map_err(no_cluster_id)?,
             former_owners: self.former_ids.clone(),
             sender: Box::new(Transfer { client, stream }),

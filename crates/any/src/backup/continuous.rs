@@ -1,7 +1,6 @@
 //! `ContinuousBackup`: the thread that runs the rounds of a backup, and its handle.
 //!
-//! A *round* copies the new log of a *source*, the store, to the *target*, the place of the backups. `Rounds`
-//! does that work. This file decides when it happens:
+//! `Rounds` does the work of a round. This file decides when it happens:
 //!
 //! 1. `ContinuousBackup::start` spawns the thread, and waits until the first round has begun or is *refused*.
 //!    A refusal is an error that a retry would not cure, such as a wrong key.
@@ -104,9 +103,9 @@ impl BackupSubject {
     }
 }
 
-/// The *hold* for a backup to `to`: a named request that the store keep the log that is not copied yet. The
-/// name is a hash of `to`, so it is the same after a restart of the backup, and hides the URL from a node.
-/// `copied_segment` is 0 because nothing is copied yet; the source advances it after each durable round.
+/// The hold for a backup to `to`. The name is a hash of `to`, so it is the same after a restart of the backup, and
+/// hides the URL from a node. `copied_segment` is 0 because nothing is copied yet; the source advances it after
+/// each durable round.
 fn hold_for(to: &OsStr) -> LogHold {
     LogHold { backup: format!("{:016x}", key_hash(to.as_encoded_bytes())), copied_segment: 0 }
 }

@@ -1,8 +1,7 @@
 //! The public descriptions of backups, and the results of taking, verifying and restoring them.
 //!
-//! The engine and the object backend have their own reports. The types here give callers one form for both,
-//! with plain sequences and `SystemTime`s. A *continuous* backup grows by one *round* after each interval,
-//! and a *single* backup never changes.
+//! The engine and the object backend have their own reports. The types here give callers one form for both, with
+//! plain sequences and `SystemTime`s.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

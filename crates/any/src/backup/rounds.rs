@@ -1,18 +1,16 @@
-//! `Rounds`: the work of a continuous backup. The thread of the backup calls `run_scheduled` after each
-//! pause, and `flush` on request. Both run a *round*, which has these steps:
+//! `Rounds`: the work of a continuous backup. The thread of the backup calls `run_scheduled` after each pause, and
+//! `flush` on request. Both run a round, which has these steps:
 //!
-//! 1. *Reload* the target, the place of the backups: drop unpublished changes, and look for lost objects.
-//!    This happens at the start, after a failure, and before a check.
+//! 1. *Reload* the target: drop unpublished changes, and look for lost objects. This happens at the start, after a
+//!    failure, and before a check.
 //! 2. *Check* that the target still has the last round. A check is due every few minutes, and then also lets
 //!    the *scrub* reread a part of the backups. A flush always checks.
-//! 3. *Copy* the new log. The source, which is the store, lends its files together with a *record* that lists
-//!    them. If the store is unchanged, the round at most *confirms* that, by advancing the backup's time.
+//! 3. *Copy* the new log. The source lends its files for that. If the store is unchanged, the round at most
+//!    *confirms* that, by advancing the backup's time.
 //! 4. *Clean up*, if that is due: remove old backups and unused files.
 //!
-//! A backup begins with a full copy, its *base*. When the backup has grown too old or too large, the rounds
-//! also copy the base of its successor. In a bucket, a change is durable only when the target has *published*
-//! it. When the engine finds a damaged file in the target, it writes a *marker*, which makes a later round
-//! copy that file again.
+//! A backup begins with a full copy, its *base*. When the backup has grown too old or too large, the rounds also
+//! copy the base of its successor.
 //!
 //! Only one node of a cluster runs the backup: the node for which `options.is_active` returns true. The
 //! others are on *standby*: their rounds copy nothing and succeed. A cancelled backup behaves in the same
@@ -112,7 +110,7 @@ struct SavedRound {
     /// The end of the store's log in this round.
     position: BackupPosition,
     backup: engine::BackupInfo,
-    /// When the record was last written, by this round or by a later confirmation.
+    /// When the manifest was last written, by this round or by a later confirmation.
     written_at: Instant,
 }
 
@@ -317,7 +315,7 @@ impl Rounds {
             }
             self.pass_begun = Some(self.last_check);
         }
-        // A long gap between checks counts as one period, so that it causes no burst of reads.
+        // A long pause between checks counts as one period, so that it causes no burst of reads.
         let seconds = waited.min(CHECK_PERIOD + self.options.interval).as_secs();
         let share = self.scrub.pass_bytes().saturating_mul(seconds) / REREAD_PERIOD.as_secs();
         share.max(1).next_multiple_of(REREAD_BYTES)
@@ -336,7 +334,7 @@ impl Rounds {
             }
             backups => backups?,
         };
-        // The error of an unreadable record is dropped here, because the scrub reports it below.
+        // The error of an unreadable manifest is dropped here, because the scrub reports it below.
         let has_last_round = backups.list().is_ok_and(|infos| infos.contains(&saved.backup));
         if !has_last_round {
             self.saved = None;
@@ -374,11 +372,11 @@ impl Rounds {
         let asked_at = std::time::SystemTime::now();
         let mut loan = self.source.lend(target, &mut progress)?;
         self.source.announce_interval(Some(options.interval))?;
-        // The source reads its clock after it has captured its files. With that time, the record would claim
+        // The source reads its clock after it has captured its files. With that time, the manifest would claim
         // commits that it may lack, so it gets the time of the request instead.
-        loan.record =
-            engine::Backups::backdate(&loan.record, asked_at, begun.elapsed()).map_err(keyspace_error)?;
-        let position = BackupPosition::of_record(&loan.record).map_err(keyspace_error)?;
+        loan.manifest =
+            engine::Backups::backdate(&loan.manifest, asked_at, begun.elapsed()).map_err(keyspace_error)?;
+        let position = BackupPosition::of_record(&loan.manifest).map_err(keyspace_error)?;
 
         // An unchanged store needs no copy, unless a base is unfinished or the target has lost the last
         // round.
@@ -388,7 +386,7 @@ impl Rounds {
         {
             let must_confirm = self.is_confirmation_due(saved, kind);
             if must_confirm {
-                self.confirm_unchanged(target, saved, &loan.record)?;
+                self.confirm_unchanged(target, saved, &loan.manifest)?;
             }
             // The confirmation clears `saved` if it finds that the target has lost the last round.
             if self.saved.is_some() {
@@ -410,7 +408,7 @@ impl Rounds {
         Ok(true)
     }
 
-    /// Writes the parts of `loan` that the target lacks, and then the record. Returns the engine's report,
+    /// Writes the parts of `loan` that the target lacks, and then the manifest. Returns the engine's report,
     /// and the earlier backup if this round could not continue it.
     fn transfer(
         &mut self,
@@ -418,12 +416,12 @@ impl Rounds {
         loan: Loan,
         progress: Observer<'_>,
     ) -> Result<(engine::BackupReport, Option<BackupInfo>)> {
-        let Loan { record, owner, former_owners, sender } = loan;
+        let Loan { manifest, owner, former_owners, sender } = loan;
         let planned = engine::Backups::receive_round(
             target.path(),
             owner,
             &former_owners,
-            &record,
+            &manifest,
             target.options(),
             self.span_max(),
             self.options.interval,
@@ -462,16 +460,21 @@ impl Rounds {
         kind == RoundKind::Flush || is_directory || saved.written_at.elapsed() >= CONFIRM_PERIOD
     }
 
-    /// Advances the time of the backup to that of the lent `record`, so that a restore accepts times up to
+    /// Advances the time of the backup to that of the lent `manifest`, so that a restore accepts times up to
     /// then. Forgets the last round if the target has lost it.
-    fn confirm_unchanged(&mut self, target: &mut dyn Target, saved: SavedRound, record: &[u8]) -> Result<()> {
+    fn confirm_unchanged(
+        &mut self,
+        target: &mut dyn Target,
+        saved: SavedRound,
+        manifest: &[u8],
+    ) -> Result<()> {
         let confirmed = match target.backups() {
             Err(error) if error.kind() == ErrorKind::StoreNotFound => None,
-            backups => backups?.confirm_unchanged(&saved.backup, record).map_err(keyspace_error)?,
+            backups => backups?.confirm_unchanged(&saved.backup, manifest).map_err(keyspace_error)?,
         };
         self.saved = confirmed.map(|backup| SavedRound { backup, written_at: Instant::now(), ..saved });
         if confirmed.is_some() {
-            // In a bucket, each confirmation leaves an old index and an old record for the cleanup.
+            // In a bucket, each confirmation leaves an old index and an old manifest for the cleanup.
             self.rounds_since_cleanup += 1;
             target.publish_round()?;
         }
@@ -488,7 +491,7 @@ impl Rounds {
         if has_continued_earlier {
             return;
         }
-        // The next check reports a record that cannot be read.
+        // The next check reports a manifest that cannot be read.
         let Some(infos) = target.backups().ok().and_then(|backups| backups.list().ok()) else { return };
         if !infos.iter().any(is_earlier) {
             let text = format!(

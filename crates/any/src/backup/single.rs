@@ -3,9 +3,8 @@
 //! `Store::backup_with` and the command both call `BackupSubject::take`. A store in a bucket goes on to the
 //! module `of_bucket`. For a directory or a cluster, the steps are:
 //!
-//! 1. Open the *target*, the directory or the bucket that keeps the backups.
-//! 2. Copy the store, and *publish* the backup, which makes it durable in a bucket. After damage or a full
-//!    target, try again.
+//! 1. Open the target.
+//! 2. Copy the store, and publish the backup. After damage or a full target, try again.
 //! 3. Remove the backups that the options do not keep, and free their space.
 //!
 //! Invariant: a removal never takes the newest backup, and the engine verifies that backup before a removal.

@@ -1,19 +1,18 @@
 //! `Source`: the store whose log a continuous backup copies.
 //!
-//! Each *round* of that backup takes three steps with its source:
+//! Each round of that backup takes three steps with its source:
 //!
-//! 1. `Source::lend` returns a `Loan`. The store keeps the files of its present state for the borrower, and a
-//!    *record* lists them. A single backup needs only such a loan, and no source.
-//! 2. `Sender::send` copies the parts of these files that the *target*, the place of the backups, lacks.
+//! 1. `Source::lend` returns a `Loan`. A single backup needs only such a loan, and no source.
+//! 2. `Sender::send` copies the parts of the lent files that the target lacks.
 //! 3. Once the round is durable, `Source::release_before` lets the store compact the copied log.
 //!
 //! | source | store | compaction during a loan |
 //! | --- | --- | --- |
-//! | `PathSource` | a directory that any process may write | goes on; a *pin* keeps each lent file |
+//! | `PathSource` | a directory that any process may write | goes on; a pin keeps each lent file |
 //! | `EmbeddedSource` | a store or a node in this process | as `PathSource` if it can use one; else waits |
 //! | `ClusterSource`, in `cluster.rs` | a store behind a server | waits |
 //!
-//! Invariant: the source is asked to keep its log from the last durable round on. That request is a *hold*.
+//! Invariant: the source has a hold on its log from the last durable round on.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -50,7 +49,7 @@ pub(super) trait Source: Send {
 /// The files of a store at one moment.
 pub(super) struct Loan {
     /// The encoded list of the files, in the format of the engine.
-    pub(super) record: Vec<u8>,
+    pub(super) manifest: Vec<u8>,
     /// The id of the cluster, or the incarnation of a plain store. An incarnation is an id that outlasts a
     /// restart, but not a restore.
     pub(super) owner: [u8; 16],
@@ -71,7 +70,7 @@ impl Loan {
         let lent = keyspace.lend_files(hold)?;
         let no_cluster_id = |_| Error::new(ErrorKind::Unavailable, "the node belongs to no cluster yet");
         Ok(Self {
-            record: lent.files.record().to_vec(),
+            manifest: lent.files.record().to_vec(),
             owner: lent.owner[..].try_into().map_err(no_cluster_id)?,
             former_owners: lent.former_owners.iter().filter_map(|id| id[..].try_into().ok()).collect(),
             sender: Box::new(lent),
@@ -80,9 +79,14 @@ impl Loan {
 
     /// Adds the files to the target as a single backup.
     pub(super) fn save(self, target: &dyn Target, progress: Observer<'_>) -> Result<BackupReport> {
-        let Self { record, owner, former_owners, sender } = self;
-        let planned =
-            Backups::receive_after_recovery(target.path(), owner, &former_owners, &record, target.options());
+        let Self { manifest, owner, former_owners, sender } = self;
+        let planned = Backups::receive_after_recovery(
+            target.path(),
+            owner,
+            &former_owners,
+            &manifest,
+            target.options(),
+        );
         let mut arriving = planned.map_err(keyspace_error)?;
         sender.send(&mut arriving, progress)?;
         arriving.finish().map_err(keyspace_error)
@@ -101,7 +105,7 @@ impl Sender for LentFiles {
     }
 }
 
-/// The files that a `PathSource` has lent. Each has a *pin*, which keeps the writer from removing it.
+/// The files that a `PathSource` has lent. Each has a pin, which keeps the writer from removing it.
 impl Sender for LentBackup {
     /// A pinned file takes space in the store after its compaction, so each pin ends as early as possible.
     fn send(self: Box<Self>, arriving: &mut ArrivingBackup, progress: Observer<'_>) -> Result<()> {
@@ -180,7 +184,7 @@ impl PathSource {
 
 impl Source for PathSource {
     fn lend(&mut self, _: &dyn Target, _: Observer<'_>) -> Result<Loan> {
-        // The old `directory` is dropped only after the open has succeeded, so the hold has no gap.
+        // The old `directory` is dropped only after the open has succeeded, so the hold never lapses.
         if self.has_failed {
             *self = Self::open(&self.path, &self.to, &self.options)?;
         }
@@ -188,7 +192,12 @@ impl Source for PathSource {
         self.has_failed = lent.is_err();
         let lent = lent.map_err(keyspace_error)?;
         let owner = lent.position().incarnation;
-        Ok(Loan { record: lent.record().to_vec(), owner, former_owners: Vec::new(), sender: Box::new(lent) })
+        Ok(Loan {
+            manifest: lent.record().to_vec(),
+            owner,
+            former_owners: Vec::new(),
+            sender: Box::new(lent),
+        })
     }
 
     fn release_before(&mut self, saved: BackupPosition) -> Result<()> {
@@ -240,7 +249,7 @@ impl EmbeddedSource {
         }
         // The path may lead to a copy of the store. A copy has the same incarnation, but lacks the new
         // commits.
-        let position = BackupPosition::of_record(&loan.record).ok()?;
+        let position = BackupPosition::of_record(&loan.manifest).ok()?;
         let has_all_commits = Some(position.sequence) >= own_sequence;
         if has_all_commits { Some(loan) } else { None }
     }

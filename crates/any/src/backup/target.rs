@@ -1,16 +1,13 @@
 //! `Target`: the directory or the bucket that has the backups of a directory or a cluster.
 //!
-//! The engine reads and writes the backups through the `path` and the `options` of a target. In a plain
-//! directory, it makes each change durable by itself. A bucket or an encrypted directory is an *archive*: its
-//! files are stored as objects, and changes take effect only when a new *index* of them is *published*. So a
-//! caller that writes takes these steps, of which a plain directory needs only the second:
+//! The engine reads and writes the backups through the `path` and the `options` of a target. In a plain directory,
+//! it makes each change durable by itself. An archive must publish it, so a caller that writes takes these steps,
+//! of which a plain directory needs only the second:
 //!
 //! 1. `reload`, and then `prepare_writes`.
 //! 2. Let the engine add or remove backups.
 //! 3. Call one of the `publish` methods.
 //! 4. Call `remove_unused` to delete the objects that no file needs any more.
-//!
-//! If the engine finds a damaged file, it writes a *marker*, so that the next attempt copies that file again.
 //!
 //! Invariant: a caller reports a change only after it has published it.
 
@@ -94,7 +91,6 @@ pub(super) trait Target: Send {
 }
 
 impl dyn Target + '_ {
-    /// Opens the backups in the engine.
     pub(super) fn backups(&self) -> Result<engine::Backups> {
         self.options().open_backups(self.path()).map_err(keyspace_error)
     }
@@ -156,7 +152,6 @@ impl Target for DirectoryTarget {
     }
 }
 
-/// Opens the target at `address`.
 #[cfg_attr(not(feature = "object"), expect(unused_variables, reason = "the engine creates a directory"))]
 pub(super) fn open(address: &Address, options: &Options, purpose: Purpose) -> Result<Box<dyn Target>> {
     match address {

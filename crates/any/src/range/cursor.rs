@@ -1,9 +1,9 @@
 //! `Cursor` and `AsyncCursor`: a position in a range, which lends its row.
 //!
-//! A cursor is built on the *source* of a range, which only hands out rows from its front or its back, and
-//! never goes backwards. So after a seek or a *turn*, a change of direction, the cursor restarts the source
-//! with the keys that lie ahead. For example, a cursor over `a..z` has read `a` and `c` from the front.
-//! `prev` then restarts the source with `a..c`, and reads from the back.
+//! A cursor is built on the `Source` of a range, which only hands out rows from its front or its back, and never
+//! goes backwards. So after a seek or a change of direction, the cursor restarts the source with the keys that lie
+//! ahead. For example, a cursor over `a..z` has read `a` and `c` from the front. `prev` then restarts the source
+//! with `a..c`, and reads from the back.
 //!
 //! | source | how the cursor gets a row |
 //! | --- | --- |
@@ -20,9 +20,8 @@
 //! 2. `poll_fetch` waits for the next row, and stores it. The engine's source of a directory needs no fetch.
 //! 3. `lend` returns the stored row, or moves the engine's source and returns its row in place.
 //!
-//! Positions use two types. A `Cut` is a point between keys, and a `Span` is the range between two cuts.
-//! While the cursor runs in one direction, only the source knows its position. The `Anchor` gets that
-//! position at a seek, a turn or an error. `is_back` always means towards the lesser keys, so in a reversed
+//! While the cursor runs in one direction, only the source knows its position. The `Anchor` gets that position at a
+//! seek, a change of direction or an error. `End::Back` always moves towards the lesser keys, so in a reversed
 //! range `next` reads from the back.
 //!
 //! Invariant: `None` means that the range has no further row in that direction. An error never ends a cursor.
@@ -31,11 +30,12 @@ use std::future::poll_fn;
 use std::ops::Bound;
 use std::task::{Context, Poll, ready};
 
+use pentad_core::draft::End;
 use pentad_keyspace::limits::clip_key;
 use pentad_keyspace::turns::{Cut, Span};
 use pentad_keyspace::{Bytes, KeyRange, Result, wait};
 
-use super::{AsyncRange, FROM_BACK, FROM_FRONT, Source};
+use super::{AsyncRange, Source};
 
 /// A position in a [`Range`](crate::Range). It lends one row at a time, and never leaves the range or its
 /// view.
@@ -83,8 +83,8 @@ pub struct AsyncCursor {
     /// its bounds, so a cursor that runs in one direction never copies them.
     anchor: Option<Box<Anchor>>,
     state: State,
-    /// Whether the source is read from its greatest key.
-    is_back: bool,
+    /// The end from which the source is read.
+    end: End,
 }
 
 /// The data from which a cursor computes the keys for a restart of its source.
@@ -92,8 +92,8 @@ pub struct AsyncCursor {
 struct Anchor {
     /// The bounds of the whole range.
     whole: Span,
-    /// The position at the last seek, turn or failed fetch: the span of a row, or an empty span between two
-    /// rows. `None` if the cursor stands nowhere yet.
+    /// The position at the last seek, change of direction or failed fetch: the span of a row, or an empty span
+    /// between two rows. `None` if the cursor stands nowhere yet.
     position: Option<Span>,
 }
 
@@ -126,59 +126,59 @@ impl AsyncCursor {
             Source::Transaction(rows) if rows.has_stopped() => State::Sought,
             _ => State::New,
         };
-        Self { row: None, range, anchor, state, is_back: false }
+        Self { row: None, range, anchor, state, end: End::Front }
     }
 
     /// Moves to the next row, and lends its key and its value.
     #[inline]
     pub async fn next(&mut self) -> Result<Option<(&[u8], &[u8])>> {
-        self.advance(self.range.is_reverse).await
+        self.advance(self.range.end).await
     }
 
     /// Moves to the previous row, and lends its key and its value.
     #[inline]
     pub async fn prev(&mut self) -> Result<Option<(&[u8], &[u8])>> {
-        self.advance(!self.range.is_reverse).await
+        self.advance(self.range.end.opposite()).await
     }
 
     /// Moves to just before `key`, which need not exist. It reads nothing; see [`Cursor::seek`].
     pub fn seek(&mut self, key: impl AsRef<[u8]>) {
         let key = Bytes::copy_from_slice(clip_key(key.as_ref()));
         // In a reversed range, "before `key`" is on the side of the greater keys.
-        let cut = if self.range.is_reverse { Cut::after(key) } else { Cut::before(key) };
+        let cut = if self.range.end == End::Back { Cut::after(key) } else { Cut::before(key) };
         self.anchor().position = Some(cut.clone()..cut);
         self.state = State::Sought;
     }
 
-    /// Moves by one row. With `is_back`, it moves towards the lesser keys.
+    /// Moves by one row. From the back, it moves towards the lesser keys.
     #[inline]
-    async fn advance(&mut self, is_back: bool) -> Result<Option<(&[u8], &[u8])>> {
-        self.prepare_direction(is_back);
+    async fn advance(&mut self, end: End) -> Result<Option<(&[u8], &[u8])>> {
+        self.prepare_direction(end);
         poll_fn(|context| {
             // Yield to other tasks now and then, even if the source is always ready.
             ready!(self.range.budget.spend(context));
             if self.has_engine_source() { Poll::Ready(Ok(())) } else { self.poll_fetch(context) }
         })
         .await?;
-        self.lend(is_back)
+        self.lend(end)
     }
 
     /// Prepares the source for reading in one direction.
     #[inline]
-    fn prepare_direction(&mut self, is_back: bool) {
+    fn prepare_direction(&mut self, end: End) {
         match self.state {
-            State::Ready | State::OnRow | State::Ended if self.is_back == is_back => return,
+            State::Ready | State::OnRow | State::Ended if self.end == end => return,
             State::New => {}
-            State::Sought | State::Ready | State::OnRow | State::Ended => self.restart(is_back),
+            State::Sought | State::Ready | State::OnRow | State::Ended => self.restart(end),
         }
         self.state = State::Ready;
-        self.is_back = is_back;
+        self.end = end;
     }
 
     #[cold]
-    fn restart(&mut self, is_back: bool) {
+    fn restart(&mut self, end: End) {
         self.save_position();
-        let keys = self.anchor().keys_ahead(is_back);
+        let keys = self.anchor().keys_ahead(end);
         self.range.source.restart(keys);
     }
 
@@ -186,7 +186,7 @@ impl AsyncCursor {
     fn save_position(&mut self) {
         let position = match self.state {
             State::New | State::Sought | State::Ready => return,
-            State::Ended if self.is_back => Cut::START..Cut::START,
+            State::Ended if self.end == End::Back => Cut::START..Cut::START,
             State::Ended => Cut::END..Cut::END,
             State::OnRow => Cut::around(self.last_key()),
         };
@@ -201,7 +201,7 @@ impl AsyncCursor {
         // The engine's source keeps no row here. But its remaining keys begin right after the row that it has
         // returned last, so the excluded bound is that row's key.
         let KeyRange { start, end } = self.range.source.remaining();
-        let bound = if self.is_back { end } else { start };
+        let bound = if self.end == End::Back { end } else { start };
         match bound {
             Bound::Excluded(key) => key,
             _ => unreachable!("a range ends right beside its last row"),
@@ -242,7 +242,7 @@ impl AsyncCursor {
             // The scans must keep their view at their end. Each restart clears this flag.
             scans.has_cursor = true;
         }
-        match ready!(self.range.source.poll_any(self.is_back, context)).transpose() {
+        match ready!(self.range.source.poll_any(self.end, context)).transpose() {
             Ok(row) => {
                 self.state = if row.is_some() { State::OnRow } else { State::Ended };
                 self.row = row;
@@ -260,10 +260,10 @@ impl AsyncCursor {
     /// Lends the next row of the engine, or the row that `poll_fetch` has taken from another source.
     #[inline(always)]
     #[cfg_attr(not(feature = "directory"), expect(unused_variables, reason = "the row was fetched"))]
-    fn lend(&mut self, is_back: bool) -> Result<Option<(&[u8], &[u8])>> {
+    fn lend(&mut self, end: End) -> Result<Option<(&[u8], &[u8])>> {
         #[cfg(feature = "directory")]
         if let Source::Engine(rows) = &mut self.range.source {
-            let row = rows.lend(is_back).map_err(pentad_local_backend::keyspace_error)?;
+            let row = rows.lend(end == End::Back).map_err(pentad_local_backend::keyspace_error)?;
             self.state = if row.is_some() { State::OnRow } else { State::Ended };
             return Ok(row);
         }
@@ -276,16 +276,16 @@ impl Anchor {
         Box::new(Self { whole, position: None })
     }
 
-    /// The keys of the range that a move can reach: those before the position with `is_back`, and otherwise
-    /// those after it. Without a position, these are all keys of the range.
+    /// The keys of the range that a move can reach: those after the position from the front, and those before it
+    /// from the back. Without a position, these are all keys of the range.
     ///
     /// The span of a row contains its key, so both directions skip that row. The empty span of a seek skips
     /// none.
-    fn keys_ahead(&self, is_back: bool) -> KeyRange {
+    fn keys_ahead(&self, from: End) -> KeyRange {
         let Span { start, end } = &self.whole;
         let (start, end) = match &self.position {
             None => (start, end),
-            Some(position) if is_back => (start, end.min(&position.start)),
+            Some(position) if from == End::Back => (start, end.min(&position.start)),
             Some(position) => (start.max(&position.end), end),
         };
         if start < end {
@@ -302,13 +302,13 @@ impl Cursor {
     #[inline]
     #[expect(clippy::should_implement_trait, reason = "an iterator cannot lend its items")]
     pub fn next(&mut self) -> Result<Option<(&[u8], &[u8])>> {
-        self.advance(FROM_FRONT)
+        self.advance(End::Front)
     }
 
     /// Moves to the previous row, and lends its key and its value.
     #[inline]
     pub fn prev(&mut self) -> Result<Option<(&[u8], &[u8])>> {
-        self.advance(FROM_BACK)
+        self.advance(End::Back)
     }
 
     /// Moves to just before `key`, which need not exist. `next` then returns the first row from `key` on, and
@@ -322,12 +322,12 @@ impl Cursor {
     /// The blocking form of `AsyncCursor::advance`. For the engine's source, it needs no future. The source
     /// of a blocking range is never reversed, so `next` always reads from the front.
     #[inline(always)]
-    fn advance(&mut self, is_back: bool) -> Result<Option<(&[u8], &[u8])>> {
-        self.0.prepare_direction(is_back);
+    fn advance(&mut self, end: End) -> Result<Option<(&[u8], &[u8])>> {
+        self.0.prepare_direction(end);
         if !self.0.has_engine_source() {
             self.fetch()?;
         }
-        self.0.lend(is_back)
+        self.0.lend(end)
     }
 
     #[inline(never)]

@@ -1,7 +1,7 @@
 //! `Scans`: the rows of a view from both ends, and their retries after an error.
 //!
-//! A *view* is a fixed state of the store, and offers only *scans*: streams of rows in one direction. A range
-//! that does not read the engine or a transaction uses this type to combine two of them:
+//! A view offers only *scans*: streams of rows in one direction. A range that does not read the engine or a
+//! transaction uses this type to combine two of them:
 //!
 //! - Each end begins its own scan at its first poll. Every returned row narrows `remaining`, so the range
 //!   ends when a scan reaches a key that the other end has returned.
@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::StreamExt as _;
+use pentad_core::draft::End;
 use pentad_keyspace::{Error, ErrorKind, Items, KeyRange, Result, Row, Scan, Values, View};
 
 use super::Item;
@@ -32,7 +33,7 @@ pub(crate) struct Scans {
     pub(super) has_cursor: bool,
     /// Whether new scans read the values.
     pub(super) values: Values,
-    /// The scan from the front (index 0) and from the back (index 1), once they have begun.
+    /// The scan of each [`End`], once it has begun.
     scans: [Option<Items<Row>>; 2],
     /// The failed attempts since the last row.
     failures: u8,
@@ -66,7 +67,7 @@ impl Scans {
         }
     }
 
-    pub(super) fn poll_next(&mut self, is_back: bool, context: &mut Context<'_>) -> Poll<Option<Item>> {
+    pub(super) fn poll_next(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Item>> {
         if self.has_ended && !self.has_cursor {
             return Poll::Ready(None);
         }
@@ -74,30 +75,29 @@ impl Scans {
             Some(Ok(view)) => {
                 let begin_scan = || {
                     view.scan(Scan {
-                        reverse: is_back,
+                        reverse: end == End::Back,
                         values: self.values,
                         ..Scan::new(self.remaining.clone())
                     })
                 };
-                let scan = self.scans[usize::from(is_back)].get_or_insert_with(begin_scan);
+                let scan = self.scans[end as usize].get_or_insert_with(begin_scan);
                 ready!(scan.poll_next_unpin(context))
             }
             Some(Err(error)) => Some(Err(error.clone())),
             None => return Poll::Ready(None),
         };
-        Poll::Ready(self.accept(item, is_back))
+        Poll::Ready(self.accept(item, end))
     }
 
     /// Takes the next `item` of the scan of one end, and returns the next item of the range.
-    fn accept(&mut self, item: Option<Result<Row>>, is_back: bool) -> Option<Item> {
-        let end = usize::from(is_back);
-        let previous_damage = self.damage[end].take();
+    fn accept(&mut self, item: Option<Result<Row>>, end: End) -> Option<Item> {
+        let previous_damage = self.damage[end as usize].take();
         let follows_row = std::mem::take(&mut self.is_last_item_a_row);
         // Without a scan, an error comes from the attempt to take the view.
-        let has_scan = self.scans[end].is_some();
+        let has_scan = self.scans[end as usize].is_some();
         match item {
             Some(Ok(row)) if self.remaining.holds(&row.key) => {
-                self.remaining.pass(row.key.clone(), is_back);
+                self.remaining.pass(row.key.clone(), end == End::Back);
                 self.failures = 0;
                 self.is_last_item_a_row = true;
                 Some(Ok(row.into_pair()))
@@ -105,12 +105,12 @@ impl Scans {
             // The ends have met: the other end has already returned this row.
             Some(Ok(_)) => self.finish(None),
             Some(Err(error)) if error.kind() == ErrorKind::Damaged && has_scan => {
-                self.damage[end] = Some(error.clone());
+                self.damage[end as usize] = Some(error.clone());
                 Some(Err(error))
             }
             Some(Err(error)) if self.failures + 1 < FAILURES_MAX => {
                 // The next poll begins a new scan.
-                self.scans[end] = None;
+                self.scans[end as usize] = None;
                 self.failures += 1;
                 Some(Err(error))
             }

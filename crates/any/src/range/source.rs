@@ -1,15 +1,13 @@
 //! `Source`: the rows of a range from both ends, in any place. Iterators, streams, cursors and tables read
 //! from it.
 //!
-//! A source needs a *view*, a fixed state of the store. A snapshot or a transaction has one already. A range
-//! of a store gets its view in `poll_open`, and changes its variant on the way:
+//! A source needs a view. A snapshot or a transaction has one already. A range of a store gets its view in
+//! `poll_open`, and changes its variant on the way:
 //!
 //! ```text
 //! Store ──> Engine              a directory has its view at once
 //! Store ──> Opening ──> View    any other place may have to wait for it
 //! ```
-//!
-//! In this file, `is_back` means that a row is taken from the end with the greatest key.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -17,6 +15,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::future::BoxFuture;
+use pentad_core::draft::End;
 #[cfg(feature = "directory")]
 use pentad_keyspace::Bytes;
 use pentad_keyspace::{At, KeyRange, Keyspace, Result, Row, Rows, Values, View, wait};
@@ -25,8 +24,6 @@ use pentad_local_backend::keyspace_error;
 
 use super::Item;
 use super::scans::Scans;
-#[cfg(feature = "directory")]
-use super::{FROM_BACK, FROM_FRONT};
 
 #[cfg_attr(
     feature = "directory",
@@ -128,18 +125,18 @@ impl Source {
     /// hot path. This function is marked as cold, because the compiler would otherwise inline less of that
     /// path.
     #[cold]
-    pub(super) fn poll_any(&mut self, is_back: bool, context: &mut Context<'_>) -> Poll<Option<Item>> {
+    pub(super) fn poll_any(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Item>> {
         match self {
             Self::Store(..) | Self::Opening(..) => unreachable!("the range has its view"),
-            Self::View(scans) => scans.poll_next(is_back, context),
-            Self::Transaction(rows) => rows.poll_row(is_back, context).map_ok(Row::into_pair),
+            Self::View(scans) => scans.poll_next(end, context),
+            Self::Transaction(rows) => rows.poll_row(end, context).map_ok(Row::into_pair),
             #[cfg(feature = "directory")]
-            Self::Engine(rows) if is_back => poll_back(rows),
+            Self::Engine(rows) if end == End::Back => poll_back(rows),
             #[cfg(feature = "directory")]
-            Self::Engine(rows) => Poll::Ready(next_of_engine(rows, FROM_FRONT)),
+            Self::Engine(rows) => Poll::Ready(next_of_engine(rows, End::Front)),
             #[cfg(feature = "directory")]
             Self::EngineKeys(keys) => {
-                let key = Poll::Ready(if is_back { keys.next_back() } else { keys.next() });
+                let key = Poll::Ready(if end == End::Back { keys.next_back() } else { keys.next() });
                 key.map_ok(|key| (key, Bytes::new())).map_err(keyspace_error)
             }
         }
@@ -147,19 +144,19 @@ impl Source {
 
     /// The next row of one end, for a blocking iterator. The source must have its view.
     #[inline(always)]
-    pub(super) fn next(&mut self, is_back: bool) -> Option<Item> {
+    pub(super) fn next(&mut self, end: End) -> Option<Item> {
         #[cfg(feature = "directory")]
         if let Self::Engine(rows) = self {
-            return next_of_engine(rows, is_back);
+            return next_of_engine(rows, end);
         }
-        wait(poll_fn(|context| self.poll_any(is_back, context)))
+        wait(poll_fn(|context| self.poll_any(end, context)))
     }
 }
 
 #[cfg(feature = "directory")]
 #[inline(always)]
-pub(super) fn next_of_engine(rows: &mut pentad_engine::Range, is_back: bool) -> Option<Item> {
-    rows.next_bytes(is_back, keyspace_error)
+pub(super) fn next_of_engine(rows: &mut pentad_engine::Range, end: End) -> Option<Item> {
+    rows.next_bytes(end == End::Back, keyspace_error)
 }
 
 /// The engine's next row from the back. It is a function of its own, because with both directions in
@@ -167,7 +164,7 @@ pub(super) fn next_of_engine(rows: &mut pentad_engine::Range, is_back: bool) -> 
 #[cfg(feature = "directory")]
 #[inline(never)]
 fn poll_back(rows: &mut pentad_engine::Range) -> Poll<Option<Item>> {
-    Poll::Ready(next_of_engine(rows, FROM_BACK))
+    Poll::Ready(next_of_engine(rows, End::Back))
 }
 
 impl fmt::Debug for Source {

@@ -32,7 +32,7 @@ impl AsyncStore {
     async fn namespace_handle(&self, name: &str, create: bool) -> Result<Option<Self>> {
         let found = self.keyspace().namespace(name, create).await?;
         // Another handle may have dropped the namespace, and with it the recorded key types of its tables. So
-        // the next put to each table must read its record again.
+        // the next put to each table must read its definition again.
         #[cfg(feature = "tables")]
         self.shared.catalog.forget_puts(name);
         // The empty name reaches the main keyspace, which is no namespace.

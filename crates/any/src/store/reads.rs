@@ -1,8 +1,7 @@
 //! The gets, ranges, snapshots and watches of a store.
 //!
-//! Each read forwards to the store's `Keyspace`, the trait that every place implements. It is linearizable,
-//! or takes a *view*, a fixed state of the store. Gets, ranges and snapshots of a directory call the engine
-//! directly, because a call through the trait allocates its future.
+//! Each read forwards to the store's `Keyspace`. It is linearizable, or takes a view. Gets, ranges and snapshots of
+//! a directory call the engine directly, because a call through the trait allocates its future.
 //!
 //! The first block is written once: `with_blocking!` repeats its methods for `Store`, and gives each form its
 //! own example. The other methods are written twice, because they have a fast path or return another type.
@@ -17,6 +16,7 @@ use pentad_keyspace::{
 
 use crate::blocking::with_blocking;
 use crate::range::Source;
+use crate::snapshot::ViewAge;
 use crate::snapshot::lookups;
 use crate::{
     AsyncRange, AsyncSnapshot, AsyncStore, AsyncValueReader, AsyncWatch, Range, Snapshot, Store, Watch,
@@ -190,8 +190,7 @@ impl AsyncStore {
         #[cfg(feature = "directory")]
         if let Some(snapshot) = crate::snapshot::of_directory(&**self.keyspace()) {
             let view = std::sync::Arc::new(pentad_local_backend::DirectoryView(snapshot));
-            let is_past = false;
-            return Ok(AsyncSnapshot::new(view, self, is_past));
+            return Ok(AsyncSnapshot::new(view, self, ViewAge::Present));
         }
         self.snapshot_at(At::NOW).await
     }
@@ -203,8 +202,8 @@ impl AsyncStore {
 
     async fn snapshot_at(&self, at: At) -> Result<AsyncSnapshot> {
         let view = self.keyspace().view(at).await?;
-        let is_past = at != At::NOW;
-        Ok(AsyncSnapshot::new(view, self, is_past))
+        let age = if at == At::NOW { ViewAge::Present } else { ViewAge::Past };
+        Ok(AsyncSnapshot::new(view, self, age))
     }
 
     /// The changes to some keys, from a retained commit on, or from now on.

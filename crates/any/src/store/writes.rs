@@ -5,15 +5,16 @@
 //! 1. If the batch changes typed tables or drops a namespace, the module `table` checks the key types of the
 //!    tables, and adds the writes that record or delete these types.
 //! 2. `commit_as_it_is` waits if the caller itself holds the lock of an exclusive transaction.
-//! 3. It passes the batch to the store's `Keyspace`, the trait that every place implements.
+//! 3. It passes the batch to the store's `Keyspace`.
 //!
 //! A put to a directory needs no batch, and calls the directory directly.
 //!
-//! `with_blocking!` repeats its methods for `Store`, and gives each form its own example. In a `Store`, the
-//! flag `may_block` is set, so the commit runs on the calling thread.
+//! `with_blocking!` repeats its methods for `Store`, and gives each form its own example. In a `Store`, the commit
+//! runs on the calling thread.
 
 use std::ops::RangeBounds;
 
+use pentad_core::turns::CallStyle;
 use pentad_keyspace::{Batch, Bytes, Error, ErrorKind, Expiry, KeyRange, Outcome, Result};
 
 use crate::blocking::with_blocking;
@@ -155,8 +156,8 @@ with_blocking!(
             if let Some(directory) = &self.directory {
                 // These are the steps of `commit_as_it_is`, without the cost of a batch.
                 let namespaces = || vec![self.keyspace().name().to_owned()];
-                self.shared.holders.wait_for_own(self.may_block, namespaces).await?;
-                if !self.may_block {
+                self.shared.holders.wait_for_own(self.call_style, namespaces).await?;
+                if self.call_style == CallStyle::Async {
                     let commit = directory.put(key.as_ref(), value.as_ref(), expiry.into());
                     return commit.await;
                 }
@@ -325,15 +326,15 @@ with_blocking!(
 );
 
 impl AsyncStore {
-    /// Commits `batch` without the checks and records of typed tables.
+    /// Commits `batch` without the checks and definitions of typed tables.
     pub(crate) async fn commit_as_it_is(&self, batch: Batch) -> Result<Outcome> {
         let keyspace = self.keyspace();
         let namespaces =
             || batch.written_keys(keyspace.name()).namespaces().map(|(name, _)| name.to_owned()).collect();
         // If the caller has an open `begin_write` on these namespaces, the commit would wait for ever. This
         // wait happens before the commit is queued, and fails if that transaction stays idle.
-        self.shared.holders.wait_for_own(self.may_block, namespaces).await?;
-        if !self.may_block {
+        self.shared.holders.wait_for_own(self.call_style, namespaces).await?;
+        if self.call_style == CallStyle::Async {
             return keyspace.commit(batch).await;
         }
         keyspace.commit_blocking(batch)

@@ -1,23 +1,22 @@
-//! `Catalog`: compares the key type of a table with its record, and remembers the answers for a short time.
+//! `Catalog`: compares the key type of a table with its definition, and remembers the answers for a short time.
 //!
-//! The *record* of a table is an entry in the namespace `pentad-tables`, with the name of the table's key
-//! type. An *access* is a read or a write of a table with some key type. Before each access, the caller asks
+//! An *access* is a read or a write of a table with some key type. Before each access, the caller asks
 //! `has_accepted`, which looks for a cached *answer*, the result of an earlier check, in this order:
 //!
 //! 1. the thread's copy that it has found last, which needs no hash;
 //! 2. the thread's other copies, which need no lock;
 //! 3. the map that all clones of the handle share, under a lock.
 //!
-//! Without an answer, the caller runs `check`, which reads the record and usually caches its answer. A copy
+//! Without an answer, the caller runs `check`, which reads the definition and usually caches its answer. A copy
 //! is valid while the catalog still has the *generation*, a version number, at which the copy was made.
 //!
-//! The drop of a namespace deletes its records, and other handles do not see that. So the first put after
-//! each open of a namespace reads its record again (`forget_puts`).
+//! The drop of a namespace deletes its definitions, and other handles do not see that. So the first put after
+//! each open of a namespace reads its definition again (`forget_puts`).
 //!
 //! An answer serves an access only if all of these hold: it has the same key type, it has not expired, its
 //! range of commits includes the caller's view, and for a put it `covers_puts`.
 //!
-//! Invariants: a record is written in the commit of a row, so it needs no commit of its own. A record
+//! Invariants: a definition is written in the commit of a row, so it needs no commit of its own. A definition
 //! restricts the key type only while its table has rows, so a delete of rows need not update it. A refusal is
 //! never cached.
 
@@ -35,11 +34,12 @@ use pentad_keyspace::tables::{CATALOG, TableId, catalog_key};
 use pentad_keyspace::{Bytes, Error, ErrorKind, Expect, Lookup, Result, View, key_hash};
 
 use super::key_types::{agree, fits};
+use crate::snapshot::ViewAge;
 
 /// How long a handle trusts an answer. Another handle may give an emptied table a new type, and this handle
 /// notices that after this time.
 const TRUSTED_NS: u64 = 60_000_000_000;
-/// How long a handle trusts that a table has no record.
+/// How long a handle trusts that a table has no definition.
 const UNRECORDED_NS: u64 = 1_000_000_000;
 /// At this number of tables, the catalog forgets all answers.
 const TABLES_MAX: usize = 16_384;
@@ -47,9 +47,9 @@ const TABLES_MAX: usize = 16_384;
 /// The cached answers of a store's handle and its clones.
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
-    /// The answers by the keys of their records.
+    /// The answers by the keys of their definitions.
     tables: RwLock<BTreeMap<Vec<u8>, Vec<Answer>>>,
-    /// A sequence that is at least that of the last commit in which this handle has changed a record. An
+    /// A sequence that is at least that of the last commit in which this handle has changed a definition. An
     /// answer from an older view may be out of date, so it must not serve later commits.
     changed_at: AtomicU64,
     /// Changes when `tables` loses a valid answer. Generations are unique in the process, so a generation
@@ -130,7 +130,7 @@ fn is_same_name(one: &str, other: &str) -> bool {
 #[derive(Clone, Debug)]
 struct Answer {
     key_type: &'static str,
-    /// Whether the answer also holds for puts. It does not if a put must first read or write the record.
+    /// Whether the answer also holds for puts. It does not if a put must first read or write the definition.
     covers_puts: bool,
     /// The commits for whose views the answer holds. An end of `u64::MAX` includes all future commits.
     commits: RangeInclusive<u64>,
@@ -173,7 +173,7 @@ impl Access<'_> {
         names_hash.wrapping_mul(2 * generation + 1)
     }
 
-    /// The key of the table's record: the namespace, a separator, the table's name, and a zero byte.
+    /// The key of the table's definition: the namespace, a separator, the table's name, and a zero byte.
     pub(super) fn catalog_key(self) -> Vec<u8> {
         let mut key = catalog_key(self.namespace, self.table.name.as_bytes());
         key.push(0);
@@ -188,11 +188,11 @@ pub(super) fn wrong_type(table: &TableId, recorded: &str) -> Error {
     Error::new(ErrorKind::WrongType, text)
 }
 
-/// The key type in the record `key`, and the commit that has written the record.
-pub(super) async fn read_record(view: &dyn View, key: &[u8]) -> Result<Option<(String, u64)>> {
+/// The key type in the definition `key`, and the commit that has written the definition.
+pub(super) async fn read_definition(view: &dyn View, key: &[u8]) -> Result<Option<(String, u64)>> {
     let Some(catalog) = view.namespace(CATALOG).await? else { return Ok(None) };
-    let record = catalog.entry(Lookup::Key(key)).await?;
-    Ok(record.map(|(key_type, info)| (String::from_utf8_lossy(&key_type).into_owned(), info.sequence)))
+    let definition = catalog.entry(Lookup::Key(key)).await?;
+    Ok(definition.map(|(key_type, info)| (String::from_utf8_lossy(&key_type).into_owned(), info.sequence)))
 }
 
 /// The outcome of a check that has not refused its access.
@@ -201,19 +201,19 @@ enum Verdict {
     Cache { covers_puts: bool, since: u64, trusted_ns: u64 },
     /// The access passes, but the next access needs a new check.
     PassOnce,
-    /// The put must record its key type. The value is the present state of the record.
-    Record(Expect),
+    /// The put must record its key type. The value is the present state of the definition.
+    Define(Expect),
 }
 
-/// Reads the record of a table, and decides on `access`. It awaits `old_key`, the key of a stored row, only
-/// if the record alone does not decide.
+/// Reads the definition of a table, and decides on `access`. It awaits `old_key`, the key of a stored row, only
+/// if the definition alone does not decide.
 ///
-/// | record | stored row | a read | a put |
+/// | definition | stored row | a read | a put |
 /// | --- | --- | --- | --- |
 /// | none | none, or one that fits the type | cached briefly | records its type |
 /// | none | one that does not fit | cached briefly | cached briefly, records nothing |
 /// | the same type | any | cached | cached |
-/// | another type | none | passes once | replaces the record |
+/// | another type | none | passes once | replaces the definition |
 /// | another type that agrees | some | cached | cached |
 /// | another type that does not agree | some | refused | refused |
 async fn judge(
@@ -222,32 +222,31 @@ async fn judge(
     old_key: impl Future<Output = Result<Option<Bytes>>>,
 ) -> Result<Verdict> {
     let Access { table, is_put, .. } = access;
-    let record = read_record(view, &access.catalog_key()).await?;
-    let Some((recorded, since)) = record else {
+    let definition = read_definition(view, &access.catalog_key()).await?;
+    let Some((recorded, since)) = definition else {
         if !is_put {
             return Ok(Verdict::Cache { covers_puts: false, since: 0, trusted_ns: UNRECORDED_NS });
         }
         // A stored key begins with the table's name and a zero byte.
         let prefix_length = table.name.len() + 1;
         return Ok(match old_key.await? {
-            // The rows have another type. A record of this type would lock out the program that wrote them.
+            // The rows have another type. A definition of this type would lock out the program that wrote them.
             Some(key) if !fits(table.key_type, &key[prefix_length..]) => {
                 Verdict::Cache { covers_puts: true, since: 0, trusted_ns: UNRECORDED_NS }
             }
-            _ => Verdict::Record(Expect::Absent),
+            _ => Verdict::Define(Expect::Absent),
         });
     };
     if recorded != table.key_type {
         let has_rows = old_key.await?.is_some();
         if !has_rows {
-            // Without rows, the record restricts nothing. A put replaces it.
+            // Without rows, the definition restricts nothing. A put replaces it.
             return Ok(if is_put {
-                Verdict::Record(Expect::Value(recorded.into()))
+                Verdict::Define(Expect::Value(recorded.into()))
             } else {
                 Verdict::PassOnce
             });
         }
-        // Two types *agree* if each can read the keys of the other.
         if !agree(&recorded, table.key_type) {
             return Err(wrong_type(table, &recorded));
         }
@@ -305,18 +304,18 @@ impl Catalog {
         self.generation.store(GENERATIONS.fetch_add(1, SeqCst), SeqCst);
     }
 
-    /// Compares the key type of `access` with the table's record in `view`, and refuses a wrong type.
+    /// Compares the key type of `access` with the table's definition in `view`, and refuses a wrong type.
     ///
-    /// `old_key` finds the key of a stored row that the caller neither deletes nor overwrites. `is_current`
-    /// says that `view` shows the present, so that the answer also serves later commits.
+    /// `old_key` finds the key of a stored row that the caller neither deletes nor overwrites. If `view` is the
+    /// present, the answer also serves later commits.
     ///
-    /// Returns `Some` if the commit must record the key type. The value is the present state of the record,
+    /// Returns `Some` if the commit must record the key type. The value is the present state of the definition,
     /// for a condition in that commit.
     pub(super) async fn check(
         &self,
         access: Access<'_>,
         view: &dyn View,
-        is_current: bool,
+        age: ViewAge,
         old_key: impl Future<Output = Result<Option<Bytes>>>,
     ) -> Result<Option<Expect>> {
         let verdict = match judge(access, view, old_key).await {
@@ -327,7 +326,7 @@ impl Catalog {
                 ErrorKind::PermissionDenied | ErrorKind::Unsupported => {
                     Verdict::Cache { covers_puts: true, since: 0, trusted_ns: TRUSTED_NS }
                 }
-                // A damaged record must not block an intact table. `verify` reports it.
+                // A damaged definition must not block an intact table. `verify` reports it.
                 ErrorKind::Damaged => Verdict::PassOnce,
                 _ => return Err(error),
             },
@@ -337,21 +336,21 @@ impl Catalog {
                 let until_ns = coarse_uptime_ns() + trusted_ns;
                 let commits = since..=view.sequence();
                 let answer = Answer { key_type: access.table.key_type, covers_puts, commits, until_ns };
-                self.remember(access, answer, is_current);
+                self.remember(access, answer, age);
                 Ok(None)
             }
             Verdict::PassOnce => Ok(None),
-            Verdict::Record(present) => Ok(Some(present)),
+            Verdict::Define(present) => Ok(Some(present)),
         }
     }
 
-    /// Adds `new` to the shared map. If its view `is_current`, the answer is extended to all later commits,
-    /// unless this handle has changed a record after that view.
-    fn remember(&self, access: Access<'_>, mut new: Answer, is_current: bool) {
+    /// Adds `new` to the shared map. If its view is the present, the answer is extended to all later commits,
+    /// unless this handle has changed a definition after that view.
+    fn remember(&self, access: Access<'_>, mut new: Answer, age: ViewAge) {
         let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
         // Read `changed_at` under the lock. A concurrent `forget` has then either raised it already, or will
         // remove this answer.
-        if is_current && *new.commits.end() >= self.changed_at.load(SeqCst) {
+        if age == ViewAge::Present && *new.commits.end() >= self.changed_at.load(SeqCst) {
             new.commits = *new.commits.start()..=u64::MAX;
         }
         if tables.len() >= TABLES_MAX {
@@ -374,7 +373,7 @@ impl Catalog {
         answers.push(new);
     }
 
-    /// Makes the next put to each table of `namespace` read its record. Reads need no record, so their
+    /// Makes the next put to each table of `namespace` read its definition. Reads need no definition, so their
     /// answers stay.
     pub(crate) fn forget_puts(&self, namespace: &str) {
         let prefix = catalog_key(namespace, b"");
@@ -388,7 +387,7 @@ impl Catalog {
         }
     }
 
-    /// Forgets the answers for the record `key`, which has changed no later than the commit `sequence`.
+    /// Forgets the answers for the definition `key`, which has changed no later than the commit `sequence`.
     pub(super) fn forget(&self, key: &[u8], sequence: u64) {
         self.changed_at.fetch_max(sequence, SeqCst);
         let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);

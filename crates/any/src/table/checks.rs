@@ -1,8 +1,7 @@
 //! Checks the key type of a table before a read, and before a commit.
 //!
-//! The store keeps a *record* of each table's key type in a namespace, the *catalog*. `Catalog::check`
-//! compares a type with that record, and caches its answer. This file connects stores, snapshots and
-//! transactions to it.
+//! `Catalog::check` compares a key type with the definition of its table, and caches its answer. This file connects
+//! stores, snapshots and transactions to it.
 //!
 //! Before a read, `check_read` returns `None` if the cache covers the table. Otherwise it returns a `Check`,
 //! which the caller must await.
@@ -10,23 +9,22 @@
 //! A batch or a transaction notes each table that it writes, and its commit takes these steps:
 //!
 //! 1. `unchecked_writes` picks the writes that the cache does not cover. Without any, a plain commit follows.
-//! 2. `NewRecords::check` checks these writes, and collects the records that the commit must write.
-//! 3. The commit writes the records too, if possible on the condition that nobody has changed them.
-//! 4. If a *rival*, another commit, has written such a record first, `NewRecords::yield_to_others` leaves
-//!    that record out, and the commit is repeated. If the rival's type does not agree, the commit fails.
+//! 2. `NewDefinitions::check` checks these writes, and collects the definitions that the commit must write.
+//! 3. The commit writes the definitions too, if possible on the condition that nobody has changed them.
+//! 4. If a *rival*, another commit, has written such a definition first, `NewDefinitions::yield_to_others` leaves
+//!    that definition out, and the commit is repeated. If the rival's type does not agree, the commit fails.
 //!
 //! The paths differ in step 3, because step 4 needs a commit that can be repeated:
 //!
-//! | commit | conditions on the records |
+//! | commit | conditions on the definitions |
 //! | --- | --- |
 //! | a batch, or an ordinary transaction | yes |
 //! | a batch with a request id | no, because a repeat would get the first answer again |
 //! | a large transaction | no, because it keeps no copy of its writes; it looks for rivals beforehand |
 //! | an exclusive transaction | no, because its lock keeps rivals away |
 //!
-//! Two key types *agree* if each can read the keys of the other. A record restricts the type only while its
-//! table has rows. So a check looks for one stored row, and a *migration*, which replaces all rows of a table
-//! in one commit, may change the type.
+//! A definition restricts the type only while its table has rows. So a check looks for one stored row, and a
+//! *migration*, which replaces all rows of a table in one commit, may change the type.
 //!
 //! Invariant: after a recent check, a call reads nothing of the catalog.
 
@@ -39,13 +37,15 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _, TryStreamExt as _};
-use pentad_keyspace::tables::{DroppedRecords, TableId, TableWrite};
+use pentad_core::turns::CallStyle;
+use pentad_keyspace::tables::{DroppedRecords, TableId, TableWrite, WriteKind};
 use pentad_keyspace::turns::{Claim, Cut};
 use pentad_keyspace::{At, Batch, Bytes, ErrorKind, Items, KeyRange, Outcome, Result, Row, Scan, View};
 
 use super::catalog::{Access, wrong_type};
+use super::definitions::NewDefinitions;
 use super::key_types::agree;
-use super::records::NewRecords;
+use crate::snapshot::ViewAge;
 use crate::store::Shared;
 use crate::{AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader, Transaction};
 
@@ -107,7 +107,7 @@ struct ReadCheck {
     namespace: String,
     table: TableId,
     /// Whether the view shows the present, so that the answer also serves later commits.
-    is_current: bool,
+    age: ViewAge,
 }
 
 impl ReadCheck {
@@ -121,7 +121,7 @@ impl ReadCheck {
             shared: Arc::clone(shared),
             namespace: namespace.to_owned(),
             table: table.clone(),
-            is_current: true,
+            age: ViewAge::Present,
         })
     }
 
@@ -134,7 +134,7 @@ impl ReadCheck {
             Ok(rows.try_next().await?.map(|row| row.key))
         };
         let access = Access { namespace: &self.namespace, table: &self.table, is_put: false };
-        self.shared.catalog.check(access, &*view, self.is_current, old_key).await.map(drop)
+        self.shared.catalog.check(access, &*view, self.age, old_key).await.map(drop)
     }
 }
 
@@ -232,22 +232,22 @@ impl AsyncStore {
         Some(running.boxed())
     }
 
-    /// Commits a batch that drops namespaces, and deletes the records of their tables with it.
+    /// Commits a batch that drops namespaces, and deletes the definitions of their tables with it.
     pub(crate) async fn commit_drops(&self, mut batch: Batch) -> Result<Outcome> {
         let keyspace = self.keyspace();
-        let records = DroppedRecords::delete_in(&mut batch, &**keyspace).await?;
+        let definitions = DroppedRecords::delete_in(&mut batch, &**keyspace).await?;
         let writes = batch.take_table_writes().unwrap_or_default();
         let result = self.commit_to_tables(batch, writes).await;
         // Forget the answers even after an error, because the commit may have been applied nevertheless.
         let sequence = result.as_ref().ok().and_then(|outcome| outcome.sequence);
-        for key in &records.keys {
+        for key in &definitions.keys {
             self.shared.catalog.forget(key, sequence.unwrap_or_else(|| keyspace.sequence_seen()));
         }
-        // The caller must not see the deletes of the records in the outcome.
-        Ok(records.hide_in(result?))
+        // The caller must not see the deletes of the definitions in the outcome.
+        Ok(definitions.hide_in(result?))
     }
 
-    /// Checks the tables that `batch` changes, which `writes` lists, and commits it with their new records.
+    /// Checks the tables that `batch` changes, which `writes` lists, and commits it with their new definitions.
     pub(crate) async fn commit_to_tables(
         &self,
         batch: Batch,
@@ -265,25 +265,30 @@ impl AsyncStore {
         });
         let is_written = |namespace: &str, key: &Bytes| written.covers(namespace, &Cut::around(key.clone()));
         let view = keyspace.view(At::NOW).await?;
-        let mut records = NewRecords::check(&self.shared, keyspace, &*view, unchecked, &is_written).await?;
+        let mut definitions =
+            NewDefinitions::check(&self.shared, keyspace, &*view, unchecked, &is_written).await?;
         drop((written, view));
 
-        let mut outcome = self.commit_with_records(batch, &mut records).await?;
-        // The records are the last puts of the batch. The caller must not see their previous values.
-        outcome.previous.truncate(outcome.previous.len().saturating_sub(records.count()));
-        records.committed(&outcome);
+        let mut outcome = self.commit_with_definitions(batch, &mut definitions).await?;
+        // The definitions are the last puts of the batch. The caller must not see their previous values.
+        outcome.previous.truncate(outcome.previous.len().saturating_sub(definitions.count()));
+        definitions.committed(&outcome);
         Ok(outcome)
     }
 
-    /// Commits `batch` with `records` appended. If a rival has written one of the records first, it repeats
-    /// the batch without that record.
-    async fn commit_with_records(&self, batch: Batch, records: &mut NewRecords) -> Result<Outcome> {
-        while records.count() > 0 {
+    /// Commits `batch` with `definitions` appended. If a rival has written one of the definitions first, it repeats
+    /// the batch without that definition.
+    async fn commit_with_definitions(
+        &self,
+        batch: Batch,
+        definitions: &mut NewDefinitions,
+    ) -> Result<Outcome> {
+        while definitions.count() > 0 {
             let mut attempt = batch.clone();
             // A batch with a request id cannot be repeated, because it would get its first answer again. So
-            // it writes the records without conditions.
+            // it writes the definitions without conditions.
             let has_conditions = batch.request.is_none();
-            attempt.steps.extend(records.steps(has_conditions));
+            attempt.steps.extend(definitions.steps(has_conditions));
             let result = self.commit_as_it_is(attempt).await;
             let has_failed_condition = match &result {
                 Ok(outcome) => !outcome.applied,
@@ -292,9 +297,9 @@ impl AsyncStore {
             if !has_failed_condition {
                 return result;
             }
-            let has_yielded = records.yield_to_others().await?;
+            let has_yielded = definitions.yield_to_others().await?;
             if !has_yielded {
-                // No rival has changed a record, so one of the caller's own conditions has failed.
+                // No rival has changed a definition, so one of the caller's own conditions has failed.
                 return result;
             }
         }
@@ -305,9 +310,9 @@ impl AsyncStore {
 impl AsyncSnapshot {
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
         let check = ReadCheck::if_needed(&self.shared, &self.namespace, table, self.sequence())?;
-        // A snapshot of an older commit may show an outdated record, so its answer must not serve the
+        // A snapshot of an older commit may show an outdated definition, so its answer must not serve the
         // present.
-        let check = ReadCheck { is_current: !self.is_past, ..check };
+        let check = ReadCheck { age: self.age, ..check };
         Some(check.run(Arc::clone(&self.view), None).boxed())
     }
 }
@@ -326,7 +331,8 @@ pub(crate) struct UsedTables {
 
 impl AsyncTransaction {
     /// Notes that the transaction puts to `table` or deletes from it, so that the commit checks the key type.
-    pub(super) fn note_table_write(&mut self, table: &TableId, is_put: bool) {
+    pub(super) fn note_table_write(&mut self, table: &TableId, kind: WriteKind) {
+        let is_put = kind == WriteKind::Put;
         // `None` stands for the main keyspace, because its empty name is slow to compare.
         let namespace = Some(self.core.namespace()).filter(|name| !name.is_empty());
         let is_same = |noted: &TableWrite| {
@@ -379,31 +385,35 @@ impl AsyncTransaction {
         !is_covered
     }
 
-    /// Checks the tables that the transaction changes, and commits it with their new records. With
-    /// `may_block`, the commit runs on the calling thread.
-    pub(crate) async fn commit_to_tables(&mut self, may_block: bool) -> Result<Outcome> {
+    /// Checks the tables that the transaction changes, and commits it with their new definitions. A blocking commit
+    /// runs on the calling thread.
+    pub(crate) async fn commit_to_tables(&mut self, style: CallStyle) -> Result<Outcome> {
         let writes = std::mem::take(&mut self.tables).writes;
         let unchecked = unchecked_writes(&self.shared, MAIN_KEYSPACE, &writes, self.sequence())?;
         let core = &mut self.core;
         let is_written = |namespace: &str, key: &Bytes| core.has_written_in(namespace, key);
-        let check = NewRecords::check(&self.shared, core.keyspace(), &**core.view(), unchecked, &is_written);
-        let mut records = check.boxed().await?;
+        let check =
+            NewDefinitions::check(&self.shared, core.keyspace(), &**core.view(), unchecked, &is_written);
+        let mut definitions = check.boxed().await?;
         // An exclusive transaction has a lease on its lock, and that lock keeps rivals from its tables.
         let may_have_rivals = core.lease().is_none();
-        // Conditions on the records need a commit that can be repeated. A large transaction cannot, because
+        // Conditions on the definitions need a commit that can be repeated. A large transaction cannot, because
         // it keeps no copy of its writes. It looks for rivals once, right before its commit.
         let has_conditions = may_have_rivals && core.is_resumable();
         if may_have_rivals && !has_conditions {
-            records.yield_to_others().await?;
+            definitions.yield_to_others().await?;
         }
         loop {
-            core.set_catalog_steps(records.steps(has_conditions));
-            let outcome = if may_block { core.commit_blocking() } else { core.commit().await };
+            core.set_catalog_steps(definitions.steps(has_conditions));
+            let outcome = match style {
+                CallStyle::Blocking => core.commit_blocking(),
+                CallStyle::Async => core.commit().await,
+            };
             let is_conflict = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict);
             if has_conditions && is_conflict {
-                // If another commit has written a record first, the transaction commits again without that
-                // record.
-                let has_yielded = records.yield_to_others().await?;
+                // If another commit has written a definition first, the transaction commits again without that
+                // definition.
+                let has_yielded = definitions.yield_to_others().await?;
                 if has_yielded {
                     let has_resumed = core.resume();
                     if has_resumed {
@@ -412,7 +422,7 @@ impl AsyncTransaction {
                 }
             }
             if let Ok(outcome) = &outcome {
-                records.committed(outcome);
+                definitions.committed(outcome);
             }
             return outcome;
         }
@@ -426,7 +436,7 @@ impl AsyncTransactionReader<'_> {
 }
 
 impl Transaction {
-    pub(super) fn note_table_write(&mut self, table: &TableId, is_put: bool) {
-        self.inner().note_table_write(table, is_put);
+    pub(super) fn note_table_write(&mut self, table: &TableId, kind: WriteKind) {
+        self.inner().note_table_write(table, kind);
     }
 }

@@ -11,6 +11,7 @@ use std::any::type_name;
 use std::fmt::Display;
 
 use pentad_core::tables::TableKey;
+use pentad_keyspace::tables::WriteKind;
 use pentad_keyspace::{Error, ErrorKind, Result};
 use serde::Serialize;
 
@@ -81,8 +82,7 @@ impl<K: TableKey, V: TableCounter> Layout<K, V> {
             self.values.check_length(key, limit).map_err(invalid)?;
         }
         let value = self.values.write_value(key, &sum).map_err(invalid)?;
-        let is_put = true;
-        transaction.note_table_write(&self.table, is_put);
+        transaction.note_table_write(&self.table, WriteKind::Put);
         transaction.put(key, value);
         Ok(sum)
     }

@@ -1,9 +1,8 @@
 //! `TableCursor` and `AsyncTableCursor`: a position among the rows of a table.
 //!
-//! Each wraps a plain cursor over stored keys, and a `Layout`, which encodes the key of a seek and decodes
-//! each row. No row is returned before the *check*, which compares the key type `K` with the type that the
-//! store has recorded for the table. The blocking cursor runs that check when it is created, and the
-//! asynchronous cursor at its first move.
+//! Each wraps a plain cursor over stored keys, and a `Layout`, which encodes the key of a seek and decodes each
+//! row. No row is returned before the check of the key type. The blocking cursor runs that check when it is
+//! created, and the asynchronous cursor at its first move.
 //!
 //! Invariant: the bounds of the plain cursor lie within the table, so no seek leads out of the table.
 

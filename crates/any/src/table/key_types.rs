@@ -1,7 +1,7 @@
 //! Compares the names of key types, such as `str,u64`.
 //!
 //! The store records such a name for each table. `agree` decides whether a program with another key type may
-//! use the table. `fits` decides whether a stored key could have a given type, for a table without a record.
+//! use the table. `fits` decides whether a stored key could have a given type, for a table without a definition.
 //!
 //! `docs/format.md` defines the names:
 //!
@@ -24,6 +24,8 @@
 //! the third type do not agree, because each would read the bytes as other numbers than were written.
 
 use pentad_core::tables::TableKey;
+
+use super::layout::{INNER_PART, LAST_PART};
 
 /// The name of a type that does not state its encoding.
 pub(super) const UNKNOWN: &str = "?";
@@ -121,14 +123,8 @@ pub(super) fn fits(key_type: &str, mut key: &[u8]) -> bool {
         // Each arm takes its unit off the front of `key`.
         let is_present = match unit {
             Unit::Number(..) | Unit::Byte => key.split_off_first().is_some(),
-            Unit::Delimited => {
-                let is_last = false;
-                Vec::<u8>::read(&mut key, is_last).is_some()
-            }
-            Unit::Text => {
-                let is_last = true;
-                String::read(&mut key, is_last).is_some_and(|text| !text.contains('\0'))
-            }
+            Unit::Delimited => Vec::<u8>::read(&mut key, INNER_PART).is_some(),
+            Unit::Text => String::read(&mut key, LAST_PART).is_some_and(|text| !text.contains('\0')),
             Unit::Rest => return true,
         };
         if !is_present {

@@ -1,8 +1,7 @@
 //! `Table::keys`: the keys of a table, without their values.
 //!
 //! `TableKeys` wraps a plain range over stored keys, and decodes each key with the table's `Layout`. It first
-//! awaits the *check*, which compares the key type `K` with the type that the store has recorded for the
-//! table. The blocking form builds the same stream, and converts it to an iterator.
+//! awaits the check of the key type. The blocking form builds the same stream, and converts it to an iterator.
 
 use std::ops::RangeBounds;
 use std::pin::Pin;

@@ -1,21 +1,17 @@
 //! `Layout`: converts the keys and values of an open table to bytes and back. Every `Table` has one.
 //!
-//! The *stored key* of a row has this form:
+//! The stored key of a row has this form:
 //!
 //! ```text
-//! name of the table | 0 | head | encoded key
+//! name of the table | 0 | fixed parts | encoded key
 //! ```
 //!
-//! The *head* is empty, except after `Table::within`, which fixes the first parts of a tuple key. For
-//! example, in `table(PRICES).within("tea")` the head is the encoded `"tea"`, and `K` is the type of the
-//! remaining parts.
+//! Only `Table::within` gives a key *fixed parts*, the first parts of a tuple key. For example, in
+//! `table(PRICES).within("tea")` they are the encoded `"tea"`, and `K` is the type of the remaining parts.
 //!
 //! `TableKey` encodes the keys. A caller passes a key as `K::Given`, which may borrow, and gets it back as
 //! the owned `K::Read`. The table's definition encodes the values. It also takes the stored key, to name the
 //! row in its errors. Gets and puts encode into *spare* buffers of their thread, which saves allocations.
-//!
-//! The key trait has a head of its own, which is unrelated: `K::Head` is the argument of a search by
-//! `prefix`.
 //!
 //! The name of a method tells its direction. `key`, `transient_key`, `row` and `with_row` encode, and the
 //! methods that begin with `read_` decode. `key` allocates, while the other three use spare buffers.
@@ -26,6 +22,7 @@ use std::ops::{Bound, Deref, RangeBounds};
 use std::task::{Context, Poll};
 use std::thread::LocalKey;
 
+use pentad_core::draft::End;
 use pentad_core::tables::{TableDefinition, TableKey};
 use pentad_keyspace::limits::VALUE_BYTES_MAX;
 use pentad_keyspace::tables::TableId;
@@ -37,9 +34,9 @@ use super::key_types::UNKNOWN;
 use crate::AsyncRange;
 
 /// For `TableKey::write` and `read`: no further part follows, so the encoding need not mark its end.
-const LAST_PART: bool = true;
+pub(super) const LAST_PART: bool = true;
 /// For `TableKey::write`: further parts follow, so the encoding must mark its end.
-const INNER_PART: bool = false;
+pub(super) const INNER_PART: bool = false;
 /// A thread keeps no spare buffer with a greater capacity.
 const SPARE_BYTES_MAX: usize = 4096;
 
@@ -48,17 +45,17 @@ type Row<K, V> = (<K as TableKey>::Read, V);
 
 #[derive(Debug)]
 pub(super) struct Layout<K, V> {
-    /// The name of the table, and the name of its whole key type, including the parts in `head`.
+    /// The name of the table, and the name of its whole key type, including the fixed parts.
     pub(super) table: TableId,
     /// The encoded parts that all keys have before `K`.
-    head: Vec<u8>,
+    fixed_parts: Vec<u8>,
     /// Supplies the codec of the values. Its name is not used, because `table` has the present name.
     pub(super) values: TableDefinition<K, V>,
 }
 
 impl<K, V> Clone for Layout<K, V> {
     fn clone(&self) -> Self {
-        Self { table: self.table.clone(), head: self.head.clone(), values: self.values }
+        Self { table: self.table.clone(), fixed_parts: self.fixed_parts.clone(), values: self.values }
     }
 }
 
@@ -112,18 +109,18 @@ impl<K, V> Layout<K, V> {
     }
 
     /// The layout of the rows whose keys begin with the part `first`. That part moves from the key into the
-    /// head, and `Rest` is the type of the remaining parts.
+    /// fixed parts, and `Rest` is the type of the remaining parts.
     pub(super) fn within<A: TableKey, Rest>(self, first: &A::Given<'_>) -> Layout<Rest, V> {
-        let Self { table, mut head, values } = self;
-        A::write(first, INNER_PART, &mut head);
+        let Self { table, mut fixed_parts, values } = self;
+        A::write(first, INNER_PART, &mut fixed_parts);
         // `values` learns the type of the whole key, which it needs to show a stored key in an error.
-        Layout { values: values.with_keys().within(table.key_type), table, head }
+        Layout { values: values.with_keys().within(table.key_type), table, fixed_parts }
     }
 
     /// The common prefix of all keys.
     pub(super) fn start(&self) -> Vec<u8> {
         let mut start = self.table.start();
-        start.extend_from_slice(&self.head);
+        start.extend_from_slice(&self.fixed_parts);
         start
     }
 }
@@ -132,10 +129,10 @@ impl<K: TableKey, V> Layout<K, V> {
     #[inline]
     pub(super) fn new(definition: TableDefinition<K, V>) -> Self {
         let table = TableId { name: definition.name().into(), key_type: const { K::KEY_TYPE.name() } };
-        Self { table, head: Vec::new(), values: definition }
+        Self { table, fixed_parts: Vec::new(), values: definition }
     }
 
-    /// The stored form of `key`: the name of the table, a zero, the head, and the encoded key.
+    /// The stored form of `key`: the name of the table, a zero, the fixed parts, and the encoded key.
     pub(super) fn key(&self, key: &K::Given<'_>) -> Vec<u8> {
         let mut bytes = self.start();
         K::write(key, LAST_PART, &mut bytes);
@@ -149,8 +146,8 @@ impl<K: TableKey, V> Layout<K, V> {
         bytes.clear();
         bytes.extend_from_slice(self.table.name.as_bytes());
         bytes.push(0);
-        if !self.head.is_empty() {
-            bytes.extend_from_slice(&self.head);
+        if !self.fixed_parts.is_empty() {
+            bytes.extend_from_slice(&self.fixed_parts);
         }
         K::write(key, LAST_PART, &mut bytes);
         TransientKey(bytes)
@@ -174,24 +171,24 @@ impl<K: TableKey, V> Layout<K, V> {
         KeyRange { start: encode(bounds.start_bound(), all.start), end: encode(bounds.end_bound(), all.end) }
     }
 
-    /// The table and the key type that the commit checks for a delete of `bounds`. A delete of all rows does
-    /// not depend on the key type, so it gets `UNKNOWN`, which passes every check.
-    /// With a head, the delete covers only the rows under that encoded head, so the type matters.
+    /// The table and the key type that the commit checks for a delete of `bounds`. A delete of all rows does not
+    /// depend on the key type, so it gets `UNKNOWN`, which passes every check. With fixed parts, the delete covers
+    /// only the rows under their bytes, so the type matters.
     pub(super) fn deleting<B>(&self, bounds: &impl RangeBounds<B>) -> TableId {
         let is_unbounded =
             matches!((bounds.start_bound(), bounds.end_bound()), (Bound::Unbounded, Bound::Unbounded));
-        if is_unbounded && self.head.is_empty() {
+        if is_unbounded && self.fixed_parts.is_empty() {
             TableId { key_type: UNKNOWN, ..self.table.clone() }
         } else {
             self.table.clone()
         }
     }
 
-    /// Decodes a stored key. It fails unless `K` uses up all bytes after the head.
+    /// Decodes a stored key. It fails unless `K` uses up all bytes after the fixed parts.
     #[inline]
     pub(super) fn read_key(&self, key: &[u8]) -> Result<K::Read> {
-        // Skip the name of the table, its zero byte, and the head.
-        let prefix_length = self.table.name.len() + 1 + self.head.len();
+        // Skip the name of the table, its zero byte, and the fixed parts.
+        let prefix_length = self.table.name.len() + 1 + self.fixed_parts.len();
         let mut unread = key.get(prefix_length..).unwrap_or_default();
         match K::read(&mut unread, LAST_PART) {
             Some(typed_key) if unread.is_empty() => Ok(typed_key),
@@ -274,17 +271,17 @@ impl<K: TableKey, V: DeserializeOwned> Layout<K, V> {
     pub(super) fn poll_row(
         &self,
         rows: &mut AsyncRange,
-        is_back: bool,
+        end: End,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Row<K, V>>>> {
         // A raw value is the stored bytes themselves, so take them without a copy. Any other codec only needs
         // to borrow them.
         if self.values.is_raw() {
-            return rows.poll_with_value(is_back, context, |key, value| {
+            return rows.poll_with_value(end, context, |key, value| {
                 Ok((self.read_key(key)?, self.read_value(key, value)?))
             });
         }
-        rows.poll_with(is_back, context, |key, value| {
+        rows.poll_with(end, context, |key, value| {
             let typed_key = self.read_key(key)?;
             let decoded = self.values.read_value(key, value);
             Ok((typed_key, decoded.map_err(|error| Error::wrap(ErrorKind::WrongType, error))?))

@@ -1,10 +1,8 @@
 //! Lists and drops typed tables, for `Store::tables`, `Store::drop_table` and the `pentad` command.
 //!
-//! The rows of a table are ordinary keys that begin with the table's *start*: its name and a NUL. The
-//! *catalog* is a namespace with one *record* for each table. The key of a record names the table's namespace
-//! and its start, and the value names its key type.
+//! `pentad_keyspace::tables` has the form of the keys in the table catalog.
 //!
-//! A record stays after its table has lost all rows. So a listing walks through the records in order, and
+//! A definition stays after its table has lost all rows. So a listing walks through the definitions in order, and
 //! reports a table only if a seek finds a row with that start.
 
 use std::ops::{Bound, RangeBounds as _};
@@ -13,7 +11,7 @@ use futures_util::TryStreamExt as _;
 use pentad_keyspace::tables::{CATALOG, catalog_key};
 use pentad_keyspace::{At, Bytes, KeyRange, Result, Scan, View};
 
-use super::catalog::read_record;
+use super::catalog::read_definition;
 use super::layout::table_named;
 use crate::blocking::with_blocking;
 use crate::{AsyncStore, Store};
@@ -51,8 +49,8 @@ with_blocking!(
             // This handle has cached its checks of the key type. It forgets them even after an error, because
             // the delete may have been applied nevertheless.
             let keyspace = self.keyspace();
-            let record_key = catalog_key(keyspace.name(), &table_start);
-            self.shared.catalog.forget(&record_key, keyspace.sequence_seen());
+            let definition_key = catalog_key(keyspace.name(), &table_start);
+            self.shared.catalog.forget(&definition_key, keyspace.sequence_seen());
             deleted
         }
     }
@@ -65,19 +63,19 @@ pub async fn tables_in(view: &dyn View, namespace: &str, range: &KeyRange) -> Re
     let mut tables = Vec::new();
     let Some(catalog) = view.namespace(CATALOG).await? else { return Ok(tables) };
 
-    // Scan only the records of the tables that can have keys in `range`. The key of a record ends with the
+    // Scan only the definitions of the tables that can have keys in `range`. The key of a definition ends with the
     // NUL after the table's name, so the prefix is cut after its first NUL.
     let name_prefix = range.common_prefix().split_inclusive(|byte| *byte == 0).next().unwrap_or_default();
-    let record_range = KeyRange::prefix(catalog_key(namespace, name_prefix));
-    let mut records = catalog.scan(Scan::new(record_range));
+    let definition_range = KeyRange::prefix(catalog_key(namespace, name_prefix));
+    let mut definitions = catalog.scan(Scan::new(definition_range));
 
     let name_offset = catalog_key(namespace, b"").len();
     // The key of the row that the last seek has found. Tables that sort before this row are empty, so they
     // need no seek of their own.
     let mut found_key = Bytes::new();
-    while let Some(record) = records.try_next().await? {
-        let (record_key, key_type) = record.into_pair();
-        let table_start = record_key.slice(name_offset..);
+    while let Some(definition) = definitions.try_next().await? {
+        let (definition_key, key_type) = definition.into_pair();
+        let table_start = definition_key.slice(name_offset..);
         if found_key < table_start {
             let Some(key) = first_key_from(view, range, &table_start).await? else { break };
             found_key = key;
@@ -106,10 +104,10 @@ async fn first_key_from(view: &dyn View, range: &KeyRange, from: &Bytes) -> Resu
     Ok(first_row.map(|row| row.key))
 }
 
-/// For the `pentad` command: the key type in the record of the table `name`, if the table has a record.
+/// For the `pentad` command: the key type in the definition of the table `name`, if the table has a definition.
 #[doc(hidden)]
 pub async fn recorded_key_type(view: &dyn View, namespace: &str, name: &str) -> Result<Option<String>> {
-    let record_key = catalog_key(namespace, &table_named(name)?.start());
-    let record = read_record(view, &record_key).await?;
-    Ok(record.map(|(key_type, _sequence)| key_type))
+    let definition_key = catalog_key(namespace, &table_named(name)?.start());
+    let definition = read_definition(view, &definition_key).await?;
+    Ok(definition.map(|(key_type, _sequence)| key_type))
 }

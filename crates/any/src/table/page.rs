@@ -93,13 +93,13 @@ macro_rules! pages {
                     self.read_page(self.layout.range(&bounds), request).await
                 }
 
-                /// One page of the rows whose keys begin with `head`. The rules of `page` apply.
+                /// One page of the rows whose keys begin with `prefix`. The rules of `page` apply.
                 pub async fn page_prefix(
                     &self,
-                    head: K::Head<'_>,
+                    prefix: K::Head<'_>,
                     request: PageRequest,
                 ) -> Result<TablePage<K::Read, V>> {
-                    self.read_page(KeyRange::prefix(self.layout.prefix(&head)), request).await
+                    self.read_page(KeyRange::prefix(self.layout.prefix(&prefix)), request).await
                 }
 
                 /// The row with the lowest key.

@@ -23,7 +23,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::Stream;
+use pentad_core::draft::End;
 use pentad_core::tables::TableKey;
+use pentad_keyspace::tables::WriteKind;
 use pentad_keyspace::{KeyRange, Result, wait};
 use serde::de::DeserializeOwned;
 
@@ -35,9 +37,6 @@ use crate::{
     AsyncRange, AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader, Range, Snapshot, Store,
     Transaction, TransactionReader,
 };
-
-/// The argument `is_put` of `note_table_write` for a delete.
-const AS_DELETE: bool = false;
 
 /// The rows of a table as a [`Stream`]; see [`AsyncRange`]. A row of the wrong type is an error, and the next
 /// rows still follow. If the table has another key type, that error is the only item.
@@ -107,8 +106,8 @@ impl<K: TableKey, V: DeserializeOwned> Stream for TableRange<K, V> {
         let Self { rows, layout, .. } = self.get_mut();
         // Yield now and then, because a source that is always ready would starve other tasks.
         ready!(rows.budget.spend(context));
-        let is_back = rows.is_reverse;
-        layout.poll_row(rows, is_back, context)
+        let end = rows.end;
+        layout.poll_row(rows, end, context)
     }
 }
 
@@ -119,20 +118,19 @@ struct BlockingRows<K, V> {
 }
 
 impl<K: TableKey, V: DeserializeOwned> BlockingRows<K, V> {
-    /// The next row from the front of the range, or from its back if `is_back` is set.
     #[inline(always)]
-    fn next_from(&mut self, is_back: bool) -> Option<Result<(K::Read, V)>> {
+    fn next_from(&mut self, end: End) -> Option<Result<(K::Read, V)>> {
         // Most rows are ready at once, so the first poll saves the cost of a real waker.
-        match self.layout.poll_row(&mut self.rows, is_back, &mut Context::from_waker(Waker::noop())) {
+        match self.layout.poll_row(&mut self.rows, end, &mut Context::from_waker(Waker::noop())) {
             Poll::Ready(row) => row,
-            Poll::Pending => self.wait_for_row(is_back),
+            Poll::Pending => self.wait_for_row(end),
         }
     }
 
     #[cold]
     #[inline(never)]
-    fn wait_for_row(&mut self, is_back: bool) -> Option<Result<(K::Read, V)>> {
-        wait(poll_fn(|context| self.layout.poll_row(&mut self.rows, is_back, context)))
+    fn wait_for_row(&mut self, end: End) -> Option<Result<(K::Read, V)>> {
+        wait(poll_fn(|context| self.layout.poll_row(&mut self.rows, end, context)))
     }
 }
 
@@ -141,16 +139,14 @@ impl<K: TableKey, V: DeserializeOwned> Iterator for BlockingRows<K, V> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        let is_back = false;
-        self.next_from(is_back)
+        self.next_from(End::Front)
     }
 }
 
 impl<K: TableKey, V: DeserializeOwned> DoubleEndedIterator for BlockingRows<K, V> {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        let is_back = true;
-        self.next_from(is_back)
+        self.next_from(End::Back)
     }
 }
 
@@ -215,9 +211,9 @@ macro_rules! reads {
                 self.rows(self.layout.range(&bounds))
             }
 
-            /// The rows whose keys begin with `head`: the first part of a tuple, or the beginning of a text.
-            pub fn prefix(&$($mut)? self, head: K::Head<'_>) -> TableRange<K, V> {
-                self.rows(KeyRange::prefix(self.layout.prefix(&head)))
+            /// The rows whose keys begin with `prefix`: the first part of a tuple, or the beginning of a text.
+            pub fn prefix(&$($mut)? self, prefix: K::Head<'_>) -> TableRange<K, V> {
+                self.rows(KeyRange::prefix(self.layout.prefix(&prefix)))
             }
 
             /// The rows in `range`, a range of stored keys.
@@ -286,12 +282,12 @@ macro_rules! reads {
                 self.inner().range(bounds).into_blocking()
             }
 
-            /// The rows whose keys begin with `head`: the first part of a tuple, or the beginning of a text.
+            /// The rows whose keys begin with `prefix`: the first part of a tuple, or the beginning of a text.
             pub fn prefix(
                 &$($mut)? self,
-                head: K::Head<'_>,
+                prefix: K::Head<'_>,
             ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
-                self.inner().prefix(head).into_blocking()
+                self.inner().prefix(prefix).into_blocking()
             }
         }
     };
@@ -340,7 +336,7 @@ with_blocking!(
         /// The first row, which the commit deletes.
         pub async fn pop_first(&mut self) -> Result<Option<(K::Read, V)>> {
             passed(self.place.check_read(&self.layout.table)).await?;
-            self.place.note_table_write(&self.layout.table, AS_DELETE);
+            self.place.note_table_write(&self.layout.table, WriteKind::NoPut);
             let row = self.place.pop_first(self.layout.start()).await?;
             row.map(|row| self.layout.read_row(row)).transpose()
         }
@@ -348,7 +344,7 @@ with_blocking!(
         /// The last row, which the commit deletes.
         pub async fn pop_last(&mut self) -> Result<Option<(K::Read, V)>> {
             passed(self.place.check_read(&self.layout.table)).await?;
-            self.place.note_table_write(&self.layout.table, AS_DELETE);
+            self.place.note_table_write(&self.layout.table, WriteKind::NoPut);
             let row = self.place.pop_last(self.layout.start()).await?;
             row.map(|row| self.layout.read_row(row)).transpose()
         }

@@ -63,13 +63,13 @@ impl<K: TableKey, V: DeserializeOwned> Table<&AsyncStore, K, V> {
         self.open_watch(self.layout.start(), from.into()).await
     }
 
-    /// The changes of the rows whose keys begin with `head`, from a retained commit on, or from now on.
+    /// The changes of the rows whose keys begin with `prefix`, from a retained commit on, or from now on.
     pub async fn watch_prefix(
         &self,
-        head: K::Head<'_>,
+        prefix: K::Head<'_>,
         from: impl Into<Option<u64>>,
     ) -> Result<TableWatch<AsyncWatch, K, V>> {
-        self.open_watch(self.layout.prefix(&head), from.into()).await
+        self.open_watch(self.layout.prefix(&prefix), from.into()).await
     }
 
     /// Checks the key type of the table, and then watches the stored keys that begin with `prefix`.
@@ -90,13 +90,13 @@ impl<K: TableKey, V: DeserializeOwned> Table<&Store, K, V> {
         pentad_keyspace::wait(self.inner().watch(from)).map(TableWatch::into_blocking)
     }
 
-    /// The changes of the rows whose keys begin with `head`, from a retained commit on, or from now on.
+    /// The changes of the rows whose keys begin with `prefix`, from a retained commit on, or from now on.
     pub fn watch_prefix(
         &self,
-        head: K::Head<'_>,
+        prefix: K::Head<'_>,
         from: impl Into<Option<u64>>,
     ) -> Result<TableWatch<Watch, K, V>> {
-        pentad_keyspace::wait(self.inner().watch_prefix(head, from)).map(TableWatch::into_blocking)
+        pentad_keyspace::wait(self.inner().watch_prefix(prefix, from)).map(TableWatch::into_blocking)
     }
 }
 

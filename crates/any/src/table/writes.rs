@@ -13,6 +13,7 @@ use std::borrow::Borrow;
 use std::ops::{Deref, RangeBounds};
 
 use pentad_core::tables::TableKey;
+use pentad_keyspace::tables::WriteKind;
 use pentad_keyspace::{Batch, Error, ErrorKind, Expiry, KeyRange, Outcome, Result};
 use serde::Serialize;
 
@@ -20,11 +21,6 @@ use super::Table;
 use super::layout::TransientKey;
 use crate::blocking::with_blocking;
 use crate::{AsyncStore, AsyncTransaction, Store, Transaction};
-
-/// The argument `is_put` of `note_table_write` for a put, which may have to record the key type.
-const AS_PUT: bool = true;
-/// The argument `is_put` for a delete or a change of a deadline. These writes never record a key type.
-const AS_NON_PUT: bool = false;
 
 // The writes in a store. `with_blocking!` derives the blocking calls, and gives each form its own example.
 with_blocking!(
@@ -113,10 +109,10 @@ with_blocking!(
             Ok(self.place.commit(batch).await?.deleted)
         }
 
-        /// Deletes the rows whose keys begin with `head`, and returns their number.
-        pub async fn delete_prefix(&self, head: K::Head<'_>) -> Result<u64> {
+        /// Deletes the rows whose keys begin with `prefix`, and returns their number.
+        pub async fn delete_prefix(&self, prefix: K::Head<'_>) -> Result<u64> {
             let mut batch = Batch::new();
-            self.in_batch(&mut batch).delete_prefix(head);
+            self.in_batch(&mut batch).delete_prefix(prefix);
             Ok(self.place.commit(batch).await?.deleted)
         }
     }
@@ -132,7 +128,7 @@ impl<K, V> Table<&AsyncStore, K, V> {
         }
         // The commit of this batch checks the key type, and records it if necessary.
         let mut batch = Batch::new();
-        batch.note_table_write(&self.layout.table, AS_PUT);
+        batch.note_table_write(&self.layout.table, WriteKind::Put);
         batch.put_expiring(stored_key, value, expiry);
         // The future of a commit is large. The box keeps it out of the future that every plain put moves.
         Box::pin(self.place.commit(batch)).await
@@ -201,7 +197,7 @@ macro_rules! buffered_writes {
                         let checked = self.layout.values.check_length(stored_key, limit);
                         checked.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?;
                     }
-                    self.place.note_table_write(&self.layout.table, AS_PUT);
+                    self.place.note_table_write(&self.layout.table, WriteKind::Put);
                     self.place.put_expiring(stored_key, stored_value, expiry);
                     Ok(())
                 })?;
@@ -210,14 +206,14 @@ macro_rules! buffered_writes {
 
             /// Changes the deadline of a row at the commit, if the row exists.
             pub fn set_expiry(&mut self, key: K::Given<'_>, expiry: impl Into<Expiry>) -> &mut Self {
-                self.place.note_table_write(&self.layout.table, AS_NON_PUT);
+                self.place.note_table_write(&self.layout.table, WriteKind::NoPut);
                 self.place.set_expiry(self.layout.key(&key), expiry);
                 self
             }
 
             /// Deletes a row at the commit, if it exists.
             pub fn delete(&mut self, key: K::Given<'_>) -> &mut Self {
-                self.place.note_table_write(&self.layout.table, AS_NON_PUT);
+                self.place.note_table_write(&self.layout.table, WriteKind::NoPut);
                 self.place.delete(self.layout.key(&key));
                 self
             }
@@ -225,15 +221,15 @@ macro_rules! buffered_writes {
             /// Deletes the rows that `bounds` have at the commit.
             pub fn delete_range<'k>(&mut self, bounds: impl RangeBounds<K::Given<'k>>) -> &mut Self {
                 // `deleting` lets a delete of the whole table pass the check with any key type.
-                self.place.note_table_write(&self.layout.deleting(&bounds), AS_NON_PUT);
+                self.place.note_table_write(&self.layout.deleting(&bounds), WriteKind::NoPut);
                 self.place.delete_range(self.layout.range(&bounds));
                 self
             }
 
-            /// Deletes the rows whose keys begin with `head` at the commit.
-            pub fn delete_prefix(&mut self, head: K::Head<'_>) -> &mut Self {
-                self.place.note_table_write(&self.layout.table, AS_NON_PUT);
-                self.place.delete_range(KeyRange::prefix(self.layout.prefix(&head)));
+            /// Deletes the rows whose keys begin with `prefix` at the commit.
+            pub fn delete_prefix(&mut self, prefix: K::Head<'_>) -> &mut Self {
+                self.place.note_table_write(&self.layout.table, WriteKind::NoPut);
+                self.place.delete_range(KeyRange::prefix(self.layout.prefix(&prefix)));
                 self
             }
         }

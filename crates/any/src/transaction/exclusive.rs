@@ -125,7 +125,7 @@ impl AsyncStore {
     /// A caller that already holds a lock could wait in the queue for ever. So it waits here first, where the
     /// wait can fail with `Locked`.
     async fn wait_for_own_locks(&self, others: &[&str]) -> Result<()> {
-        self.shared.holders.wait_for_own(self.may_block, || self.locked_namespaces(others)).await
+        self.shared.holders.wait_for_own(self.call_style, || self.locked_namespaces(others)).await
     }
 
     /// Builds the transaction for the result of `lock`, and enters its lock in the list of holders.

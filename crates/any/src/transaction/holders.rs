@@ -4,9 +4,8 @@
 //! through the store instead of its transaction, it waits for itself. So each write first calls
 //! `wait_for_own`:
 //!
-//! 1. It looks for the caller's *own* locks: those whose transaction was last used by the same thread or
-//!    task. The *lease* of a lock records that user, and counts the calls. Without an own lock, the write
-//!    goes on.
+//! 1. It looks for the caller's *own* locks: those whose transaction was last used by the same thread or task. The
+//!    lease of a lock records that user, and counts the calls. Without an own lock, the write goes on.
 //! 2. Otherwise it waits until it has no own lock any more, or until the locks that block the write have
 //!    ended.
 //! 3. It fails with `Locked` once all these locks have been idle for `IDLE_TIME_MAX`.
@@ -32,6 +31,7 @@ use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use pentad_core::turns::CallStyle;
 use pentad_keyspace::turns::{Lease, Observer};
 use pentad_keyspace::{Error, ErrorKind, Result};
 
@@ -89,14 +89,14 @@ struct Waiter {
     own_locks: Vec<Observer>,
     /// The locks on the namespaces that the caller wants to write.
     blocking_locks: Vec<Observer>,
-    blocks_thread: bool,
+    style: CallStyle,
 }
 
 impl Waiter {
     /// Forgets the locks that have ended, and the own locks that another thread or task has used since.
     fn forget_released_locks(&mut self) {
-        let blocks_thread = self.blocks_thread;
-        self.own_locks.retain(|lock| !lock.lease().is_over() && lock.lease().is_of_caller(blocks_thread));
+        let style = self.style;
+        self.own_locks.retain(|lock| !lock.lease().is_over() && lock.lease().is_of_caller(style));
         self.blocking_locks.retain(|lock| !lock.lease().is_over());
     }
 
@@ -127,26 +127,26 @@ impl Holders {
     /// If the caller holds a lock, waits for the locks on `namespaces`. That includes the locks of others,
     /// because their holders may in turn be waiting for the caller's lock.
     ///
-    /// `blocks_thread` says that the caller is blocking code, which stops all tasks of its thread. The locks
-    /// of those tasks then count as its own too. `namespaces` lists the namespaces that the caller wants to
-    /// write; it is a closure because most calls return before they need the list.
+    /// A blocking call stops all tasks of its thread, so the locks of those tasks count as its own too.
+    /// `namespaces` lists the namespaces that the caller wants to write; it is a closure because most calls return
+    /// before they need the list.
     #[inline]
     pub async fn wait_for_own(
         self: &Arc<Self>,
-        blocks_thread: bool,
+        style: CallStyle,
         namespaces: impl FnOnce() -> Vec<String>,
     ) -> Result<()> {
         if self.is_empty() {
             return Ok(());
         }
-        let own_locks = self.observe(|lock| lock.lease.is_of_caller(blocks_thread));
+        let own_locks = self.observe(|lock| lock.lease.is_of_caller(style));
         if own_locks.is_empty() {
             return Ok(());
         }
         let namespaces = namespaces();
         let blocking_locks = self.observe(|lock| namespaces.iter().any(|name| lock.covers(name)));
         // The box keeps the state of this rare wait out of the future of every write.
-        Box::pin(self.wait(own_locks, blocking_locks, blocks_thread)).await
+        Box::pin(self.wait(own_locks, blocking_locks, style)).await
     }
 
     /// Waits until the caller's earlier transactions on `namespaces` have the results of their commits. Call it
@@ -162,10 +162,9 @@ impl Holders {
             return Ok(());
         }
         let namespaces = namespaces();
-        let blocks_thread = false;
         let is_awaited = |lock: &Lock| {
             let overlaps = namespaces.iter().any(|name| lock.covers(name));
-            lock.is_committing && overlaps && lock.lease.is_of_caller(blocks_thread)
+            lock.is_committing && overlaps && lock.lease.is_of_caller(CallStyle::Async)
         };
         let give_up_at = Instant::now() + COMMIT_WAIT_MAX;
         poll_fn(|context| {
@@ -195,9 +194,9 @@ impl Holders {
         self: &Arc<Self>,
         own_locks: Vec<Observer>,
         blocking_locks: Vec<Observer>,
-        blocks_thread: bool,
+        style: CallStyle,
     ) -> Result<()> {
-        let mut waiter = Waiter { own_locks, blocking_locks, blocks_thread };
+        let mut waiter = Waiter { own_locks, blocking_locks, style };
         poll_fn(|context| self.poll_wait(&mut waiter, context)).await
     }
 

@@ -10,9 +10,10 @@
 
 use std::ops::RangeBounds;
 
+use pentad_core::draft::End;
 use pentad_keyspace::{Bytes, KeyRange, Result, Row};
 
-use super::{ASCENDING, AsyncTransaction, DESCENDING, Transaction};
+use super::{AsyncTransaction, Transaction};
 use crate::blocking::with_blocking;
 use crate::{AsyncRange, Range};
 
@@ -80,12 +81,12 @@ with_blocking!(
 
         /// The first row whose key starts with `prefix`. The commit depends only on the keys up to that row.
         pub async fn first(&self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.0.core.first_of_prefix(prefix.as_ref(), ASCENDING).await?.map(Row::into_pair))
+            Ok(self.0.core.first_of_prefix(prefix.as_ref(), End::Front).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::first`], from the other end.
         pub async fn last(&self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.0.core.first_of_prefix(prefix.as_ref(), DESCENDING).await?.map(Row::into_pair))
+            Ok(self.0.core.first_of_prefix(prefix.as_ref(), End::Back).await?.map(Row::into_pair))
         }
     }
 );

@@ -8,8 +8,8 @@
 //! entries:  { key: 0..1, change: Copied(2, expiry) }, { key: 3..5, change: Delete }
 //! ```
 //!
-//! Callers pass and get a `Write`, and the log stores it as a `Change`. A long value is *held*: it stays
-//! outside the buffer. A held value may also be a *stream*, whose bytes are not in memory.
+//! Callers pass and get a `Write`, and the log stores it as a `Change`. A long value is *held*: it stays outside
+//! the buffer. A held value may also be a stream, whose bytes are not in memory.
 //!
 //! In all types, `V` is a held value, and `E` is an expiry.
 

@@ -123,7 +123,6 @@ impl<S: Source> Merge<S> {
     }
 }
 
-/// Notes `key` as the last key that one end has returned.
 #[inline]
 fn note_last_key(read: &RangeRead, key: &[u8], end: End) {
     key.clone_into(read.progress().last_keys[end as usize].get_or_insert_default());

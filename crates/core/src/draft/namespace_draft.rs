@@ -1,9 +1,8 @@
 //! `Draft`: the reads and the writes of a transaction in one namespace, before its commit.
 //!
-//! A transaction has one draft for each namespace. It records what it has read in `reads`, so that the commit
-//! can detect conflicts. It buffers its writes in `writes`, and its later reads see them. The draft reads no
-//! store itself: for a range, the caller opens a `Source` of the stored rows in a *span*, an interval of
-//! keys.
+//! A transaction has one draft for each namespace. It records what it has read in `reads`, so that the commit can
+//! detect conflicts. It buffers its writes in `writes`, and its later reads see them. The draft reads no store
+//! itself: for a range, the caller opens a `Source` of the stored rows in a span.
 //!
 //! A write only appends its key and a short value to one buffer. The draft indexes its writes when a read
 //! needs that:

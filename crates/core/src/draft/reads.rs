@@ -1,7 +1,7 @@
 //! `Reads`: the keys and ranges that a transaction has read in one namespace. Its commit depends on them: it
 //! is a conflict if another commit has changed one of them.
 //!
-//! Single keys go into a set, `Keys`. A range is recorded as *spans*, which are intervals of keys:
+//! Single keys go into a set, `Keys`. A range is recorded as spans:
 //!
 //! 1. `add_range` makes a `RangeRead`, which the range's iterator shares with the transaction.
 //! 2. The iterator notes there the last key that each of its two ends has returned.
@@ -123,7 +123,6 @@ pub(crate) struct Progress {
 /// The state of a range that has *restarted*: it has begun again in a part of its span, as for a seek.
 #[derive(Debug)]
 struct Restarts {
-    /// The span of the last restart.
     span: Span,
     /// The parts that were read before the last restart.
     earlier_parts: Vec<Span>,
@@ -220,7 +219,7 @@ impl Reads {
         Arc::make_mut(&mut self.keys).insert(clip_key(key));
     }
 
-    /// Begins the record of a range. The range's iterator keeps the result, and notes its progress there.
+    /// Begins to track a range. The range's iterator keeps the result, and notes its progress there.
     pub(crate) fn add_range(&mut self, span: Span, dependency: Dependency) -> Arc<RangeRead> {
         if self.ranges.len() >= self.next_merge + UNMERGED_RANGES_MAX {
             self.merge_closed_ranges();

@@ -22,19 +22,15 @@ pub enum End {
 }
 
 impl End {
-    /// The end at which a listing begins.
-    #[inline]
-    pub fn of(is_reverse: bool) -> Self {
-        if is_reverse { Self::Back } else { Self::Front }
-    }
-
     /// The other end.
     #[inline]
     pub fn opposite(self) -> Self {
-        Self::of(self == Self::Front)
+        match self {
+            Self::Front => Self::Back,
+            Self::Back => Self::Front,
+        }
     }
 
-    /// The cut at this end of `span`.
     #[inline]
     pub(crate) fn cut(self, span: &Span) -> &Cut {
         match self {

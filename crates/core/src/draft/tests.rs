@@ -68,7 +68,6 @@ impl Source for Stored {
     }
 }
 
-/// The number of stored rows.
 const ROWS: u64 = 200;
 
 fn key(number: u64) -> Bytes {
@@ -206,7 +205,7 @@ fn f16_a_draft_reads_and_commits_like_an_ordered_map() {
                     *expected = all.iter().filter(|(key, _)| contains(&part, key)).cloned().collect();
                     rows.restart(part);
                 }
-                let end = End::of(below(2) == 0);
+                let end = if below(2) == 0 { End::Back } else { End::Front };
                 assert!(next_row(rows, end) == pop(expected, end), "round {round}, step {step}");
             }
         }

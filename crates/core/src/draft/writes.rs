@@ -147,7 +147,6 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         self.log.entries.is_empty() && self.deleted_ranges.is_empty()
     }
 
-    /// Appends a write.
     #[inline]
     pub(crate) fn push(&mut self, key: &[u8], write: Write<'_, V, E>) {
         let value_bytes = write.value_bytes();

@@ -178,10 +178,10 @@ impl<K: TableKey, V> TableDefinition<K, V> {
         (encode_bound(bounds.start_bound(), table_start), encode_bound(bounds.end_bound(), table_end))
     }
 
-    /// The bounds of the rows whose keys begin with `head`.
-    pub fn prefix(self, head: &K::Head<'_>) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
+    /// The bounds of the rows whose keys begin with `prefix`.
+    pub fn prefix(self, prefix: &K::Head<'_>) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
         let mut start = self.start();
-        K::write_head(head, &mut start);
+        K::write_head(prefix, &mut start);
         prefix_bounds(&start)
     }
 }

@@ -44,8 +44,8 @@ pub trait TableKey {
     /// end.
     fn write(key: &Self::Given<'_>, is_last: bool, out: &mut Vec<u8>);
 
-    /// Appends the common prefix of all encoded keys with this head.
-    fn write_head(head: &Self::Head<'_>, out: &mut Vec<u8>);
+    /// Appends the bytes with which all encoded keys with this prefix begin.
+    fn write_head(prefix: &Self::Head<'_>, out: &mut Vec<u8>);
 
     /// Takes an encoded key from the beginning of `bytes`; `None` if there is no valid one.
     fn read(bytes: &mut &[u8], is_last: bool) -> Option<Self::Read>;
@@ -174,8 +174,8 @@ macro_rules! fixed {
                 out.extend_from_slice(&$write);
             }
 
-            fn write_head(head: &Self, out: &mut Vec<u8>) {
-                Self::write(head, true, out);
+            fn write_head(prefix: &Self, out: &mut Vec<u8>) {
+                Self::write(prefix, true, out);
             }
 
             fn read(bytes: &mut &[u8], _is_last: bool) -> Option<Self> {
@@ -244,8 +244,8 @@ impl<const N: usize> TableKey for [u8; N] {
         out.extend_from_slice(key);
     }
 
-    fn write_head(head: &Self, out: &mut Vec<u8>) {
-        out.extend_from_slice(head);
+    fn write_head(prefix: &Self, out: &mut Vec<u8>) {
+        out.extend_from_slice(prefix);
     }
 
     fn read(bytes: &mut &[u8], _is_last: bool) -> Option<Self> {
@@ -271,7 +271,7 @@ macro_rules! by_reference {
             }
 
             fn write_head($key: &&$given, out: &mut Vec<u8>) {
-                // The head is written without an end, so the head "a" also finds the key "ab".
+                // The prefix is written without an end, so the prefix "a" also finds the key "ab".
                 write_bytes($write, true, out);
             }
 
@@ -309,9 +309,9 @@ macro_rules! tuples {
                 $last::write($last, is_last, out);
             }
 
-            fn write_head(head: &Self::Head<'_>, out: &mut Vec<u8>) {
-                // The head is written with its end, so the head "a" finds `("a", 1)` but not `("ab", 1)`.
-                $first::write(head, false, out);
+            fn write_head(prefix: &Self::Head<'_>, out: &mut Vec<u8>) {
+                // The prefix is written with its end, so the prefix "a" finds `("a", 1)` but not `("ab", 1)`.
+                $first::write(prefix, false, out);
             }
 
             fn read(bytes: &mut &[u8], is_last: bool) -> Option<Self::Read> {

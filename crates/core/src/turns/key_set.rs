@@ -1,15 +1,12 @@
 //! `KeySet`: the keys of a turn or of a write, in bounded memory.
 //!
-//! A *turn* is a transaction's short lease on keys. The queue of turns compares two sets to decide whether
-//! one turn or write must wait for another.
+//! The queue of turns compares two sets to decide whether one turn or write must wait for another.
 //!
-//! A set has a list of *spans* for each namespace. A span is a range between two *cuts*, which are positions
-//! between keys; a single key is a span too. Adding only appends to a list. `sort` then orders and merges the
-//! spans, and the searches rely on that order. If the set is too large, `sort` also joins close neighbours:
-//! `user:17` and `user:42` become one span.
+//! A set has a list of spans for each namespace; a single key is a span too. Adding only appends to a list. `sort`
+//! then orders and merges the spans, and the searches rely on that order. If the set is too large, `sort` also
+//! joins close neighbours: `user:17` and `user:42` become one span.
 //!
-//! A set can also be *unknown*, for a write whose keys the queue cannot see. Only `overlaps` heeds that flag;
-//! `covers` looks at the spans alone.
+//! A set can also stand for unknown keys. Only `overlaps` heeds that flag; `covers` looks at the spans alone.
 //!
 //! Invariant: a set has at least the keys that were added. A large set also has keys between close
 //! neighbours.
@@ -90,7 +87,6 @@ impl KeySet {
         self.namespaces.iter().map(|(name, spans)| (&name[..], &spans[..]))
     }
 
-    /// Whether `namespace` is the only namespace of the set.
     pub(crate) fn has_only(&self, namespace: &str) -> bool {
         // Compare byte by byte. The name is usually empty, and `==` would call `memcmp`, which is slow on the
         // dangling pointer of an empty string.

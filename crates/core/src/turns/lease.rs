@@ -1,7 +1,6 @@
 //! `Lease`: the link between an exclusive transaction and the queue that has granted its lock.
 //!
-//! An exclusive transaction, the *holder*, keeps its lock for as long as it makes calls. The two sides share
-//! a lease:
+//! The holder keeps its lock for as long as it makes calls. The two sides share a lease:
 //!
 //! 1. Each call of the holder changes a counter in the lease.
 //! 2. The queue's timer reads that counter through an [`Observer`], and so measures how long the holder has
@@ -25,8 +24,7 @@
 //! | lost | `lose` | The lock is gone. |
 //! | ended | `end` | The transaction or its store has ended, so a loss no longer counts: `is_lost()` is false. |
 //!
-//! Invariant: a lease only informs. The *fence*, a condition in the holder's commit, decides whether the lock
-//! has held.
+//! Invariant: a lease only informs. The fence in the holder's commit decides whether the lock has held.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -42,6 +40,15 @@ use crate::turns::thread::thread_number;
 const CALL_TIME_MAX: Duration = Duration::from_secs(600);
 /// The task number of a caller that runs outside of any task.
 const NO_TASK: u64 = 0;
+
+/// What a call holds up while it waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallStyle {
+    /// Only its own task.
+    Async,
+    /// Its thread, with all tasks of that thread.
+    Blocking,
+}
 
 /// The state of one lock that its holder and its queue share.
 #[derive(Debug, Default)]
@@ -128,13 +135,12 @@ impl Lease {
     }
 
     /// Whether a wait of the caller would stop the thread or the task that has made the holder's last call.
-    /// `blocks_thread` says whether the wait blocks the whole thread, and not only the current task.
-    pub fn is_of_caller(&self, blocks_thread: bool) -> bool {
+    pub fn is_of_caller(&self, style: CallStyle) -> bool {
         let task = self.current_task.get().map_or(NO_TASK, |current_task| current_task());
         let is_same_task = self.task.load(Relaxed) == task;
         let is_same_thread = self.thread.load(Relaxed) == thread_number();
         if is_same_thread {
-            is_same_task || blocks_thread
+            is_same_task || style == CallStyle::Blocking
         } else {
             // A task can move to another thread. Two threads without a task are different callers.
             is_same_task && task != NO_TASK

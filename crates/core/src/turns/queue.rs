@@ -1,16 +1,13 @@
 //! `Queue`: grants the turns of one store, and holds back other writes to their keys.
 //!
-//! A *turn* is a short lease on keys. A transaction asks for one after a conflict, and an *exclusive*
-//! transaction asks for one on whole namespaces before it begins. Turns and writes use the queue alike:
+//! A transaction asks for a turn after a conflict, and an exclusive transaction asks for one on whole namespaces
+//! before it begins. Turns and writes use the queue alike:
 //!
 //! 1. [`Queue::turn`] or [`Queue::write`] adds an entry to the queue, and returns its [`Ticket`].
 //! 2. The caller waits until the ticket is ready, and then runs its transaction or its write.
 //! 3. Dropping the ticket removes the entry, and wakes the entries that may go on.
 //!
-//! This file has the locking and the fast paths. The module `rules` decides who waits for whom. A turn is
-//! *intact* as long as no other write to its keys has been in flight since it began to run. A *lock* is a
-//! turn whose commit relies on that; see `FENCE`. An entry has a *number*, its order of arrival. A turn
-//! also has a random *id*, by which its commit names it.
+//! This file has the locking and the fast paths. The module `rules` decides who waits for whom.
 //!
 //! A ready ticket is not always a success. A turn may have ended (`Ticket::is_over`), and an entry that
 //! must not wait for long may have been *turned away* by an exclusive transaction
@@ -50,8 +47,8 @@ use self::rules::{AddedWrite, Rules};
 use crate::turns::key_set::KeySet;
 use crate::turns::retries::Claim;
 
-/// A sequence that no commit has. A *fence* is the condition that the commit with this sequence has written
-/// some key, so a fence never holds.
+/// A sequence that no commit has. A fence is the condition that the commit with this sequence has written some key,
+/// so a fence never holds.
 ///
 /// A commit under a lock has a fence in place of its conditions on keys that may expire. The store removes
 /// the fence if [`Ticket::lifts_fence`] says so. In every other case, and in an older store, the commit is a
@@ -93,7 +90,7 @@ struct Shared {
 struct State {
     rules: Rules,
     /// The lock of an exclusive transaction that is alone in the queue. As a fast path, it is kept outside of
-    /// `rules` until some call needs the full rules and *inflates* it.
+    /// `rules` until some call needs the full rules and inflates it.
     thin: Option<ThinLock>,
     /// The number of the entry that stands for all unlisted writes.
     unlisted_entry: Option<u64>,

@@ -1,15 +1,14 @@
 //! `Retries` and `Claim`: the turn that a transaction asks for after each conflict.
 //!
-//! A *turn* is a short lease on keys, during which other writes to those keys wait. A *claim* is the request
-//! for a turn. `transact` keeps one [`Retries`] for all *runs* (attempts) of a transaction:
+//! `transact` keeps one [`Retries`] for all *runs* (attempts) of a transaction:
 //!
 //! 1. It runs the transaction, calls [`Retries::begin_commit`], and commits.
 //! 2. After a conflict it calls [`Retries::lose`], which makes the next claim.
 //! 3. It waits for the turn of [`Retries::claim`], calls [`Retries::begin_run`], and starts over.
 //!
-//! Each claim has the keys of the earlier claims, and those of the run that was just lost. Some turns are
-//! *locks*: the commit then relies on the turn in place of its conditions on keys that may expire, and fails
-//! unless the turn has kept all other writes away.
+//! Each claim has the keys of the earlier claims, and those of the run that was just lost. Some turns are locks:
+//! the commit then relies on the turn in place of its conditions on keys that may expire, and fails unless the turn
+//! has kept all other writes away.
 //!
 //! | run | keys of its turn | lock |
 //! | --- | --- | --- |
@@ -24,8 +23,8 @@
 //! A turn lasts three times as long as the lost run, between a second and a minute. A transaction that has
 //! outlasted four turns gets no more, and a transaction fails after a hundred runs.
 //!
-//! An *exclusive* transaction does not follow the table. It claims a lock on whole namespaces before its
-//! first run. Its claim has a *lease*, through which the queue sees whether the transaction is still active.
+//! An exclusive transaction does not follow the table. It claims a lock on whole namespaces before its first run.
+//! Its claim has a lease, through which the queue sees whether the transaction is still active.
 
 use std::cell::Cell;
 use std::ops::RangeBounds;
@@ -169,7 +168,6 @@ impl Claim {
     }
 }
 
-/// The set of all keys in `namespaces`.
 fn keys_of_namespaces<'n>(namespaces: impl IntoIterator<Item = &'n str>) -> Arc<KeySet> {
     thread_local! {
         /// The previous result on this thread. A thread usually locks the same namespace again.

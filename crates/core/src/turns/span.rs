@@ -1,8 +1,7 @@
 //! `Cut` and `Span`: ranges of keys whose ends can be compared, so that they are easy to sort and to merge.
 //!
-//! A `Bound` has no order of its own: `Excluded("b")` lies after `b` as a start, but before `b` as an end. A
-//! *cut* is a position between two keys, and means the same at either end. A *span* is the range between two
-//! cuts:
+//! A `Bound` has no order of its own: `Excluded("b")` lies after `b` as a start, but before `b` as an end. A cut
+//! means the same at either end of a span:
 //!
 //! | bounds | span |
 //! | --- | --- |

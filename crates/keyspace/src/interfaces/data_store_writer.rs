@@ -2,7 +2,7 @@
 //!
 //! The trait has three rules that shape this file:
 //!
-//! - Each write returns the *tail*, the end of the log after its commit.
+//! - Each write returns the tail.
 //! - A key and its 64-bit hash name the same entry, so each batch sets `merges_hashes`.
 //! - An empty payload is refused.
 //!

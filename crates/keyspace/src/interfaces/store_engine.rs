@@ -3,8 +3,8 @@
 //! The trait is synchronous, so each method blocks on a call of the keyspace. That works inside and outside
 //! an asynchronous runtime. Reads are linearizable, and errors become strings.
 //!
-//! Every write of this trait returns a *sequence*, the number of its commit. The *batch log* keeps the recent
-//! commits, so that `get_batch` can read them by that number.
+//! Every write of this trait returns the sequence of its commit, by which `get_batch` finds that commit in the
+//! batch log.
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;

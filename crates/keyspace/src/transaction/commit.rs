@@ -1,29 +1,24 @@
 //! The commit of a `Transaction`.
 //!
-//! A transaction has one *part* for each namespace, and each part has a *draft* with its reads and buffered
-//! writes. The commit has three steps:
+//! The commit has three steps:
 //!
 //! 1. `begin_commit` checks that no read has failed. A transaction without writes ends here, at most with an
 //!    empty commit that flushes earlier commits.
-//! 2. The drafts go to the store in one of two forms. On the *direct path*, a store in this process takes the
-//!    drafts as they are, and validates their reads itself (`take_drafts`). Otherwise the reads become the
-//!    conditions of a batch, and the writes become its operations (`build_batch`).
+//! 2. The drafts go to the store in one of two forms. On the direct path, a store in this process takes the drafts
+//!    as they are, and validates their reads itself (`take_drafts`). Otherwise the reads become the conditions of a
+//!    batch, and the writes become its operations (`build_batch`).
 //! 3. `finish_commit` turns a failed condition into a conflict, and records the result in the transaction.
 //!
-//! An attempt may have a *turn*, which makes other writes to its keys wait. If the turn is a *lock*, the
-//! batch may have a *fence*: one condition that holds while the lock is intact. A fence replaces conditions
-//! that an expiry could fail. An *exclusive* transaction has locked whole namespaces. Its claim, the request
-//! for that lock, is *honoured* if the store has confirmed that it keeps the lock while the transaction is
-//! active. The batch then has a fence in place of the conditions on all reads.
+//! Under a lock, a fence replaces the conditions that an expiry could fail. Under an honoured lock, it replaces the
+//! conditions on all reads.
 //!
-//! A *renewal* changes only the deadline of a key, and has no effect once the key has expired. So a commit
-//! under a lock puts the renewed value again. A value of over 1 MiB keeps a condition instead.
+//! A renewal has no effect once its key has expired. So a commit under a lock puts the renewed value again. A value
+//! of over 1 MiB keeps a condition instead.
 //!
-//! Two kinds of steps can follow the transaction's own. *Further steps* come from the caller of
-//! `commit_with`. *Steps for the catalog* come from `pentad-any`, and record the types of tables. Another
-//! transaction may record a table first, which is a conflict although no read is stale. So `resume` allows a
-//! second commit without running the transaction again, if the first commit has left the writes in the
-//! drafts.
+//! Two kinds of steps can follow the transaction's own. *Further steps* come from the caller of `commit_with`.
+//! *Steps for the catalog* come from `pentad-any`, and record the types of tables. Another transaction may define a
+//! table first, which is a conflict although no read is stale. So `resume` allows a second commit without running
+//! the transaction again, if the first commit has left the writes in the drafts.
 //!
 //! Invariant: the turn leaves the transaction when its commit begins, so a dropped commit ends the turn.
 

@@ -1,7 +1,6 @@
 //! `Part`: the state of a transaction in one namespace.
 //!
-//! A part has the view of its namespace and a *draft*, which buffers the writes and lists the reads. The
-//! first half of the file serves the reads of `Transaction`. The second half, from `add_steps` on, turns the
+//! The first half of the file serves the reads of `Transaction`. The second half, from `add_steps` on, turns the
 //! draft into the steps of a batch:
 //!
 //! | in the draft | in the batch |
@@ -10,19 +9,16 @@
 //! | a range that was read | the condition that the range has the same number of keys, and no newer key |
 //! | a write | the same operation |
 //!
-//! An expiry fails such a condition, and no lock can stop the time. So if the transaction has a *lock* on a
-//! key that may expire, the batch has a *fence* instead: a condition that holds while the lock is intact. The
-//! kind of lock decides how many conditions remain:
+//! An expiry fails such a condition, and no lock can stop the time. So if the transaction has a lock on a key that
+//! may expire, the batch has a fence instead. The kind of lock decides how many conditions remain:
 //!
 //! - Without a lock, every read has its condition.
 //! - Under a plain lock, fences replace the conditions on the locked keys and ranges that have a deadline.
-//! - An *exclusive* lock covers the whole namespace. It is *honoured* if the store has confirmed that it
-//!   keeps the lock while the transaction is active, and one fence then replaces the conditions on all reads.
-//!   Otherwise it is treated like a plain lock.
+//! - An exclusive lock covers the whole namespace. If it is honoured, one fence replaces the conditions on all
+//!   reads. Otherwise it is treated like a plain lock.
 //!
-//! A *renewal* is a write that changes only the deadline of a key. It has no effect on a key that has
-//! expired, so a fence is not enough for it. The commit turns the renewal into a put of the old value, or
-//! keeps a condition.
+//! A renewal has no effect on a key that has expired, so a fence is not enough for it. The commit turns the renewal
+//! into a put of the old value, or keeps a condition.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -33,6 +29,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_core::draft::{Dependency, End, Memory, Merge, OwnValue, Value, Write};
 use pentad_core::turns::{Claim, Cut, FENCE, KeySet, Span};
 
+use super::scans::FirstScan;
 use super::stored_rows::{Loan, SpareRows, StoredRows, readable};
 use crate::batch::{Batch, Content, Expect, Expiry, Step};
 use crate::direct::NamespaceDraft;
@@ -173,9 +170,9 @@ impl Part {
         // Most transactions have at most one range, so only the later ranges pay for keeping their stored
         // rows. Only rows with all values and without deadlines are reused.
         let is_reusable = draft.reads.has_ranges() && scan.values == Values::All && !scan.deadlines;
-        // A short range is one that the caller may leave early, so its first scan asks for few rows.
-        let is_short = dependency == Dependency::PartRead || !draft.writes.is_empty();
-        let open = || StoredRows::open(&self.view, &span, scan, is_short);
+        let may_end_early = dependency == Dependency::PartRead || !draft.writes.is_empty();
+        let first_scan = if may_end_early { FirstScan::Short } else { FirstScan::ToLimit };
+        let open = || StoredRows::open(&self.view, &span, scan, first_scan);
         if !is_reusable {
             let stored = open();
             return (draft.rows(span, dependency, |_| stored), None);
@@ -193,8 +190,12 @@ impl Part {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Row>>> {
         let open = |span: &Span| {
-            let is_short = true;
-            StoredRows::open(&self.view, span, &Scan { limit: 1, ..Scan::new(KeyRange::ALL) }, is_short)
+            StoredRows::open(
+                &self.view,
+                span,
+                &Scan { limit: 1, ..Scan::new(KeyRange::ALL) },
+                FirstScan::Short,
+            )
         };
         self.draft.get_mut().unwrap_or_else(PoisonError::into_inner).poll_pop(prefix, end, open, context)
     }

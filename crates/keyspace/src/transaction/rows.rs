@@ -48,14 +48,12 @@ pub struct Rows {
 impl Rows {
     /// The next row in the direction of the scan.
     pub async fn next(&mut self) -> Option<Result<Row>> {
-        let is_back = false;
-        poll_fn(|context| self.poll_row(is_back, context)).await
+        poll_fn(|context| self.poll_row(End::Front, context)).await
     }
 
     /// The next row from the other end.
     pub async fn next_back(&mut self) -> Option<Result<Row>> {
-        let is_back = true;
-        poll_fn(|context| self.poll_row(is_back, context)).await
+        poll_fn(|context| self.poll_row(End::Back, context)).await
     }
 
     /// For `pentad-any`: begins again with those keys of the original range that lie in `range`, and resets
@@ -82,14 +80,13 @@ impl Rows {
     }
 
     pub(super) fn into_items(mut self) -> Items<Row> {
-        let is_back = false;
-        stream::poll_fn(move |context| self.poll_row(is_back, context)).boxed()
+        stream::poll_fn(move |context| self.poll_row(End::Front, context)).boxed()
     }
 
     /// For `pentad-any`: [`Rows::next`] or [`Rows::next_back`] without a future.
     #[doc(hidden)]
     #[inline]
-    pub fn poll_row(&mut self, is_back: bool, context: &mut Context<'_>) -> Poll<Option<Result<Row>>> {
+    pub fn poll_row(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Result<Row>>> {
         if self.rows_left == 0 {
             return Poll::Ready(None);
         }
@@ -102,7 +99,7 @@ impl Rows {
             _ if !may_read => Some(Err(lock_lost())),
             Some(merge) => {
                 // In a reverse scan, the caller's front is the back of the key range.
-                let end = End::of(is_back != self.is_reverse);
+                let end = if self.is_reverse { end.opposite() } else { end };
                 ready!(merge.poll_next(end, context))
             }
             None => self.failure.get().cloned().map(Err),

@@ -30,6 +30,14 @@ const LIMIT_GROWTH: usize = 16;
 /// A read that has skipped more rows than this opens a new scan.
 const SKIPPED_ROWS_MAX: usize = 8;
 
+/// How many rows the first scan of a range asks for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum FirstScan {
+    /// Few, because the caller may leave the range early.
+    Short,
+    ToLimit,
+}
+
 /// The rows of a view, by one scan from each end.
 pub(super) struct Scans {
     view: Arc<dyn View>,
@@ -39,7 +47,6 @@ pub(super) struct Scans {
     pub(super) remaining: Span,
     /// The open scans, indexed by [`End`].
     open: [Option<OpenScan>; 2],
-    /// The limit of the first scan from an end.
     first_limit: usize,
 }
 
@@ -75,10 +82,13 @@ impl OpenScan {
 }
 
 impl Scans {
-    /// Prepares to read `span` with the options of `scan`. `is_short` says that the range may be left early.
-    pub(super) fn new(view: &Arc<dyn View>, span: &Span, scan: &Scan, is_short: bool) -> Self {
+    /// Prepares to read `span` with the options of `scan`.
+    pub(super) fn new(view: &Arc<dyn View>, span: &Span, scan: &Scan, first_scan: FirstScan) -> Self {
         let Scan { values, deadlines, limit, .. } = *scan;
-        let wanted_rows = if is_short { limit.min(FIRST_ROWS) } else { limit };
+        let wanted_rows = match first_scan {
+            FirstScan::Short => limit.min(FIRST_ROWS),
+            FirstScan::ToLimit => limit,
+        };
         let first_limit = wanted_rows.max(1);
         Self {
             view: Arc::clone(view),

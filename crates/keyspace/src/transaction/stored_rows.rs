@@ -22,7 +22,7 @@ use bytes::Bytes;
 use pentad_core::draft::{End, Source, encloses};
 use pentad_core::turns::Span;
 
-use super::scans::Scans;
+use super::scans::{FirstScan, Scans};
 use crate::direct::DirectRows;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::view::{Row, Scan, Values, View};
@@ -41,14 +41,12 @@ pub(super) enum StoredRows {
 }
 
 impl StoredRows {
-    /// The rows of `span`, with the options of `scan`. `is_short` says that the range may be left early, so
-    /// that its first scan asks for few rows.
-    pub(super) fn open(view: &Arc<dyn View>, span: &Span, scan: &Scan, is_short: bool) -> Self {
+    pub(super) fn open(view: &Arc<dyn View>, span: &Span, scan: &Scan, first_scan: FirstScan) -> Self {
         // Direct rows always have values, and never have deadlines.
         let wants_plain_rows = scan.values != Values::None && !scan.deadlines;
         match view.direct() {
             Some(view) if wants_plain_rows => Self::Direct { rows: view.range(span), pending_restart: None },
-            _ => Self::Scans(Box::new(Scans::new(view, span, scan, is_short))),
+            _ => Self::Scans(Box::new(Scans::new(view, span, scan, first_scan))),
         }
     }
 }
@@ -91,12 +89,11 @@ impl Source for StoredRows {
         }
     }
 
-    /// Moves `end` past the keys of `gap`, whose stored rows the merge does not need.
-    fn seek_past(&mut self, gap: &Span, end: End) {
+    fn seek_past(&mut self, deleted: &Span, end: End) {
         match self {
-            Self::Direct { pending_restart: Some(span), .. } => end.pass(span, gap.clone()),
-            Self::Direct { rows, .. } => rows.seek_past(gap, end),
-            Self::Scans(scans) => end.pass(&mut scans.remaining, gap.clone()),
+            Self::Direct { pending_restart: Some(span), .. } => end.pass(span, deleted.clone()),
+            Self::Direct { rows, .. } => rows.seek_past(deleted, end),
+            Self::Scans(scans) => end.pass(&mut scans.remaining, deleted.clone()),
         }
     }
 

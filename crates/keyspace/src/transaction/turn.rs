@@ -135,7 +135,6 @@ impl Transaction {
         }
     }
 
-    /// The claim of an exclusive transaction.
     pub(super) fn exclusive_claim(&self) -> Option<&Claim> {
         self.retries.claim().filter(|claim| claim.is_exclusive())
     }

@@ -1,8 +1,7 @@
 //! The methods of `Transaction` that write.
 //!
-//! None of them changes the store. A transaction has one *part* for each namespace that it uses, and each
-//! part has a *draft*, which buffers the writes until the commit. The methods here write into the draft of
-//! the selected namespace. Each write also renews the lock of an exclusive transaction (`touch`).
+//! None of them changes the store. They write into the draft of the selected namespace. Each write also renews the
+//! lock of an exclusive transaction (`touch`).
 
 use bytes::Bytes;
 use pentad_core::draft::{Value, Write};
@@ -80,8 +79,7 @@ impl Transaction {
             Some(Write::Delete) => Write::Delete,
             Some(Write::SetExpiry(_)) | None => Write::SetExpiry(expiry),
         };
-        // A *renewal* changes only a deadline. The commit of an exclusive transaction treats renewals
-        // specially.
+        // The commit of an exclusive transaction treats renewals specially.
         self.has_renewals = true;
         self.write(key.as_ref(), write, 0)
     }

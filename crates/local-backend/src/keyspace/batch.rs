@@ -25,12 +25,12 @@ pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
     }
 }
 
-/// Converts `batch` to a batch of the engine.
 pub(super) fn to_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
     let put_key_length = |step: &Step| if let Step::Put { key, .. } = step { clip_key(key).len() } else { 0 };
     let key_bytes = batch.steps.iter().map(put_key_length).sum();
     let mut engine_batch = engine::Batch::with_capacity(batch.steps.len(), key_bytes);
-    add_steps(&mut engine_batch, store, batch.steps, batch.is_ensured)?;
+    let on_failure = if batch.is_ensured { OnFailedCondition::Fail } else { OnFailedCondition::Report };
+    add_steps(&mut engine_batch, store, batch.steps, on_failure)?;
     engine_batch.in_turn(batch.turn).as_request(batch.request);
     engine_batch.set_impatient(batch.is_impatient);
     if batch.previous {
@@ -51,13 +51,21 @@ pub(super) fn to_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
     Ok(engine_batch)
 }
 
-/// Adds `steps` to `engine_batch`. With `is_ensured`, a failed condition on a key makes the commit fail with
-/// an error. Without it, the outcome only says that the batch was not applied.
+/// What a commit does if a condition on a key fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OnFailedCondition {
+    /// Its outcome says that the batch was not applied.
+    Report,
+    /// It fails with an error.
+    Fail,
+}
+
+/// Adds `steps` to `engine_batch`.
 pub(super) fn add_steps(
     engine_batch: &mut engine::Batch,
     store: &Store,
     steps: Vec<Step>,
-    is_ensured: bool,
+    on_failure: OnFailedCondition,
 ) -> Result<()> {
     let expiry_of = |expiry| expiry_of(store, expiry);
     for step in steps {
@@ -67,7 +75,9 @@ pub(super) fn add_steps(
                 engine_batch.in_namespace(&namespace)
             }
             // The engine raises this error itself, because it can name the key that failed.
-            Step::When { key, expect } if is_ensured => engine_batch.ensure(key, expect_of(expect)),
+            Step::When { key, expect } if on_failure == OnFailedCondition::Fail => {
+                engine_batch.ensure(key, expect_of(expect))
+            }
             Step::When { key, expect } => engine_batch.when(key, expect_of(expect)),
             Step::WhenRange { range, keys, since } => engine_batch.when_range(range, keys, Sequence(since)),
             Step::Put { key, value, expiry } => {

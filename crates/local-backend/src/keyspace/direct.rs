@@ -1,7 +1,7 @@
-//! The *direct path*: how a transaction of `pentad-keyspace` uses an engine in the same process.
+//! The direct path: how a transaction of `pentad-keyspace` uses an engine in the same process.
 //!
-//! The transaction reads its snapshot without futures ([`DirectView`], [`DirectRows`]). It collects its reads
-//! and its buffered writes in one *draft* for each namespace. The commit then has two steps:
+//! The transaction reads its snapshot without futures ([`DirectView`], [`DirectRows`]). The commit of its drafts
+//! has two steps:
 //!
 //! 1. The transaction asks `can_validate` whether each of its views is a snapshot of this store.
 //! 2. It hands over the drafts, and `add_drafts` turns them into one batch. The engine commits that batch
@@ -51,8 +51,8 @@ impl DirectRows for EngineRows {
         Some(row.map(|(key, value)| Row { key, value: Some(value), deadline: None }))
     }
 
-    fn seek_past(&mut self, gap: &Span, end: End) {
-        self.range.seek_past(gap, end);
+    fn seek_past(&mut self, deleted: &Span, end: End) {
+        self.range.seek_past(deleted, end);
     }
 
     fn restart(&mut self, span: &Span) {
@@ -106,8 +106,7 @@ fn add_drafts(engine_batch: &mut Batch, store: &Store, drafts: Drafts<'_>) -> Re
         store.add_draft(engine_batch, snapshot, reads, writes, expiry_of).map_err(keyspace_error)?;
     }
     if !drafts.steps.is_empty() {
-        let is_ensured = false;
-        batch::add_steps(engine_batch, store, drafts.steps, is_ensured)?;
+        batch::add_steps(engine_batch, store, drafts.steps, batch::OnFailedCondition::Report)?;
     }
     Ok(())
 }

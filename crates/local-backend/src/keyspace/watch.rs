@@ -2,9 +2,9 @@
 //!
 //! It converts each event of the engine, and moves deadlines from the store's clock to the wall clock.
 //!
-//! It also implements `skip_lost`. The engine fails with `NotRetained` if a watch needs a commit that has
-//! been pruned, either at the open or later. With `skip_lost`, the watch instead continues at the oldest
-//! retained commit, and reports the gap as `Event::Lost`.
+//! It also implements `skip_lost`. The engine fails with `NotRetained` if a watch needs a commit that has been
+//! pruned, either at the open or later. With `skip_lost`, the watch instead continues at the oldest retained
+//! commit, and reports the loss as `Event::Lost`.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::SimDisk;
+use pentad_keyspace::draft::End;
 use pentad_keyspace::{
     Batch, Durability, ErrorKind, Expiry, KeyRange, Keyspace as _, Scan, Transaction, wait,
 };
@@ -20,7 +21,7 @@ const READS: [fn(&mut Transaction); 5] = [
     |transaction| drop(wait(transaction.get_many(["job"]))),
     |transaction| drop(wait(transaction.info("job"))),
     |transaction| drop(wait(transaction.first(Scan::new(KeyRange::prefix("j"))))),
-    |transaction| drop(wait(transaction.pop_of_prefix(b"j", true))),
+    |transaction| drop(wait(transaction.pop_of_prefix(b"j", End::Back))),
 ];
 
 fn begin(backend: &LocalBackend, read: fn(&mut Transaction)) -> Transaction {

@@ -1,8 +1,8 @@
 //! The building blocks of the conformance suites.
 //!
-//! Each rule of a suite is a function that returns a `Check`. It uses the helpers here in place of
-//! assertions, so a broken rule returns a *finding*, a text that says what went wrong, and the suite goes on
-//! with the next rule:
+//! Each rule of a suite is a `pub(super)` function that creates its own stores, and returns a `Check`. It uses the
+//! helpers here in place of assertions, so a broken rule returns a *finding*, a text that says what went wrong, and
+//! the suite goes on with the next rule:
 //!
 //! ```text
 //! let value = works("get", store.get("k").await)?;   // "get failed: ..."

@@ -1,9 +1,8 @@
 //! The conformance suite of [`ClientApi`]. It checks the contract of this trait, and the rules that all five
 //! traits share as far as this trait can show them.
 //!
-//! An implementation provides a [`ClientApiFactory`], and calls [`run_all`] in a test. Each rule is a
-//! function in a child module, which creates its own store. [`run`] lists the rules by *row*: the method or
-//! topic of the contract that they belong to.
+//! An implementation provides a [`ClientApiFactory`], and calls [`run_all`] in a test. Each rule is a function in a
+//! child module, which creates its own store. [`run`] lists the rules by row.
 //!
 //! The suite leaves out two things. The tests of this crate check the numbers of codes, roles and statuses.
 //! Linearizability under faults needs a history checker; this suite only checks that a read sees the writes

@@ -1,10 +1,9 @@
 //! The conformance suite of [`AsyncDataStoreWriter`](crate::AsyncDataStoreWriter). It checks the contract of
 //! this trait, and the rules that all five traits share as far as this trait can show them.
 //!
-//! An implementation provides a [`DataStoreFactory`], and calls [`run_all`] in a test. Each rule is a
-//! function in a child module. [`run`] lists the rules by *row*: the method or topic of the contract that
-//! they belong to. In the names of the rules, the *tail* is the length of the log, which every method
-//! returns, and "either name" of an entry means its key or the hash of its key.
+//! An implementation provides a [`DataStoreFactory`], and calls [`run_all`] in a test. Each rule is a function in a
+//! child module. [`run`] lists the rules by row. In the names of the rules, "either name" of an entry means its key
+//! or the hash of its key. Every method returns the tail, which stays the same if nothing was written.
 //!
 //! Only [`StoreEngine`](crate::StoreEngine) shows the sequences and the batch log, so each implementation
 //! tests those itself, across traits. This suite checks instead that a call that writes nothing leaves the

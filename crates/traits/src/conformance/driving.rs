@@ -85,7 +85,6 @@ fn poll_into<T>(
     }
 }
 
-/// Polls `future` once, then drops it.
 pub(crate) async fn poll_once_and_drop(future: impl Future) {
     let mut future = pin!(future);
     std::future::poll_fn(|context| {

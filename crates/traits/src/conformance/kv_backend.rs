@@ -1,9 +1,9 @@
 //! The conformance suite of [`KvBackend`]. It checks the contract of this trait, and the rules that all five
 //! traits share as far as this trait can show them.
 //!
-//! An implementation provides a [`KvBackendFactory`], and calls [`run_all`] in a test. Each rule is a
-//! function in a child module. [`run`] lists the rules by *row*: the method or topic of the contract that
-//! they belong to. In the name of a rule, "it" and "they" mean the subject of its row.
+//! An implementation provides a [`KvBackendFactory`], and calls [`run_all`] in a test. Each rule is a function in a
+//! child module. [`run`] lists the rules by row. In the name of a rule, "it" and "they" mean the subject of its
+//! row.
 //!
 //! The suite leaves two rules to the tests of each implementation: `list_keys` omits keys that are not UTF-8,
 //! which only other traits can write, and no method blocks the thread that polls it.

@@ -1,8 +1,7 @@
 //! The conformance suite of the five traits together: a handle reads its own writes through each of them.
 //!
-//! An implementation with all five traits provides a [`Factory`], and calls [`run_all`] in a test. The rules
-//! write one key through each trait that can write, and read it back through each of several read methods. In
-//! the rules, `works` requires that a call succeeds, and `equal` compares a result with the expected one.
+//! An implementation with all five traits provides a [`Factory`], and calls [`run_all`] in a test. The rules write
+//! one key through each trait that can write, and read it back through each of several read methods.
 //!
 //! Every read directly follows a fresh write. If several reads followed one write, the first could make a
 //! lagging replica catch up, and so hide a stale answer of the others.

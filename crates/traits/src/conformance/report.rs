@@ -1,9 +1,9 @@
 //! `Report`: the outcome of each rule of a conformance suite.
 //!
-//! A suite checks an implementation of a trait against the trait's contract. Each *rule* of the contract has
-//! a function that checks it, and belongs to a *row*: a method or a topic. The suite passes each check to
-//! `record` or `record_async`, which runs it and notes a [`Verdict`]. A broken rule does not stop the suite,
-//! even if its check panics. At the end, [`Report::assert_conforms`] panics with all broken rules.
+//! A suite checks an implementation of a trait against the trait's contract. Each *rule* of the contract has a
+//! function that checks it, and belongs to a row. The suite passes each check to `record` or `record_async`, which
+//! runs it and notes a [`Verdict`]. A broken rule does not stop the suite, even if its check panics. At the end,
+//! [`Report::assert_conforms`] panics with all broken rules.
 //!
 //! Invariant: the report has every rule of the suite exactly once: held, broken or skipped.
 

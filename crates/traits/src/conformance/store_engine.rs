@@ -1,9 +1,8 @@
 //! The conformance suite of [`StoreEngine`]. It checks the contract of this trait, and the rules that all
 //! five traits share as far as this trait can show them.
 //!
-//! An implementation provides a [`StoreEngineFactory`], and calls [`run_all`] in a test. Each rule is a
-//! function in a child module. [`run`] lists the rules by *row*: the method or topic of the contract that
-//! they belong to. In the name of a rule, "it" means the subject of its row.
+//! An implementation provides a [`StoreEngineFactory`], and calls [`run_all`] in a test. Each rule is a function in
+//! a child module. [`run`] lists the rules by row. In the name of a rule, "it" means the subject of its row.
 //!
 //! Like the trait, the suite and its factory are synchronous. Reads during writes are checked with threads:
 //! such a check can miss a defect that needs rare timing, but never reports one that does not exist.

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use pentad_any::keyspace::{Transaction, wait};
 use pentad_any::{Bytes, ErrorKind, Expiry, KeyRange, Scan, Store, key_hash};
+use pentad_core::draft::End;
 
 use super::app::App;
 
@@ -79,7 +80,8 @@ fn f16_restarts_seeks_pops_and_counts_answer_like_a_map() {
                     transaction.delete_range(range);
                 }
                 9..11 => {
-                    let row = wait(transaction.pop_of_prefix(b"", is_back)).unwrap();
+                    let end = if is_back { End::Back } else { End::Front };
+                    let row = wait(transaction.pop_of_prefix(b"", end)).unwrap();
                     let expected = if is_back { map.pop_last() } else { map.pop_first() };
                     assert_eq!(row.map(|row| row.into_pair()), expected);
                 }

@@ -65,19 +65,19 @@ fn serve(mut connection: &TcpStream, bucket: &Mutex<Bucket>) -> io::Result<()> {
     connection.set_nodelay(true)?;
     let mut reader = BufReader::new(connection);
     loop {
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            if reader.read_line(&mut head)? == 0 {
+        let mut header = String::new();
+        while !header.ends_with("\r\n\r\n") {
+            if reader.read_line(&mut header)? == 0 {
                 return Ok(());
             }
         }
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let length = header.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut body = vec![0; length.unwrap_or(0)];
         reader.read_exact(&mut body)?;
         let mut fields = "etag: \"1\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT".to_owned();
         let last_byte =
-            head.lines().find_map(|line| line.strip_prefix("range: bytes=0-")?.parse::<usize>().ok());
-        let (status, body) = match bucket.lock().unwrap().answer(&head, body) {
+            header.lines().find_map(|line| line.strip_prefix("range: bytes=0-")?.parse::<usize>().ok());
+        let (status, body) = match bucket.lock().unwrap().answer(&header, body) {
             Ok(body) if last_byte.is_some() && body.is_empty() => {
                 (416, b"<Error><Code>InvalidRange</Code></Error>".to_vec())
             }
@@ -92,7 +92,7 @@ fn serve(mut connection: &TcpStream, bucket: &Mutex<Bucket>) -> io::Result<()> {
         connection.write_all(
             format!("HTTP/1.1 {status} -\r\n{fields}\r\ncontent-length: {}\r\n\r\n", body.len()).as_bytes(),
         )?;
-        if !head.starts_with("HEAD") {
+        if !header.starts_with("HEAD") {
             connection.write_all(&body)?;
         }
     }
@@ -110,14 +110,14 @@ impl Bucket {
     }
 
     /// The body of the answer, or the status and the code of the error.
-    fn answer(&mut self, head: &str, body: Vec<u8>) -> Result<Vec<u8>, (u16, &'static str)> {
+    fn answer(&mut self, header: &str, body: Vec<u8>) -> Result<Vec<u8>, (u16, &'static str)> {
         const DENIED: (u16, &str) = (403, "AccessDenied");
-        let words = Vec::from_iter(head.split(' '));
+        let words = Vec::from_iter(header.split(' '));
         let key = words[1].trim_start_matches("/bucket/");
         if let Some(left) = &mut self.faults.requests_left {
             *left = left.checked_sub(1).ok_or(DENIED)?;
         }
-        let is_conditional = head.contains("\nif-none-match:") && !self.faults.ignores_conditions;
+        let is_conditional = header.contains("\nif-none-match:") && !self.faults.ignores_conditions;
         match words[0] {
             _ if self.faults.is_missing => Err((404, "NoSuchBucket")),
             "PUT" if self.faults.refused_puts.is_some_and(|text| key.contains(text)) => Err(DENIED),

@@ -179,7 +179,7 @@ impl Run {
         let beyond = self.store().put("ballast:last", value.repeat(2));
         if self.plan.setup.size_bound().unwrap().evicts() {
             beyond.unwrap();
-            // The real overhead may be below its maximum, so fill that gap too.
+            // The real overhead may be below its maximum, so fill the difference too.
             let extra_rows = self.counted_overhead_max().div_ceil(VALUE_BYTES);
             for number in 0..extra_rows {
                 self.store().put(format!("ballast:extra:{number}"), &value).unwrap();

@@ -146,7 +146,6 @@ fn name(number: u64) -> String {
     format!("item:{number:08}")
 }
 
-/// Commits one batch for all items.
 fn commit(site: &Site, numbers: Range<u64>, add: fn(&mut Batch, String) -> &mut Batch) {
     let mut batch = Batch::new();
     for number in numbers {

@@ -7,8 +7,8 @@
 //! So `read` makes two attempts:
 //!
 //! 1. It lets `serde_json` read the value.
-//! 2. If that fails, it reads through `Node`. This deserializer presents each key that looks like a *scalar*,
-//!    a number or a boolean, without its quotes, unless the caller explicitly asks for text.
+//! 2. If that fails, it reads through `Node`. This deserializer presents each key that looks like a scalar without
+//!    its quotes, unless the caller explicitly asks for text.
 
 use std::fmt;
 

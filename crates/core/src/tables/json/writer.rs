@@ -4,7 +4,7 @@
 //!
 //! 1. It refuses a value that is nested too deeply for the parser.
 //! 2. It writes one particular `f32` with more digits; see `ROUNDS_TWICE`.
-//! 3. It keeps text keys apart from *scalar* keys, which are numbers and booleans.
+//! 3. It keeps text keys apart from scalar keys.
 //!
 //! JSON quotes every key, so the scalar key `7` and the text key `"7"` look alike. A text key that looks like
 //! a scalar is *ambiguous*: where serde has forgotten the types, our reader takes it for a scalar. If a value

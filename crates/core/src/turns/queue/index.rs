@@ -1,7 +1,6 @@
 //! `Index`: finds the entries of the queue that share a key with a given set of keys.
 //!
-//! An *entry* is a write, or a *turn*: a transaction's short lease on keys. Entries are numbered in their
-//! order of arrival. The rules of the queue search an index for the entry that another entry must wait for.
+//! The rules of the queue search an index for the entry that another entry must wait for.
 //!
 //! An entry with up to 32 single keys is *hashed*: the index has the hash of each of its keys. Any other
 //! entry is *unhashed*. If the given keys are hashed too, a search looks the hashed entries up by hash. In
@@ -19,7 +18,6 @@ use crate::turns::span::Span;
 /// Hashing more keys would cost a large write more than it saves.
 const HASHED_KEYS_MAX: usize = 32;
 
-/// The keys of an entry.
 #[derive(Debug)]
 pub(super) struct Keys {
     pub(super) set: KeySet,

@@ -1,9 +1,7 @@
 //! `Rules`: decides which turns and writes of the queue may run, and which must wait.
 //!
-//! A *turn* is a transaction's short lease on keys. Turns and writes are the *entries* of the queue. Every
-//! entry has a *number*, which gives its order of arrival. A turn also has a random *id*, by which callers
-//! name it. The queue changes the rules under its mutex, and ends each change with `settle`, which advances
-//! the entries that can go on. Three rules apply between entries that share a key:
+//! The queue changes the rules under its mutex, and ends each change with `settle`, which advances the entries that
+//! can go on. Three rules apply between entries that share a key:
 //!
 //! 1. A write waits while a turn has the key.
 //! 2. A turn waits while another turn has the key, and for the entries that have waited longer.
@@ -19,16 +17,15 @@
 //! | running | The transaction runs, or the write is in flight. | the length of the turn; 5 s for a write | A turn ends. Turns below 7 s no longer wait for a write. |
 //! | skipped | The entry delays nobody. The next poll returns it to its position. | 60 s for a turn | The turn ends. |
 //!
-//! A turn is *open* until it ends or its commit takes it over. That commit may have a *fence*: a condition
-//! that never holds, unless the queue *lifts* it because the turn is still intact. A write that *overtakes*
-//! is exempt from rule 1, and *breaks* the turns that it passes: they are no longer intact. The module
-//! `exclusive` has further rules for the turns of exclusive transactions, which lock whole namespaces.
+//! A turn is *open* until it ends or its commit takes it over. The fence of that commit never holds, unless the
+//! queue *lifts* it because the turn is still intact. A write that *overtakes* is exempt from rule 1, and *breaks*
+//! the turns that it passes: they are no longer intact. The module `exclusive` has further rules for the turns of
+//! exclusive transactions, which lock whole namespaces.
 //!
-//! A running write is *overdue* once its time limit has passed. It stays in the table without a deadline. The
-//! keys of a write are *unknown* if the queue cannot see them, and then overlap those of every entry.
+//! A running write is *overdue* once its time limit has passed. It stays in the table without a deadline.
 //!
-//! Invariants: a turn that has its keys waits for no other turn, so there is no deadlock. A turn is *intact*
-//! only if no write to its keys has been in flight since it began to run.
+//! Invariants: a turn that has its keys waits for no other turn, so there is no deadlock. A turn is intact only if
+//! no write to its keys has been in flight since it began to run.
 
 pub(super) mod exclusive;
 pub(super) mod thin;
@@ -81,7 +78,6 @@ pub(super) struct AddedWrite {
 
 #[derive(Debug)]
 pub(super) struct Rules {
-    /// The clock.
     now: fn() -> Instant,
     /// All entries, with their states, blockers and deadlines.
     table: Table,
@@ -97,8 +93,8 @@ pub(super) struct Rules {
     overtakers: BTreeSet<u64>,
     /// The running turns of exclusive transactions, by their numbers.
     exclusive: BTreeMap<u64, Exclusive>,
-    /// The short pauses that follow some exclusive turns. No exclusive turn begins on the keys of a gap.
-    gaps: Index,
+    /// The pauses that follow some exclusive turns. No exclusive turn begins on the keys of a pause.
+    pauses: Index,
     /// The entries that leave the queue, and do not wait, if an exclusive turn has had their keys for long.
     impatient: BTreeSet<u64>,
     /// The impatient entries that have left the queue in this way. They stay here until their callers drop
@@ -119,7 +115,7 @@ impl Rules {
             commits: BTreeMap::new(),
             overtakers: BTreeSet::new(),
             exclusive: BTreeMap::new(),
-            gaps: Index::default(),
+            pauses: Index::default(),
             impatient: BTreeSet::new(),
             turned_away: BTreeSet::new(),
             wakers: Vec::new(),
@@ -166,7 +162,7 @@ impl Rules {
     /// | --- | --- | --- |
     /// | must wait for another turn | ends now | no |
     /// | has no fence, and changes no key of its turn | stays open | no |
-    /// | otherwise is the *commit* of its turn | ends with the write | if the turn is intact |
+    /// | otherwise is the commit of its turn | ends with the write | if the turn is intact |
     pub(super) fn add_write(&mut self, keys: Arc<Keys>, turn_id: Option<u64>, has_fence: bool) -> AddedWrite {
         let own_turn = turn_id.and_then(|id| self.running_turn(id));
         let is_fenced_and_unknown = has_fence && keys.set.is_unknown;
@@ -326,8 +322,8 @@ impl Rules {
         self.wakers.extend(entry.waker);
         self.overtakers.remove(&number);
         self.impatient.remove(&number);
-        self.gaps.remove(number);
-        self.leave_gap(number, &entry.keys);
+        self.pauses.remove(number);
+        self.leave_pause(number, &entry.keys);
 
         if let Some(turn) = self.turns.remove(&number) {
             let was_open = self.open_turns.remove(&turn.id).is_some();
@@ -356,7 +352,7 @@ impl Rules {
                     entry.offer_time = OFFER_TIME_MAX.min(entry.offer_time * 2);
                     self.enter(number, State::Skipped);
                 }
-                // The turn was running or skipped. A gap ends here too, because it is stored as a skipped
+                // The turn was running or skipped. A pause ends here too, because it is stored as a skipped
                 // turn.
                 (Kind::Turn, _) => self.remove(number),
                 // The write may still take effect, so it stays. It has lost its deadline, which marks it as
@@ -411,7 +407,7 @@ impl Rules {
     }
 
     /// Rule 2: the entry that keeps a waiting turn from its keys. That is an earlier waiter, a turn that has
-    /// one of the keys, or, for an exclusive turn, a gap.
+    /// one of the keys, or, for an exclusive turn, a pause.
     fn blocker_of_waiting_turn(&self, number: u64, keys: &Keys) -> Option<u64> {
         // A waiter that is stuck behind a slow lock on other keys lets this turn pass.
         let keeps_position = |waiter| !self.waits_elsewhere(waiter, keys);
@@ -422,7 +418,7 @@ impl Rules {
             return Some(holder);
         }
         let is_exclusive = || self.turns[&number].lease.is_some();
-        self.gaps.find(keys, |_| is_exclusive())
+        self.pauses.find(keys, |_| is_exclusive())
     }
 
     /// Rule 3: the newest write in flight that a draining turn of this `length` must wait for.

@@ -1,8 +1,7 @@
 //! `Table`: the entries of the queue, with their states, blockers and deadlines.
 //!
-//! An *entry* is a write, or a *turn*: a transaction's short lease on keys. An entry *has its keys* once the
-//! queue has granted them. The [`rules`](super::rules) decide when an entry changes its state. The table
-//! records these decisions, and tells the rules which entries to look at next:
+//! An entry *has its keys* once the queue has granted them. The [`rules`](super::rules) decide when an entry
+//! changes its state. The table records these decisions, and tells the rules which entries to look at next:
 //!
 //! 1. An entry that begins to wait or to drain is *unblocked*. That does not mean that it may go on, only
 //!    that the rules must look at it. They take it with `pop_unblocked`.

@@ -1,14 +1,12 @@
 //! Tests of the queue's rules, on a clock that each test moves.
 //!
-//! A *turn* is a transaction's lease on keys, and each turn or write has a ticket. `Ticket::is_ready` polls
-//! the ticket, so it also starts an entry that the queue has *offered* its keys. Dropping a ticket leaves the
-//! queue. A write that begins before the first turn is *unlisted*: the queue does not know its keys. A turn
-//! is *intact* while no other write to its keys has been in flight. Only then does the queue lift the *fence*
-//! of its commit, a condition that otherwise fails the commit.
+//! Each turn or write has a ticket. `Ticket::is_ready` polls the ticket, so it also starts an entry that the queue
+//! has *offered* its keys. Dropping a ticket leaves the queue. A write that begins before the first turn is
+//! unlisted, so the queue does not know its keys.
 
 use std::cell::Cell;
 
-use super::rules::exclusive::{GAP_TIME, LONG_TIME_MIN, SLOW_TIME_MIN, TICK_TIME_MAX};
+use super::rules::exclusive::{LONG_TIME_MIN, PAUSE_TIME, SLOW_TIME_MIN, TICK_TIME_MAX};
 use super::rules::{OFFER_TIME_MIN, TURNS_MAX, WRITE_TIME_MAX};
 use super::*;
 use crate::turns::key_set::tests::keys;
@@ -60,7 +58,6 @@ fn write(queue: &Queue, letters: &str) -> Ticket {
     queue.write(None, UNFENCED, || keys("", letters.chars()))
 }
 
-/// Queues the commit of `turn`, with a fence.
 fn fenced_commit(queue: &Queue, turn: &Ticket, letters: &str) -> Ticket {
     queue.write(Some(turn.id()), FENCED, || keys("", letters.chars()))
 }
@@ -364,7 +361,7 @@ fn f39_only_an_idle_holder_loses_its_lock_and_only_to_a_waiter() {
 }
 
 #[test]
-fn f39_a_long_lock_turns_impatient_writes_away_and_leaves_them_a_gap() {
+fn f39_a_long_lock_turns_impatient_writes_away_and_leaves_them_a_pause() {
     let queue = queue();
     let (first, _) = exclusive_turn(&queue, "");
     let (second, _) = exclusive_turn(&queue, "");
@@ -377,10 +374,10 @@ fn f39_a_long_lock_turns_impatient_writes_away_and_leaves_them_a_gap() {
     advance_clock(&queue, LONG_TIME_MIN);
     assert!(impatient.is_ready() && impatient.is_turned_away());
 
-    // In the gap after the lock, a write passes while the next lock still waits.
+    // In the pause after the lock, a write passes while the next lock still waits.
     drop((impatient, first));
     assert!(!second.is_ready() && write(&queue, "a").is_ready());
-    advance_clock(&queue, GAP_TIME);
+    advance_clock(&queue, PAUSE_TIME);
     assert!(second.is_ready() && lock(&queue.0.state).rules.turned_away.is_empty());
 }
 
@@ -445,7 +442,7 @@ fn f39_after_a_long_pause_a_call_waits_for_the_next_renewal() {
     assert_eq!(lease.poll_held(&context), Poll::Ready(true));
 }
 
-/// One call in a generated program. The *holder* is the turn of the newest exclusive transaction.
+/// One call in a generated program. The holder is the turn of the newest exclusive transaction.
 #[derive(Clone, Copy)]
 enum Step {
     PollHolder,

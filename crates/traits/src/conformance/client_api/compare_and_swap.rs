@@ -1,7 +1,4 @@
 //! The rules of the `ClientApi` suite about compare-and-swap.
-//!
-//! Each `pub(super)` function checks one rule on a new store. `works` requires that a call succeeds, and
-//! `reads` that a get of a key returns the given value.
 
 use super::ClientApiFactory;
 use super::deadlines::wait_past_one_second;

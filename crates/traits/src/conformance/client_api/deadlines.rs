@@ -1,9 +1,8 @@
 //! The rules of the `ClientApi` suite about deadlines. The last argument of `put_with_ttl` is the time to
 //! live in seconds.
 //!
-//! Each rule writes keys to a new store, lets time pass, and checks which keys are left. A store may expire a
-//! key up to `EXPIRY_LAG_MAX` late, so every wait includes that lag. `works` requires that a call succeeds,
-//! and `reads` that a get of a key returns the given value.
+//! Each rule writes keys to a new store, lets time pass, and checks which keys are left. A store may expire a key
+//! up to `EXPIRY_LAG_MAX` late, so every wait includes that lag.
 
 use std::time::Duration;
 

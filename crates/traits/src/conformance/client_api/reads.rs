@@ -1,8 +1,4 @@
 //! The rules of the `ClientApi` suite about reads: their order, freshness and consistency.
-//!
-//! Each `pub(super)` function checks one rule on a new store. `works` requires that a call succeeds and
-//! returns its value, and `equal` compares that value with the expected one. The first argument of both is
-//! the name for the report.
 
 use std::cell::Cell;
 

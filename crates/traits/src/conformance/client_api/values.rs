@@ -1,8 +1,5 @@
 //! The rules of the `ClientApi` suite about puts and deletes: values are stored unchanged, atomically and
 //! durably, and within the limits.
-//!
-//! Each rule is a function that takes the factory and creates a new store. `works` requires that a call
-//! succeeds, and `refused` that it fails. Their first argument is the name for the report.
 
 use bytes::Bytes;
 

@@ -4,13 +4,10 @@
 //!
 //! - Two keys with the same hash are two entries. A lookup by hash returns the newest live entry with that
 //!   hash.
-//! - A write by hash is a write of the key with that hash, if exactly one such key is live. Otherwise it
-//!   stores a *hash-only* entry, which has no key.
+//! - A write by hash is a write of the key with that hash, if exactly one such key is live. Otherwise it stores a
+//!   hash-only entry.
 //! - A lookup by key returns the newer of the key's own entry and the hash-only entry under its hash. A write
 //!   of the key replaces that hash-only entry.
-//!
-//! `reads` checks the payload under a key, `reads_hash` the payload under a hash, and `counts` the number of
-//! live entries. `works` requires that a call succeeds.
 
 use std::io::ErrorKind;
 use std::time::Duration;

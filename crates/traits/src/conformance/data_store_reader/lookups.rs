@@ -1,10 +1,7 @@
 //! The rules of the `AsyncDataStoreReader` suite about lookups by key, single and in batches, and about
 //! `read_last_entry`.
 //!
-//! The file begins with helpers, most of which the other rules of the reader and the writer use too. Each
-//! `pub(super)` function after them checks one rule on a new store. A *payload* is the value of an entry, and
-//! a read returns a *handle* to it. `works` requires that a call succeeds, and `equal` compares a result with
-//! the expected one.
+//! The file begins with helpers, most of which the other rules of the reader and the writer use too.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -60,7 +57,6 @@ pub(crate) async fn counts<S: AsyncDataStoreReader>(store: &S, wanted: usize) ->
     equal("is_empty", works("is_empty", store.is_empty().await)?, wanted == 0)
 }
 
-/// The payloads behind handles.
 pub(crate) fn payloads<H: Handle>(handles: &[Option<H>]) -> Vec<Option<&[u8]>> {
     handles.iter().map(Option::as_deref).collect()
 }

@@ -1,8 +1,4 @@
 //! The rules of the `AsyncDataStoreReader` suite about `len`, `is_empty`, `file_size` and `read_metadata`.
-//!
-//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
-//! is broken. A *payload* is the value of an entry. `works` requires that a call succeeds, and returns its
-//! value. `counts` checks `len` and `is_empty` against the expected number of entries.
 
 use super::lookups::{SHORT, counts, wait_past_short};
 use crate::conformance::DataStoreFactory;
@@ -82,7 +78,6 @@ pub(super) async fn it_counts_dead_bytes_too<F: DataStoreFactory>(factory: &F) -
     Ok(())
 }
 
-/// The metadata has the hash of the key.
 pub(super) async fn it_has_the_hash_of_the_key<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     for key in [&b""[..], b"a", b"a key of more than sixteen bytes"] {

@@ -1,13 +1,6 @@
 //! The rules of the `AsyncDataStoreWriter` suite about batches: all entries are written, or none.
 //!
-//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
-//! is broken. The *tail* is the length of the log: every write method returns it, and it stays the same if
-//! nothing was written.
-//!
-//! `works` requires that a call succeeds, and returns its value. `refused` requires that a call fails, and
-//! returns its error. `reads` checks the *payload* (the value) of a key, where `None` means absent, and
-//! `counts` checks the number of live entries. `reads_hash` checks the payload under a hash. Small numbers
-//! serve as hashes that no key has.
+//! Small numbers serve as hashes that no key has.
 
 use std::io::ErrorKind;
 

@@ -1,13 +1,8 @@
 //! The rules of the `AsyncDataStoreWriter` suite about copies and transfers from `store` to `target`.
 //!
-//! A copy leaves the entry in its source, and a transfer deletes it there. Each `pub(super)` function checks
-//! one rule on new stores, and returns an error if the rule is broken. The *tail* is the length of the log:
-//! every write method returns it, and it stays the same if nothing was written.
+//! A copy leaves the entry in its source, and a transfer deletes it there.
 //!
-//! `works` requires that a call succeeds, and returns its value. `refused` requires that a call fails, and
-//! returns its error. `reads` checks the *payload* (the value) of a key, where `None` means absent, and
-//! `counts` checks the number of live entries. `SHORT` and `MEDIUM` are times to live. `MEDIUM` is long
-//! enough to copy the entry before it expires.
+//! `SHORT` and `MEDIUM` are times to live. `MEDIUM` is long enough to copy the entry before it expires.
 
 use std::io::ErrorKind;
 

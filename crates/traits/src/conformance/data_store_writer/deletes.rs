@@ -1,12 +1,4 @@
 //! The rules of the `AsyncDataStoreWriter` suite about deletes by key and by hash.
-//!
-//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
-//! is broken. The *tail* is the length of the log: every write method returns it, and it stays the same if
-//! nothing was written. A *hash-only* entry was written by hash, and has no key.
-//!
-//! `works` requires that a call succeeds, and returns its value. `reads` checks the *payload* (the value) of
-//! a key, where `None` means absent, and `counts` checks the number of live entries. `reads_hash` checks the
-//! payload under a hash.
 
 use super::writes::tail_of;
 use crate::AsyncDataStoreWriter;

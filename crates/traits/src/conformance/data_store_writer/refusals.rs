@@ -1,13 +1,7 @@
 //! The rules of the `AsyncDataStoreWriter` suite about refused calls: the error gives the cause, and nothing
 //! is written.
 //!
-//! Each `pub(super)` function checks one rule, and returns an error if the rule is broken. Most rules create
-//! a store with one entry, make calls that must fail, and check that the store is untouched. The *tail* is
-//! the length of the log: every write method returns it, and it stays the same if nothing was written.
-//!
-//! `works` requires that a call succeeds, and returns its value. `refused` requires that a call fails, and
-//! returns its error. `reads` checks the *payload* (the value) of a key, where `None` means absent, and
-//! `counts` checks the number of live entries.
+//! Most rules create a store with one entry, make calls that must fail, and check that the store is untouched.
 
 use std::io::{Error, ErrorKind};
 

@@ -1,13 +1,6 @@
 //! The rules of the `AsyncDataStoreWriter` suite about renames. A rename is one commit.
 //!
-//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
-//! is broken. The *tail* is the length of the log: every write method returns it, and it stays the same if
-//! nothing was written.
-//!
-//! `works` requires that a call succeeds, and returns its value. `refused` requires that a call fails, and
-//! returns its error. `reads` checks the *payload* (the value) of a key, where `None` means absent, and
-//! `counts` checks the number of live entries. `SHORT` and `MEDIUM` are times to live. `MEDIUM` is long
-//! enough to rename the entry before it expires.
+//! `SHORT` and `MEDIUM` are times to live. `MEDIUM` is long enough to rename the entry before it expires.
 
 use std::cell::Cell;
 use std::io::ErrorKind;

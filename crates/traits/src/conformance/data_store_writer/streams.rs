@@ -1,13 +1,7 @@
 //! The rules of the `AsyncDataStoreWriter` suite about `write_stream` and `write_stream_with_key_hash`.
 //!
-//! These methods drain their reader during the call, and the returned future only commits. The write is
-//! atomic, and a slow reader delays no other writer. The file begins with a reader that the rules can watch,
-//! delay and fail. Each `pub(super)` function with a factory checks one rule on a new store, and returns an
-//! error if the rule is broken.
-//!
-//! `works` requires that a call succeeds, and returns its value. `refused` requires that a call fails, and
-//! returns its error. `reads` checks the *payload* (the value) of a key, where `None` means absent, and
-//! `counts` checks the number of live entries.
+//! These methods drain their reader during the call, and the returned future only commits. The write is atomic, and
+//! a slow reader delays no other writer. The file begins with a reader that the rules can watch, delay and fail.
 
 use std::cell::Cell;
 use std::io::{Error, ErrorKind, Read, Result as IoResult};

@@ -1,12 +1,6 @@
 //! The rules of the `AsyncDataStoreWriter` suite about single writes, their cancellation, and the tail.
 //!
-//! The *tail* is the length of the log: every write method returns it, and it stays the same if nothing was
-//! written. Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if
-//! the rule is broken.
-//!
-//! `works` requires that a call succeeds, and returns its value. `reads` checks the *payload* (the value) of
-//! a key, where `None` means absent, and `counts` checks the number of live entries. `reads_hash` checks the
-//! payload under a hash. Small numbers serve as hashes that no key has.
+//! Small numbers serve as hashes that no key has.
 
 use crate::conformance::DataStoreFactory;
 use crate::conformance::check::{Check, Unmet, ensure, equal, works};

@@ -1,8 +1,7 @@
 //! Checks that the history of one key is linearizable: its operations can be ordered so that the order agrees
 //! with real time and every answer is right. Keys are independent, so a test checks each key on its own.
 //!
-//! A *history* has the operations of concurrent clients, each with the times of its call and its return. An
-//! operation that never returned is *open*: it may take effect at any time after its call, or never.
+//! An operation that never returned is *open*: it may take effect at any time after its call, or never.
 //!
 //! [`is_linearizable`] builds the order by backtracking (J. Wing and C. Gong, "Testing and Verifying
 //! Concurrent Objects", 1993):

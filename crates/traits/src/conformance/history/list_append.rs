@@ -3,7 +3,7 @@
 //!
 //! The workload is that of Elle (K. Kingsbury and P. Alvaro, 2020). Transactions read whole lists and append
 //! unique values, so every read shows the order of all earlier appends to its list. A test records its
-//! transactions in a *history*, and [`check_list_append`] takes these steps:
+//! transactions in a history, and [`check_list_append`] takes these steps:
 //!
 //! 1. It takes the position of each appended value from the longest read of its list.
 //! 2. It leaves out the transactions whose outcome is unknown and whose values nobody has read.

@@ -1,5 +1,5 @@
-//! Prints and parses a *history*, the operations of concurrent clients on one key. A test can save its
-//! history as text, so that it can be checked again later.
+//! Prints and parses the history of one key. A test can save its history as text, so that it can be checked again
+//! later.
 //!
 //! Each line is one operation: the time of the call, the time of the return, and the action. Times are in
 //! nanoseconds, and values are numbers. A `-` stands for an absent key, or for a return or an answer that
@@ -115,7 +115,6 @@ fn parse_action(words: &[&str]) -> Option<Action> {
     Some(action)
 }
 
-/// Parses a number, or `-` as `None`.
 fn parse_number_or_dash(word: &str) -> Result<Option<u64>, ParseIntError> {
     if word == "-" { Ok(None) } else { word.parse().map(Some) }
 }

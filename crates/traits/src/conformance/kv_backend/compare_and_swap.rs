@@ -1,8 +1,4 @@
 //! The rules of the `KvBackend` suite about `compare_and_swap`.
-//!
-//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
-//! is broken. `works` requires that a call succeeds, and returns its value. `reads` checks the value of a
-//! key, and `is_absent` checks that no read finds the key.
 
 use super::KvBackendFactory;
 use super::deadlines::{SHORT_NS, wait_past_short};

@@ -1,9 +1,6 @@
 //! The rules of the `KvBackend` suite about deadlines, which `set_with_ttl` sets from a time to live (TTL).
 //!
-//! The file begins with TTLs and two waits that other rules of the suite use too. Each function after them
-//! checks one rule on a new store, and returns an error if the rule is broken. `works` requires that a call
-//! succeeds, and returns its value. `reads` checks the value of a key, and `is_absent` checks that no read
-//! finds the key.
+//! The file begins with TTLs and two waits that other rules of the suite use too.
 //!
 //! A cluster may expire a key up to `EXPIRY_LAG_MAX` late, so checks for an expired key wait that much
 //! longer. Checks for a live key leave seconds to spare, so that a slow machine does not fail the suite.
@@ -117,7 +114,6 @@ pub(super) async fn reopening_does_not_start_a_ttl_again<F: KvBackendFactory>(fa
     is_absent(&store, "k").await
 }
 
-/// `set` clears the deadline.
 pub(super) async fn a_plain_set_clears_it<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("set_with_ttl", store.set_with_ttl("k", b"v", SHORT_NS).await)?;
@@ -126,7 +122,6 @@ pub(super) async fn a_plain_set_clears_it<F: KvBackendFactory>(factory: &F) -> C
     reads(&store, "k", Some(b"w")).await
 }
 
-/// `increment` clears the deadline.
 pub(super) async fn an_increment_clears_it<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     works("set_with_ttl", store.set_with_ttl("k", b"7", MEDIUM_NS).await)?;

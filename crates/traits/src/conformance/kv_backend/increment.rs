@@ -1,9 +1,7 @@
 //! The rules of the `KvBackend` suite about `increment`. A counter is stored as a decimal number in ASCII.
 //!
-//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
-//! is broken. `works` requires that a call succeeds, and returns its value. `reads` checks the value of a
-//! key, and `is_absent` checks that no read finds the key. `SHORT_NS` and `MEDIUM_NS` are times to live.
-//! `MEDIUM_NS` is long enough for one more call before the key expires.
+//! `SHORT_NS` and `MEDIUM_NS` are times to live. `MEDIUM_NS` is long enough for one more call before the key
+//! expires.
 
 use super::KvBackendFactory;
 use super::deadlines::{MEDIUM_NS, SHORT_NS, wait_past_medium, wait_past_short};

@@ -1,9 +1,4 @@
 //! The rules of the `KvBackend` suite about valid keys, and about `list_keys`.
-//!
-//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
-//! is broken. `works` requires that a call succeeds, and returns its value. `refused` requires that a call
-//! fails, and returns its error. `reads` checks the value of a key, and `is_absent` checks that no read finds
-//! the key.
 
 use super::KvBackendFactory;
 use super::values::{is_absent, reads};

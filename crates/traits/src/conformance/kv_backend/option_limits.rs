@@ -1,10 +1,7 @@
 //! `OptionLimits`, and the rules of the `KvBackend` suite about these optional limits: the size of a value,
 //! and the *quota*, which is the number of keys.
 //!
-//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
-//! is broken. A rule that needs a limit is skipped if the implementation has no option for it. `works`
-//! requires that a call succeeds, and returns its value. `refused` requires that a call fails, and returns
-//! its error. `reads` checks the value of a key, and `is_absent` checks that no read finds the key.
+//! A rule that needs a limit is skipped if the implementation has no option for it.
 
 use super::KvBackendFactory;
 use super::deadlines::{SHORT_NS, wait_past_short};

@@ -1,9 +1,6 @@
 //! The rules of the `KvBackend` suite about values: they are stored unchanged, atomically and durably.
 //!
-//! The file begins with two helpers that the other rules of the suite use too. Each `pub(super)` function
-//! with a factory checks one rule on a new store, and returns an error if the rule is broken. `works`
-//! requires that a call succeeds, and returns its value. `refused` requires that a call fails, and returns
-//! its error.
+//! The file begins with two helpers that the other rules of the suite use too.
 
 use super::KvBackendFactory;
 use crate::conformance::Factory;

@@ -1,14 +1,10 @@
 //! The rules of the `StoreEngine` suite about sequences and the batch log: its contents, its retention and
 //! its pruning.
 //!
-//! Each commit takes the next *sequence*, from 1 on. The *batch log* keeps the key-value pairs of each commit
-//! under its sequence. Pruning drops the commits below a *cutoff* from the log, and leaves the current values
-//! alone.
+//! Pruning drops the commits below a *cutoff* from the batch log, and leaves the current values alone.
 //!
-//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
-//! is broken. `put` commits pairs and returns the sequence. `reads` checks the value of a key. `logs` checks
-//! the log under a sequence: `None` means that the log has no such commit, and an empty slice means a commit
-//! without pairs.
+//! `put` commits pairs and returns the sequence. `reads` checks the value of a key. `logs` checks the log under a
+//! sequence: `None` means that the log has no such commit, and an empty slice means a commit without pairs.
 
 use std::sync::LazyLock;
 

@@ -1,7 +1,6 @@
 //! The rules of the `StoreEngine` suite about reads while another thread writes.
 //!
-//! Each `pub(super)` function checks one rule, and returns an error if the rule is broken. All use
-//! `read_beside_writer`:
+//! All rules use `read_beside_writer`:
 //!
 //! 1. A writer thread makes the commits 1, 2, 3, …. Each commit sets all `KEYS` to its own number.
 //! 2. The calling thread repeats the rule's read. The read fails the rule if it finds a state that no commit

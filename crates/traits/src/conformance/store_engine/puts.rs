@@ -1,12 +1,9 @@
 //! The rules of the `StoreEngine` suite about puts and gets: all pairs are stored, unchanged, in order and
 //! durably.
 //!
-//! A put changes both the *state*, which is the current value of each key, and the *batch log*, which keeps
-//! the pairs of each commit under the commit's sequence.
+//! A put changes both the *state*, which is the current value of each key, and the batch log.
 //!
-//! The file begins with helpers that the other rules of the suite use too. Each `pub(super)` function with a
-//! factory checks one rule on a new store, and returns an error if the rule is broken. `works` requires that
-//! a call succeeds, and returns its value.
+//! The file begins with helpers that the other rules of the suite use too.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,8 +3,7 @@
 //! A scan takes a start, an end, a limit and a direction. Both ends are included, and an empty end means that
 //! there is no upper bound.
 //!
-//! Each `pub(super)` function with a factory checks one rule on a new store, and returns an error if the rule
-//! is broken. `put` commits pairs. `works` requires that a call succeeds, and returns its value.
+//! `put` commits pairs.
 
 use bytes::Bytes;
 
@@ -17,7 +16,6 @@ use crate::conformance::check::{Check, Unmet, ensure, equal, skip, works};
 const FORWARD: bool = true;
 const BACKWARD: bool = false;
 
-/// The keys that a scan returns.
 fn keys_of_scan<S: StoreEngine>(
     store: &S,
     start: &[u8],

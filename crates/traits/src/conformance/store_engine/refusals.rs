@@ -1,10 +1,8 @@
 //! The rules of the `StoreEngine` suite about refused calls: the error gives the cause, nothing is written,
 //! and no sequence is taken.
 //!
-//! Each `pub(super)` function checks one rule, and returns an error if the rule is broken. Most rules create
-//! a store with one commit, make a call that exceeds a limit by one, and check that the store is untouched.
-//! `refused` requires that a call fails, and returns its error. `names_limit_and_size` checks that the
-//! error's text has both numbers.
+//! Most rules create a store with one commit, make a call that exceeds a limit by one, and check that the store is
+//! untouched. `names_limit_and_size` checks that the error's text has both numbers.
 
 use bytes::Bytes;
 

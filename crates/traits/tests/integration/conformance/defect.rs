@@ -2,7 +2,6 @@
 //!
 //! Invariant: every rule of every suite is broken by at least one defect, so no check is useless.
 
-/// The suites.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Suite {
     Reader,

@@ -1,16 +1,15 @@
 //! The additional rules for the running turn of an exclusive transaction.
 //!
-//! A *turn* is a transaction's lease on keys. An exclusive transaction, the *holder*, locks whole namespaces
-//! for as long as it stays active. Such a turn has no deadline. Instead, the queue's timer calls
-//! `check_holders` on every tick, which learns from the holder's `Lease` whether the holder has made a call.
-//! An *entry* of the queue is a turn or a write. It is *impatient* if its caller holds resources that others
-//! need, and so must not wait here for long.
+//! A holder locks whole namespaces for as long as it stays active. Such a turn has no deadline. Instead, the
+//! queue's timer calls `check_holders` on every tick, which learns from the holder's `Lease` whether the holder has
+//! made a call. An entry is *impatient* if its caller holds resources that others need, and so must not wait here
+//! for long.
 //!
 //! 1. No write overtakes an exclusive turn. The queue takes the turn away only once the holder has been idle
 //!    for the length of the turn. If no other entry wants the keys, it allows an idle time of an hour.
 //! 2. After 250 ms the turn is *long*, and turns impatient entries away. Their callers wait outside the
 //!    queue, and try again.
-//! 3. A turn that has turned an entry away leaves a *gap* when it ends: for 200 ms, no other exclusive turn
+//! 3. A turn that has turned an entry away leaves a *pause* when it ends: for 200 ms, no other exclusive turn
 //!    begins on its keys. So the callers that try again do not starve.
 //! 4. After 2 s the turn is *slow*, and its waiters stop holding up turns on other keys. For example, a
 //!    waiter for the namespaces A and B, behind a slow lock on A, lets later turns on B pass. Behind a
@@ -27,8 +26,8 @@ use crate::turns::queue::table::{Entry, Kind, State};
 
 /// The age at which a turn becomes long.
 pub(in crate::turns::queue) const LONG_TIME_MIN: Duration = Duration::from_millis(250);
-/// How long a gap lasts.
-pub(in crate::turns::queue) const GAP_TIME: Duration = Duration::from_millis(200);
+/// How long a pause lasts.
+pub(in crate::turns::queue) const PAUSE_TIME: Duration = Duration::from_millis(200);
 /// The age at which a turn becomes slow.
 pub(in crate::turns::queue) const SLOW_TIME_MIN: Duration = Duration::from_secs(2);
 /// The holder may be dead, so even a turn that nobody wants ends after this idle time.
@@ -50,7 +49,7 @@ pub(super) struct Exclusive {
     idle_time: Duration,
     is_long: bool,
     is_slow: bool,
-    /// Whether the turn has ever turned an entry away, so that it must leave a gap.
+    /// Whether the turn has ever turned an entry away, so that it must leave a pause.
     has_turned_away: bool,
     /// Whether the turn has turned an entry away since the last tick. Such an entry is no waiter in the
     /// table, but wants the keys all the same.
@@ -177,17 +176,17 @@ impl Rules {
     }
 
     /// Forgets the ended entry `number` if it was an exclusive turn. If that turn has turned an entry away,
-    /// it leaves a gap on its `keys`.
-    pub(super) fn leave_gap(&mut self, number: u64, keys: &Arc<Keys>) {
+    /// it leaves a pause on its `keys`.
+    pub(super) fn leave_pause(&mut self, number: u64, keys: &Arc<Keys>) {
         let Some(turn) = self.exclusive.remove(&number) else { return };
         if turn.has_turned_away {
-            // The gap is a placeholder in the table: a skipped turn, which is removed at its deadline. It is
-            // never offered and never runs. Only the search in `gaps` finds it, so it delays only exclusive
+            // The pause is a placeholder in the table: a skipped turn, which is removed at its deadline. It is
+            // never offered and never runs. Only the search in `pauses` finds it, so it delays only exclusive
             // turns.
             let entry = Entry::new(Kind::Turn, Arc::clone(keys), Duration::ZERO, Duration::ZERO);
-            let gap = self.table.insert(entry, State::Skipped);
-            self.table.set_deadline(gap, self.deadline_after(GAP_TIME));
-            self.gaps.insert(gap, Arc::clone(keys));
+            let pause = self.table.insert(entry, State::Skipped);
+            self.table.set_deadline(pause, self.deadline_after(PAUSE_TIME));
+            self.pauses.insert(pause, Arc::clone(keys));
         }
     }
 

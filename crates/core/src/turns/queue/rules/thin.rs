@@ -1,16 +1,15 @@
 //! `ThinLock`: a fast path for the lock of an exclusive transaction that is alone in the queue.
 //!
-//! The full rules enter each *turn* (a transaction's lease on keys) and each write into tables, to find out
-//! who waits for whom. A lock without rivals needs none of that. So the queue only notes its three steps
-//! here:
+//! The full rules enter each turn and each write into tables, to find out who waits for whom. A lock without rivals
+//! needs none of that. So the queue only notes its three steps here:
 //!
 //! 1. `Rules::thin_lock`: the transaction asks for the lock.
 //! 2. `ThinLock::start`: its first poll starts the turn.
 //! 3. `ThinLock::begin_commit`: it commits. The queue drops the thin lock when the commit ends.
 //!
-//! A call that needs the tables first *inflates* the lock: `Rules::inflate` repeats the steps so far under
-//! the full rules (D. Bacon and others, "Thin locks", 1998). The queue's timer inflates the lock too, so all
-//! time limits apply to a long lock.
+//! A call that needs the tables first inflates the lock: `Rules::inflate` repeats the steps so far under the full
+//! rules (D. Bacon and others, "Thin locks", 1998). The queue's timer inflates the lock too, so all time limits
+//! apply to a long lock.
 //!
 //! Invariant: the tables are empty while a thin lock exists.
 

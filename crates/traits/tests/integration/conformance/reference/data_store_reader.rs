@@ -23,7 +23,6 @@ pub(super) fn hash_of(state: &State, id: &Id) -> u64 {
     }
 }
 
-/// The entry that a lookup by hash returns.
 pub(super) fn newest_with_hash(state: &State, hash: u64, now_ns: u64) -> Option<(&Id, &Entry)> {
     let now_ns = if state.has(D::HashSeesExpired) { 0 } else { now_ns };
     let with_hash = || state.live_entries(now_ns).filter(|(id, _)| hash_of(state, id) == hash);
@@ -38,7 +37,6 @@ pub(super) fn newest_with_hash(state: &State, hash: u64, now_ns: u64) -> Option<
     with_hash().max_by_key(|(_, entry)| entry.order)
 }
 
-/// The entry that a lookup by key returns.
 pub(super) fn entry_of<'a>(state: &'a State, key: &[u8], now_ns: u64) -> Option<(&'a Id, &'a Entry)> {
     let id = Id::key(key);
     let hash = hash_of(state, &id);
