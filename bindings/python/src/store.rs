@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::TryStreamExt as _;
-use pentad_keyspace::tables::DroppedRecords;
+use pentad_keyspace::tables::DroppedDefinitions;
 use pentad_keyspace::turns::holding;
 use pentad_keyspace::{
     At, Batch as Contents, Consistency, ErrorKind, Expect, KeyRange, Outcome, Scan, WatchFilter, WatchRequest,
@@ -368,8 +368,9 @@ impl Store {
         let mut contents = Contents::new();
         contents.drop_namespace(name);
         py.detach(|| {
-            let records = wait(DroppedRecords::delete_in(&mut contents, &**self.handle.store()?.keyspace()))?;
-            Ok(records.hide_in(self.handle.commit(contents)?).deleted > 0)
+            let definitions =
+                wait(DroppedDefinitions::delete_in(&mut contents, &**self.handle.store()?.keyspace()))?;
+            Ok(definitions.hide_in(self.handle.commit(contents)?).deleted > 0)
         })
     }
 

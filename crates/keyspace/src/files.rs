@@ -37,10 +37,12 @@ pub trait Files: Send + Sync {
 
     /// A watch for a server, of the keys in `range`. Its polls yield after a short time, so that other calls
     /// can run.
-    ///
-    /// With `in_parts`, a large commit may come in several events. [`Watch::resume_at`] then moves past the
-    /// commit only with the last of those events.
-    fn served_watch(&self, request: WatchRequest, range: KeyRange, in_parts: bool) -> Result<Box<dyn Watch>>;
+    fn served_watch(
+        &self,
+        request: WatchRequest,
+        range: KeyRange,
+        large_commits: LargeCommits,
+    ) -> Result<Box<dyn Watch>>;
 
     /// Whether a view of this commit would wait for a replay of the log.
     fn needs_replay(&self, sequence: u64) -> bool;
@@ -90,6 +92,16 @@ pub trait Files: Send + Sync {
     /// Asks compaction to keep the log from the segment with the id `copied` on, for the continuous backup
     /// with the name `backup`. Returns whether the log still has that segment.
     fn hold_log(&self, backup: &str, copied: u64) -> bool;
+}
+
+/// How a watch reports a large commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LargeCommits {
+    /// As one event, which every `Keyspace` promises.
+    Whole,
+    /// As several events, so that a client cannot fill the memory of the server. [`Watch::resume_at`] moves
+    /// past the commit only with the last of those events.
+    InParts,
 }
 
 /// The manifest of a backup, and the segments that it names.

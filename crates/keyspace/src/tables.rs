@@ -11,7 +11,7 @@
 //! The file has three parts:
 //!
 //! 1. Functions that build and check the definitions of the catalog.
-//! 2. `DroppedRecords`, which deletes the definitions of a namespace in the commit that drops the namespace.
+//! 2. `DroppedDefinitions`, which deletes the definitions of a namespace in the commit that drops the namespace.
 //! 3. The notes in which a `Batch` remembers the tables that it changes, for `pentad-any` to check at the
 //!    commit.
 
@@ -49,7 +49,7 @@ pub fn split_catalog_key(key: &[u8]) -> Option<(&str, &[u8])> {
 
 /// Whether an entry has the form of a definition of the catalog. A later version may have more key types, so any
 /// short name in printable ASCII passes as the type.
-pub fn is_catalog_record(key: &[u8], value: &[u8]) -> bool {
+pub fn is_definition(key: &[u8], value: &[u8]) -> bool {
     let Some((_, [table @ .., 0])) = split_catalog_key(key) else { return false };
     let is_table_name = !table.is_empty() && !table.contains(&0) && str::from_utf8(table).is_ok();
     let is_type_name =
@@ -63,11 +63,11 @@ pub fn is_catalog_record(key: &[u8], value: &[u8]) -> bool {
 /// A caller runs `delete_in` before the commit, and `hide_in` on its outcome. The user then sees the outcome
 /// of the batch without the added deletes.
 #[derive(Debug, Default)]
-pub struct DroppedRecords {
+pub struct DroppedDefinitions {
     pub keys: BTreeSet<Bytes>,
 }
 
-impl DroppedRecords {
+impl DroppedDefinitions {
     /// Finds the definitions, and appends their deletes to `batch`. It appends nothing if the outcome could not
     /// tell how many definitions the commit has deleted, or if the batch drops the catalog itself.
     pub async fn delete_in(batch: &mut Batch, keyspace: &dyn Keyspace) -> Result<Self> {
@@ -213,7 +213,7 @@ impl Batch {
         noted.writes.insert(TableWrite { namespace: noted.namespace.clone(), table: table.clone(), is_put });
     }
 
-    /// Whether the commit needs [`DroppedRecords`].
+    /// Whether the commit needs [`DroppedDefinitions`].
     #[inline]
     pub fn drops_namespace(&self) -> bool {
         self.tables.as_ref().is_some_and(|noted| noted.drops_namespace)

@@ -38,7 +38,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use pentad_core::turns::CallStyle;
-use pentad_keyspace::tables::{DroppedRecords, TableId, TableWrite, WriteKind};
+use pentad_keyspace::tables::{DroppedDefinitions, TableId, TableWrite, WriteKind};
 use pentad_keyspace::turns::{Claim, Cut};
 use pentad_keyspace::{At, Batch, Bytes, ErrorKind, Items, KeyRange, Outcome, Result, Row, Scan, View};
 
@@ -235,7 +235,7 @@ impl AsyncStore {
     /// Commits a batch that drops namespaces, and deletes the definitions of their tables with it.
     pub(crate) async fn commit_drops(&self, mut batch: Batch) -> Result<Outcome> {
         let keyspace = self.keyspace();
-        let definitions = DroppedRecords::delete_in(&mut batch, &**keyspace).await?;
+        let definitions = DroppedDefinitions::delete_in(&mut batch, &**keyspace).await?;
         let writes = batch.take_table_writes().unwrap_or_default();
         let result = self.commit_to_tables(batch, writes).await;
         // Forget the answers even after an error, because the commit may have been applied nevertheless.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use pentad_any::{BackupOptions, Batch, ErrorKind, Store, TableDefinition};
-use pentad_keyspace::tables::DroppedRecords;
+use pentad_keyspace::tables::DroppedDefinitions;
 use pentad_keyspace::wait;
 use pentad_local_backend::Directory;
 
@@ -144,7 +144,7 @@ fn f44_a_drop_counts_its_namespaces_beside_another_drop() {
         }
         let mut batch = Batch::new();
         batch.drop_namespace("x").drop_namespace("y");
-        let records = wait(DroppedRecords::delete_in(&mut batch, &**store.keyspace())).unwrap();
+        let records = wait(DroppedDefinitions::delete_in(&mut batch, &**store.keyspace())).unwrap();
         assert!(store.drop_namespace("x").unwrap());
         let outcome = records.hide_in(store.keyspace().commit_blocking(batch).unwrap());
         assert_eq!(outcome.deleted, 1, "{place:?}");

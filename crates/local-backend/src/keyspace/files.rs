@@ -12,7 +12,7 @@ use std::sync::{Arc, mpsc};
 use pentad_engine::replica::LentBackup;
 use pentad_engine::{Progress, Sequence};
 use pentad_keyspace::files::{
-    BackupFiles, CompactReport, DiskSpace, Files, Observer, Report, SizeReport, VerifyReport,
+    BackupFiles, CompactReport, DiskSpace, Files, LargeCommits, Observer, Report, SizeReport, VerifyReport,
 };
 use pentad_keyspace::{Error, ErrorKind, KeyRange, Result, Watch, WatchRequest, on_thread, wait};
 
@@ -37,9 +37,14 @@ impl Files for Directory {
         self.store.own_keyspace().len()
     }
 
-    fn served_watch(&self, request: WatchRequest, range: KeyRange, in_parts: bool) -> Result<Box<dyn Watch>> {
+    fn served_watch(
+        &self,
+        request: WatchRequest,
+        range: KeyRange,
+        large_commits: LargeCommits,
+    ) -> Result<Box<dyn Watch>> {
         let watch = DirectoryWatch::open(&self.store, request).map_err(keyspace_error)?;
-        Ok(Box::new(watch.served(range, in_parts)))
+        Ok(Box::new(watch.served(range, large_commits)))
     }
 
     fn needs_replay(&self, sequence: u64) -> bool {

@@ -11,6 +11,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
 use pentad_engine::{self as engine, ErrorKind, Sequence, Store, Timestamp, WatchEvent};
+use pentad_keyspace::files::LargeCommits;
 use pentad_keyspace::{Bytes, Change, Commit, Event, KeyRange, Result, Watch, WatchRequest};
 
 use crate::errors::keyspace_error;
@@ -52,8 +53,9 @@ impl DirectoryWatch {
     }
 
     /// Prepares the watch for a server: it reports only the keys in `range`, and a poll yields after a short
-    /// time. With `in_parts`, a large commit may come in several events.
-    pub(super) fn served(self, range: KeyRange, in_parts: bool) -> Self {
+    /// time.
+    pub(super) fn served(self, range: KeyRange, large_commits: LargeCommits) -> Self {
+        let in_parts = large_commits == LargeCommits::InParts;
         Self { watch: self.watch.served(range, in_parts), ..self }
     }
 

@@ -27,7 +27,7 @@ use std::borrow::Cow;
 use std::ops::Bound;
 
 use pentad_keyspace::effects::{Action, Effect, Effects, Target};
-use pentad_keyspace::tables::{CATALOG, catalog_key, is_catalog_record, split_catalog_key};
+use pentad_keyspace::tables::{CATALOG, catalog_key, is_definition, split_catalog_key};
 use pentad_keyspace::{KeyRange, escape_key};
 use pentad_protocol::security::{Scope, TOKENS, TokenRecord};
 
@@ -139,7 +139,7 @@ impl Rights {
             return Ok(());
         }
         match (effect.namespace, effect.target) {
-            (CATALOG, Target::Key(key)) if is_catalog_record(key, effect.value) => Ok(()),
+            (CATALOG, Target::Key(key)) if is_definition(key, effect.value) => Ok(()),
             (CATALOG, _) => Err(format!("may put only the key types of tables into {CATALOG:?}").into()),
             (LEASES, _) => Err("may write leases only through the protocol of etcd".into()),
             _ => Ok(()),

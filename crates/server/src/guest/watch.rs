@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use pentad_keyspace::effects::{Action, Effect, Target};
+pub(super) use pentad_keyspace::files::LargeCommits;
 use pentad_keyspace::{
     Consistency, Error, ErrorKind, Event, KeyRange, Result, Watch, WatchFilter, WatchRequest, wait,
 };
@@ -59,15 +60,6 @@ struct Resumption {
     request: WatchRequest,
     range: KeyRange,
     large_commits: LargeCommits,
-}
-
-/// How a watch reports a large commit.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum LargeCommits {
-    /// As one event, which every `Keyspace` promises.
-    Whole,
-    /// As several events, so that a client cannot fill the memory of the server.
-    InParts,
 }
 
 impl Guest {
@@ -115,7 +107,7 @@ impl Guest {
     ) -> Result<Box<dyn Watch>> {
         // A bucket has no files, and offers only the ordinary watch.
         let Some(files) = source.keyspace.files() else { return source.keyspace.watch(request).await };
-        let watch = files.served_watch(request, range, large_commits == LargeCommits::InParts)?;
+        let watch = files.served_watch(request, range, large_commits)?;
         // A `CatchUpWatch` reads the log on other threads while it is far behind. A simulated node runs on a
         // single thread, and has to do without.
         if self.service.host.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {

@@ -1,6 +1,6 @@
 //! `namespaces`: lists the namespaces of a store, or drops one.
 
-use pentad_keyspace::tables::DroppedRecords;
+use pentad_keyspace::tables::DroppedDefinitions;
 use pentad_keyspace::{Batch, KeyRange, Namespaces, escape_key, wait};
 use serde_json::json;
 
@@ -42,8 +42,8 @@ fn drop(global: &Global, name: &str) -> Result<()> {
     let (done, undo) = session::open(global, Access::Write, |place| {
         let mut batch = Batch::new();
         batch.drop_namespace(name);
-        let records = wait(DroppedRecords::delete_in(&mut batch, &**place))?;
-        let done = records.hide_in(place.commit_blocking(batch)?);
+        let definitions = wait(DroppedDefinitions::delete_in(&mut batch, &**place))?;
+        let done = definitions.hide_in(place.commit_blocking(batch)?);
         let undo = Undo::of(place, &done, &[KeyRange::ALL]);
         if done.deleted > 0 { Ok((done, undo)) } else { Err(place.not_found("namespace", name.as_bytes())) }
     })?;

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::task::Poll;
 
 use futures_util::StreamExt as _;
+use pentad_keyspace::files::LargeCommits;
 use pentad_keyspace::{
     Blocking, Bytes, Change, Error, ErrorKind, Event, KeyRange, WatchFilter, WatchRequest, wait,
 };
@@ -45,9 +46,8 @@ pub(super) fn each_commit(
     }
     let filter = prefix.cloned().map_or(WatchFilter::All, WatchFilter::Prefix);
     let request = WatchRequest { filter, from: Some(first), ..WatchRequest::default() };
-    let in_parts = true;
     let mut watch = match place.files() {
-        Some(files) => files.served_watch(request, KeyRange::ALL, in_parts)?,
+        Some(files) => files.served_watch(request, KeyRange::ALL, LargeCommits::InParts)?,
         None => wait(place.watch(request))?,
     };
     let mut changes = Vec::new();

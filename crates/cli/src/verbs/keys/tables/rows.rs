@@ -13,7 +13,7 @@
 //! Invariants: an exported row imports as the same bytes. A table that has rows keeps its key type.
 
 use pentad_any::recorded_key_type;
-use pentad_keyspace::tables::{CATALOG, catalog_key, is_catalog_record};
+use pentad_keyspace::tables::{CATALOG, catalog_key, is_definition};
 use pentad_keyspace::{Batch, Blocking, Bytes, KeyRange, Lookup, Scan, escape_key, wait};
 use serde_json::value::RawValue;
 
@@ -150,7 +150,7 @@ impl TableRows {
 /// the prefix `start`. `format` is the parsed `key_type`.
 fn check_key_type(key_type: &str, format: &KeyFormat, start: &[u8]) -> Result<()> {
     let are_parts_known = format.unknown_part().is_none();
-    if are_parts_known && is_catalog_record(&catalog_key("", start), key_type.as_bytes()) {
+    if are_parts_known && is_definition(&catalog_key("", start), key_type.as_bytes()) {
         return Ok(());
     }
     Err(Failure::Usage(format!(
