@@ -30,7 +30,7 @@ mod timing;
 pub(crate) mod types;
 
 pub(crate) use group::handle::Group;
-pub(crate) use group::levels::LEVEL;
+pub(crate) use group::levels::{LEVEL, LEVEL_MIN};
 pub(crate) use group::lifecycle::LogSettings;
 pub(crate) use group::read_index::Certainty;
 #[cfg(test)]
@@ -39,6 +39,7 @@ pub(crate) use group::state::{MemberState, Stall, State};
 #[cfg(test)]
 pub(crate) use log_store::DurableLog;
 pub(crate) use network::inbound::Inbound;
+pub(crate) use network::versions::check_version;
 pub(crate) use recovery::StoppedGroup;
 pub(crate) use replica::{
     GroupDirectory, SnapshotFiles, StoppedStore, idle_uploads, keyspace, offset_of, staged_write,

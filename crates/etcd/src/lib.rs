@@ -104,8 +104,6 @@
 //! - A node becomes the lessor by a write. If the lessor stops while the disks are full, leases are neither
 //!   renewed nor expired.
 //! - `Status` reports sizes of 0 to a token with a prefix or a namespace.
-//! - While a member runs a version before 0.1.1, a comparison over a range depends only on the keys that it
-//!   found. It misses a key that another client adds to the range during the transaction.
 //! - A member's client URL has the host of `--etcd`, or of `--advertise` if that is `0.0.0.0`. A member that
 //!   is down and has not answered since this node's start is listed with its peer URL.
 

@@ -108,7 +108,7 @@ impl Member {
     }
 
     /// Sends a question to another member, and remembers the client URL in its answer. Returns `None` if that
-    /// member does not serve etcd, or has version 0.1.0.
+    /// member does not serve etcd.
     pub(crate) async fn ask(&self, member: u32, leases: Option<Query>) -> Result<Option<Answer>, Failure> {
         let asking = self.gateway.relay(member, PROTOCOL, Question { leases }.encode_to_vec().into());
         let timed_out = |_| Failure::new(FailureKind::TimedOut, format!("node {member} does not answer"));

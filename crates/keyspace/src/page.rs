@@ -86,11 +86,6 @@ pub struct PageToken {
 }
 
 impl PageToken {
-    /// The token with which [`page`] continues `scan` after `key`.
-    pub fn behind(key: Bytes, scan: &Scan) -> Bytes {
-        Self { key, view: None }.encode(&listing_of(scan))
-    }
-
     /// The token as bytes. `listing` is any encoding of the direction and the range.
     pub fn encode(&self, listing: &[u8]) -> Bytes {
         let mut fields = Vec::new();

@@ -83,7 +83,7 @@
 //! # Notifications and lost messages
 //!
 //! - Writes through other interfaces appear as one `set` or `del` for each key of a commit. So do writes
-//!   through a node that has restarted, is unreachable, or runs a version before 0.1.1.
+//!   through a node that has restarted or is unreachable.
 //! - `FLUSHDB` sends a `del` for each key. The events `new` and `keymiss` do not exist.
 //!
 //! A node disconnects a subscriber rather than skip a message. That happens if the subscriber lags by 32 MiB,
@@ -110,7 +110,6 @@
 //! | | While a client reads no replies, its requests wait in a file in `TMPDIR`. |
 //! | | When these files reach 4 GiB together, or half of their available space, the node disconnects the client with the longest file. |
 //! | `MULTI` | A refused `SELECT` discards the block. Commands without keys, such as `PUBLISH`, `INFO` and `AUTH`, run after the commit. |
-//! | | With a node before 0.1.1 in the cluster, a block or script cannot both list keys and write. |
 //! | `SCAN` | Keys come in order. One call examines at most 10,000 keys, whatever its `COUNT`. |
 //! | | A cursor works on every node. If its own node has stopped, or made 10,000 newer ones, the scan starts over and repeats keys. |
 //! | `KEYS` | It refuses to list more than 1,000,000 keys. |

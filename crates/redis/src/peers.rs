@@ -4,8 +4,7 @@
 //! those of the whole cluster sends a `Request` with `Shared::ask_all` or `Shared::ask_others`. Each
 //! member replies with an `Answer`, and the sender adds the answers up.
 //!
-//! A request travels in the call `Peer.Relay`, directly to the other member, without the leader or the log. A
-//! node of version 0.1.0 does not know that call, and counts as a node without Redis clients.
+//! A request travels in the call `Peer.Relay`, directly to the other member, without the leader or the log.
 //!
 //! A member that fails a request goes through these steps, so that it delays clients only once:
 //!
@@ -169,20 +168,10 @@ impl Shared {
         let late = |_| Failure::new(FailureKind::TimedOut, format!("node {member} does not answer in time"));
         let relay_result = tokio::time::timeout(ANSWER_TIME_MAX, relayed).await.map_err(late)?;
         let Some(encoded) = relay_result? else {
-            // The node is no member any more, runs no Redis server, or is too old.
+            // The node is no member any more, or runs no Redis server.
             return Ok(Answer::default());
         };
-        let mut answer = Answer::decode(encoded).map_err(|error| Failure::invalid(error.to_string()))?;
-        if let Some(Request::PublishAll(Messages { messages })) = envelope.request
-            && answer.counts.is_empty()
-        {
-            // An older node does not know `PublishAll`, and takes one message at a time.
-            for message in messages {
-                let single = Box::pin(self.send(member, Some(Request::Publish(message)))).await?;
-                answer.counts.push(single.count);
-            }
-        }
-        Ok(answer)
+        Answer::decode(encoded).map_err(|error| Failure::invalid(error.to_string()))
     }
 
     /// Leaves a member out of all requests until it answers a probe. `has_missed` says whether the failed

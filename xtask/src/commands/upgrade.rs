@@ -41,12 +41,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     };
     let new = arguments.new.clone().map_or_else(|| build::command(workspace, "PENTAD_COMMAND"), Ok)?;
     let version = Task::program(&old, &["--version"]).answer()?;
-    let mut line = vec!["--nocapture"];
-    // Later versions know all commands, so none has to wait for their upgrade.
-    if !version.starts_with("pentad 0.1.0") {
-        line.push("--skip=levels::");
-    }
-    let tests = build::program(workspace, Kind::Test, "upgrade")?.test(&line);
+    let tests = build::program(workspace, Kind::Test, "upgrade")?.test(&["--nocapture"]);
     let tests = tests.variable("PENTAD_OLD", &old).variable("PENTAD_NEW", &new).run_tests()?;
     Ok(format!("from {}: {}", version.trim(), tests.note()))
 }

@@ -31,7 +31,7 @@ use super::RaftBackend;
 use crate::env;
 use crate::error::{Error, ErrorKind, error_of, status_of};
 use crate::peers::VERSIONS;
-use crate::raft::{Certainty, Group, Inbound};
+use crate::raft::{Certainty, Group, Inbound, check_version};
 
 /// How long to wait for the first message of a stream that this node will refuse.
 const FIRST_MESSAGE_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -52,8 +52,10 @@ impl RaftBackend {
     }
 }
 
-/// Refuses a greeting without a common protocol version, or for another node than `own_id`.
+/// Refuses a greeting from a node that is too old, without a common protocol version, or for another node
+/// than `own_id`.
 fn check_greeting(greeting: &wire::Greeting, own_id: u32) -> Result<(), Error> {
+    check_version("the calling node", greeting.level)?;
     if !greeting.versions.iter().any(|version| VERSIONS.contains(version)) {
         let text = format!("this node speaks the versions {VERSIONS:?} of the protocol between nodes");
         return Err(Error::new(ErrorKind::Mismatch, text));

@@ -8,7 +8,7 @@
 //! 2. `fix_times` turns each `AfterNs` into an `AtNs` in store time. It comes second, so that its results are
 //!    not converted again.
 //! 3. `may_delete_many` decides whether an ordinary write needs the command `LargeWrite`, because its ranges
-//!    may delete more keys than older nodes allow.
+//!    may delete more keys than the replicas allow in a plain `Write`.
 //!
 //! Invariant: only the leader reads a clock or estimates a range, before it proposes the write. Replicas
 //! follow the command.
@@ -53,7 +53,7 @@ fn expiries(write: &mut Write) -> impl Iterator<Item = &mut When> {
     })
 }
 
-/// A write counts as large from this number of keys on. This is half of the limit of older nodes, because
+/// A write counts as large from this number of keys on. This is half of the limit of a plain `Write`, because
 /// more keys may appear before the write is applied.
 const LARGE_WRITE_KEYS_MIN: u64 = BATCH_OPERATIONS_MAX as u64 / 2;
 

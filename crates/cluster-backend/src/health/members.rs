@@ -124,6 +124,9 @@ pub(crate) fn is_behind(state: &State, member: &MemberState, silent_max: Duratio
 /// reported.
 pub(crate) fn problem(member: &MemberState) -> Option<String> {
     let replication = &member.replication;
+    if let Some(version) = replication.old_version {
+        return Some(version.to_string());
+    }
     if let Some(refusal) = &replication.snapshot_refusal {
         return Some(format!("refuses the snapshot that it needs ({})", refusal.why));
     }

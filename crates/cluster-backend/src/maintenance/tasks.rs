@@ -82,7 +82,6 @@ async fn advance_time(node: Arc<NodeState>) {
 /// Writes the level of the members into the log, if the recorded level is out of date.
 async fn record_level(group: &Group, state: &State) -> Result<()> {
     let Some(level) = group.level_to_record(state)? else { return Ok(()) };
-    // The level travels in a clock entry, which versions without levels can apply too.
     let kind = Some(command::Kind::Clock(wire::Nothing {}));
     let command = wire::Command { time_ns: group.time_now(), request: None, kind, known_level: Some(level) };
     group.propose(command).await?;
@@ -124,6 +123,7 @@ async fn run_rounds(membership: Arc<Membership>) {
     // next entry.
     let mut snapshot_started_at = None;
     let mut snapshot_task: Option<env::JoinHandle<()>> = None;
+    let mut bundle_task = None;
     loop {
         ticks.tick().await;
         let Ok(group) = node.group() else { continue };
@@ -146,7 +146,7 @@ async fn run_rounds(membership: Arc<Membership>) {
         membership.settle_moves(&group, &state);
         if state.is_leader() {
             advance_membership(&membership, &group);
-            if let Err(error) = enable_bundles(&membership, &group) {
+            if let Err(error) = enable_bundles(&group, &mut bundle_task) {
                 tracing::warn!(%error, "cannot tell whether writes may share entries");
             }
         }
@@ -176,23 +176,18 @@ async fn update_own_membership(membership: &Membership, group: &Group, state: &S
     }
 }
 
-/// Proposes the first bundle of the cluster when it is due. That bundle is empty. It allows further bundles,
-/// and from then on the cluster refuses nodes that are too old for them.
-fn enable_bundles(membership: &Membership, group: &Group) -> Result<()> {
-    // Take the lock of membership changes first, so that no old node joins between the check and the bundle.
-    let lock_attempt = Arc::clone(&membership.changing).try_lock_owned();
-    // This call also switches bundles on or off for the present term, so it runs even without the lock.
+/// Proposes the first bundle of the cluster when it is due, unless `task` is still proposing it.
+fn enable_bundles(group: &Group, task: &mut Option<env::JoinHandle<()>>) -> Result<()> {
     let is_due = group.review_bundles()?;
-    if is_due && let Ok(change_guard) = lock_attempt {
+    let is_proposing = task.as_ref().is_some_and(|task| !task.is_finished());
+    if is_due && !is_proposing {
         let group = group.clone();
-        let limit = membership.node.timing.silent_max();
-        env::spawn(async move {
-            match env::timeout(limit, group.propose(bundle(Vec::new()))).await {
-                Ok(Ok(_)) => tracing::info!("writes share entries from now on; older versions cannot join"),
-                _ => tracing::debug!("the first bundle has no result"),
+        *task = Some(env::spawn(async move {
+            match group.propose(bundle(Vec::new())).await {
+                Ok(_) => tracing::info!("writes share entries from now on"),
+                Err(error) => tracing::debug!(%error, "the first bundle has no result"),
             }
-            drop(change_guard);
-        });
+        }));
     }
     Ok(())
 }

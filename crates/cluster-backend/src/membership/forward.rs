@@ -19,6 +19,7 @@ use tonic::{Request, Status};
 
 use super::Membership;
 use crate::error::{Error, ErrorKind, Result};
+use crate::raft::check_version;
 use crate::{env, peers};
 
 /// The header that marks a change forwarded by another node.
@@ -147,7 +148,9 @@ impl Membership {
             ));
         }
         let unnamed = || Error::new(ErrorKind::InvalidInput, "the request does not name the joining node");
-        self.admit_node(request.node.ok_or_else(unnamed)?, request.level, request.becomes_voter).await
+        let node = request.node.ok_or_else(unnamed)?;
+        check_version(format_args!("the node at {}", node.address), request.level)?;
+        self.admit_node(node, request.level, request.becomes_voter).await
     }
 
     async fn add_here(self: &Arc<Self>, request: wire::AddLearnerRequest) -> Result<wire::MembersResponse> {

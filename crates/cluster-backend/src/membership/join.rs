@@ -36,7 +36,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::health::Health;
 use crate::identity::{Identity, Stage};
 use crate::peers::VERSIONS;
-use crate::raft::LEVEL;
+use crate::raft::{LEVEL, check_version};
 use crate::state::NodeState;
 use crate::{env, peers, random};
 
@@ -176,6 +176,8 @@ impl Membership {
 
     /// Asks the node at `address` once to admit this node to its cluster.
     async fn ask_to_join(&self, address: &str, becomes_voter: bool) -> Result<wire::JoinResponse> {
+        // A node that is too old would admit this one. Only its greeting shows its version.
+        self.greeting_of(address).await?;
         let mut client = peers::cluster_client(self.node.channel(address)?);
         let request =
             wire::JoinRequest { node: Some(self.node.me.now().to_wire()), becomes_voter, level: LEVEL };
@@ -372,7 +374,7 @@ impl Membership {
     }
 
     /// Sends a greeting to `address`, with `me` as the sender if it is given. Returns the identity of the
-    /// receiver, and the rest of its answer.
+    /// receiver, and the rest of its answer. Refuses a receiver that is too old.
     async fn exchange_greetings(
         &self,
         address: &str,
@@ -386,6 +388,7 @@ impl Membership {
             Ok(Err(status)) => return Err(no_answer(address, status.message())),
             Err(_) => return Err(no_answer(address, "no answer in time")),
         };
+        check_version(format_args!("the node at {address}"), answer.level)?;
         let node = answer.node.take().ok_or_else(|| no_answer(address, "it sent no identity"))?;
         Ok((node, answer))
     }

@@ -10,12 +10,14 @@
 //! | `catch_up` | keeps the log that a member needs after its snapshot |
 //! | `membership` | changes the members |
 //! | `handover` | transfers the leadership |
+//! | `bundling` | decides when writes begin to share entries |
 //! | `levels` | keeps new kinds of commands from older members |
 //! | `state`, `observe` | the state of the group at one moment, and the methods that read it |
 //! | `lag` | measures in time how far members are behind |
 //! | `leader` | knows who leads, and ends the calls that wait for a former leader |
 //! | `stall` | keeps a node from leading while its disk hangs |
 
+mod bundling;
 mod catch_up;
 pub(super) mod handle;
 mod handover;

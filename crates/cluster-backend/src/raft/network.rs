@@ -10,6 +10,7 @@
 //! | `partial_file` | a file of a snapshot until it is received and synced |
 //! | `followers` | the leader's record of the answers of the other members |
 //! | `addresses` | the new addresses of members that have moved |
+//! | `versions` | refuses nodes from before 0.1.3 |
 //! | `vote_channels` | lets the requests of one election share a connection |
 
 pub(super) mod addresses;
@@ -21,4 +22,5 @@ mod partial_file;
 pub(super) mod snapshot_receiver;
 mod snapshot_reuse;
 pub(super) mod snapshot_sender;
+pub(super) mod versions;
 mod vote_channels;

@@ -80,7 +80,7 @@ impl ClusterTime {
 
     /// Records the time that a leader sent with an append.
     pub(super) fn observe_leader(&self, time_ns: u64) {
-        // Older nodes send no time.
+        // 0 stands for an unknown time.
         if time_ns != 0 {
             self.with_timeline(|timeline| timeline.observe_leader(time_ns, self.read_clocks()));
         }

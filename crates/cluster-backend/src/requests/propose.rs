@@ -7,12 +7,12 @@
 //! 3. For each entry, `append` checks that all members understand the command, and reserves disk space. It
 //!    fixes the time of the entry, proposes it, and converts the result once this node has applied the entry.
 //!
-//! The *level* of a command says how new a node must be to understand it. Every write arrives here as
-//! `Kind::Write`, and enters the log as the first of these kinds that fits (`finalize_write`):
+//! Every write arrives here as `Kind::Write`, and enters the log as the first of these kinds that fits
+//! (`finalize_write`):
 //!
 //! | kind | for a write that |
 //! | --- | --- |
-//! | `MergingWrite` | asks to merge hashes, if all members know level 3 |
+//! | `MergingWrite` | asks to merge hashes, so that a key and its hash name the same entry |
 //! | `ExtendedWrite` | has an operation or a condition of level 1 |
 //! | `LargeWrite` | may delete more keys by ranges than the replicas allow in a plain `Write` |
 //! | `Write` | is none of these |
@@ -33,7 +33,7 @@ use super::write::Change;
 use crate::command::{convert_deadlines, fix_times, may_delete_many};
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
-use crate::raft::Group;
+use crate::raft::{Group, LEVEL_MIN};
 use crate::{env, random};
 
 /// How long a write waits for disk space. It is refused before its call ends, so the client learns the cause.
@@ -42,10 +42,6 @@ const SPACE_WAIT_MAX: Duration = Duration::from_secs(7);
 /// decodes the entries, and so many operations would delay it. The parts of a staged write pass through that
 /// task as plain bytes.
 pub(super) const ENTRY_ITEMS_MAX: usize = 16_384;
-/// The level of staged writes.
-const STAGING_LEVEL: u32 = 1;
-/// The level of writes that merge hashes. In such a write, a key and its hash name the same entry.
-const MERGING_LEVEL: u32 = 3;
 
 /// Proposes a change on this node, and returns its reply after this node has applied it.
 pub(crate) async fn propose(group: &Group, change: Box<Change>) -> Result<reply::Kind> {
@@ -61,20 +57,20 @@ pub(crate) async fn propose(group: &Group, change: Box<Change>) -> Result<reply:
         }
         _ => None,
     };
-    if should_stage(group, &write)? {
+    if should_stage(group, &write) {
         return Box::pin(append_staged(group, write, request)).await;
     }
     append(group, command::Kind::Write(write), request).await
 }
 
-/// Whether a write is too long for one entry, and the cluster is able to stage it.
-fn should_stage(group: &Group, write: &wire::Write) -> Result<bool> {
+/// Whether a write is too long for one entry, and the disk has space to stage it.
+fn should_stage(group: &Group, write: &wire::Write) -> bool {
     if write.operations.len() + write.conditions.len() <= ENTRY_ITEMS_MAX {
-        return Ok(false);
+        return false;
     }
     // The parts need disk space. On a tight disk the write stays whole, because its deletes may be what frees
     // space.
-    Ok(group.space().has_plenty_for(write.encoded_len() as u64) && group.all_know(STAGING_LEVEL)?)
+    group.space().has_plenty_for(write.encoded_len() as u64)
 }
 
 /// Appends the parts of `write`, and then the entry that commits them. Only that last entry carries the
@@ -138,7 +134,7 @@ async fn append(
     request: Option<wire::RequestId>,
 ) -> Result<reply::Kind> {
     let level = if let command::Kind::Write(write) = &kind { write.level() } else { 0 };
-    if level > 0 {
+    if level > LEVEL_MIN {
         Box::pin(group.require_level(level)).await?;
     }
     // A node that is not the leader reserves no space, because it will refuse the change anyway.
@@ -148,7 +144,7 @@ async fn append(
         None
     };
     let time_ns = group.time_now();
-    finalize_write(group, &mut kind, level, time_ns)?;
+    finalize_write(group, &mut kind, level, time_ns);
     let result =
         group.propose(wire::Command { time_ns, request, kind: Some(kind), known_level: None }).await?;
     reply_of(group, result)
@@ -156,8 +152,8 @@ async fn append(
 
 /// Gives a write of this `level` the form in which the log stores it. Leaves other commands as they are.
 #[inline]
-fn finalize_write(group: &Group, kind: &mut command::Kind, level: u32, time_ns: u64) -> Result<()> {
-    let command::Kind::Write(write) = kind else { return Ok(()) };
+fn finalize_write(group: &Group, kind: &mut command::Kind, level: u32, time_ns: u64) {
+    let command::Kind::Write(write) = kind else { return };
     if planted(Bug::FirstConditionOnly) {
         write.conditions.truncate(1);
     }
@@ -167,11 +163,7 @@ fn finalize_write(group: &Group, kind: &mut command::Kind, level: u32, time_ns: 
     convert_deadlines(write, &store);
     fix_times(write, time_ns);
 
-    // Beside an older member the write keeps its older meaning, so that an upgrade refuses no call.
-    write.merges_hashes = write.merges_hashes && group.all_know(MERGING_LEVEL)?;
-
-    // A write that needs a newer node gets a kind of its own. An older node stops at an unknown kind, but it
-    // would overlook an unknown field.
+    // The kind tells the replicas which rules apply to the write, and which level the cluster has used.
     if write.merges_hashes {
         *kind = command::Kind::MergingWrite(std::mem::take(write));
     } else if level > 0 {
@@ -179,7 +171,6 @@ fn finalize_write(group: &Group, kind: &mut command::Kind, level: u32, time_ns: 
     } else if may_delete_many(&store, write) {
         *kind = command::Kind::LargeWrite(std::mem::take(write));
     }
-    Ok(())
 }
 
 /// The reply to a command that was applied with `result`.

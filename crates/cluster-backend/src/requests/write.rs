@@ -13,14 +13,8 @@
 //! with an error. Such a write waits in its client, or else in the waiting room of this node, and then tries
 //! again.
 //!
-//! Exactly one party repeats a write that was turned away: the first on its way that is able to. A sender
-//! that is able to sets `waits_for_locks`.
-//!
-//! | the write waits in | if |
-//! | --- | --- |
-//! | the client | the client has set the flag |
-//! | the node that the client called (`apply_with_retries`) | the client has not set it |
-//! | the leader (`answer_as_leader`) | a follower of an older version forwards it without the flag |
+//! Exactly one party repeats a write that was turned away: the client if it has set `waits_for_locks`, and
+//! otherwise the node that the client called.
 //!
 //! Invariants: only the leader proposes a write, whichever node receives it. A node repeats a write only
 //! under its request id. An error says whether the write may have been applied.
@@ -99,22 +93,10 @@ impl Writes {
         }
         let is_long_write = is_long(&kind);
         let group = self.node.group()?;
-        let proposing = async {
-            let mut change = Box::new(Change::of(kind, deadline)?);
-            // A follower itself repeats a write that was turned away, unless it runs an older version. Only
-            // for such a follower does the leader keep a copy, and let the write wait here.
-            let copy = (!change.waits_for_locks).then(|| RetryCopy::of(&change));
-            let mut seat = None;
-            loop {
-                let error = match self.propose_in_order(&group, change, deadline).await {
-                    Ok(reply) => return Ok(reply),
-                    Err(error) => error,
-                };
-                let Some(copy) = &copy else { return Err(error) };
-                change = self.wait_for_lock(&error, copy, &mut seat, deadline).await.ok_or(error)?;
-            }
-        };
-        let proposing = pin!(proposing);
+        let proposing = pin!(async {
+            let change = Box::new(Change::of(kind, deadline)?);
+            self.propose_in_order(&group, change, deadline).await
+        });
         // A long write keeps this thread busy, so `off_workers` moves the thread's other tasks away.
         group
             .while_leader_stays(deadline, pin!(off_workers(|| is_long_write, proposing)))

@@ -319,8 +319,8 @@ fn f21_answers_from_before_a_pause_renew_no_lease() {
 fn f21_only_a_transfer_by_the_present_leader_ends_its_lease() {
     use pentad_protocol::wire::{LogId, RaftVote, VoteRequest};
     // Node 2 asks node 3 for its vote, and names the leader that has asked for the transfer. Node 1 is the
-    // present leader. A request that names no leader gets the vote too.
-    for (asking_leader, is_granted) in [(Some(3), false), (Some(1), true), (None, true)] {
+    // present leader. A request that names no leader is an ordinary election.
+    for (asking_leader, is_granted) in [(Some(3), false), (Some(1), true), (None, false)] {
         let script = async move {
             recover().await;
             let header = on_node(&cluster().process(2), async |node| node.node.me.header(3)).await;

@@ -15,6 +15,7 @@ mod leadership;
 mod limits;
 mod links;
 mod misplaced_nodes;
+mod old_versions;
 mod older_image;
 mod one_copy;
 mod partition;

@@ -2,16 +2,17 @@
 
 mod calls;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_cluster_backend::Node;
-use pentad_keyspace::{Batch, ErrorKind, Expect, Expiry, KeyRange, Keyspace};
+use pentad_keyspace::{Batch, ErrorKind, Expect, Expiry, KeyRange, Keyspace, Result, Upload};
 use pentad_testkit::eventually;
 use pentad_testkit_nodes::Cluster;
 use tokio::task::block_in_place;
 
-use self::calls::{burst, commit, connect, pattern, send, tail};
+use self::calls::{burst, commit, connect, pattern};
 use crate::support::three;
 
 fn has_uploads(node: &Node) -> bool {
@@ -20,6 +21,16 @@ fn has_uploads(node: &Node) -> bool {
 
 fn leader(trio: &Cluster) -> usize {
     trio.all().find_map(|node| node.status().leader_id).map_or(0, |id| id as usize - 1)
+}
+
+async fn tail(keyspace: &Arc<dyn Keyspace>) -> Result<u64> {
+    let mut batch = Batch::new();
+    batch.tail = true;
+    Ok(keyspace.commit(batch).await?.tail)
+}
+
+fn send(upload: &mut Box<dyn Upload>, bytes: &[u8]) {
+    block_in_place(|| upload.write(bytes)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

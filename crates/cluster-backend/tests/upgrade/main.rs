@@ -2,5 +2,4 @@
 
 #[path = "../integration/writes/calls.rs"]
 mod calls;
-mod levels;
 mod rolling;

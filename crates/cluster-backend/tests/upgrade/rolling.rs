@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 use std::thread;
 
-use pentad_keyspace::{ErrorKind, Expiry};
+use pentad_keyspace::Expiry;
 use pentad_testkit::{Process, free_address, until};
 
 use crate::calls::{burst, commit, connect, pattern};
@@ -187,7 +187,7 @@ fn every_acknowledged_write_survives_a_rolling_upgrade() {
         });
         under_load(&mut loads, "it leads", || {
             lead(number);
-            // An old node would stop at a bundle, and miss the later writes.
+            // Bursts make the leader send bundles.
             (0..10).for_each(|_| runtime.block_on(burst(&keyspace)));
         });
     }
@@ -224,25 +224,13 @@ fn every_acknowledged_write_survives_a_rolling_upgrade() {
     drop(nodes);
     let mut command = Command::new(old.program);
     let read = command.arg("--store").arg(directory.join("1")).args(["get", "last"]).output().unwrap();
-    let version = Command::new(old.program).arg("--version").output().unwrap().stdout;
-    let version = String::from_utf8_lossy(&version);
-    let predates_bundles = version.contains("0.1.0") || version.contains("2dd466f");
-    if predates_bundles {
-        assert!(String::from_utf8_lossy(&read.stderr).contains("newer"), "{read:?}");
-    } else {
-        assert_eq!(read.stdout, b"write", "{read:?}");
-    }
+    assert_eq!(read.stdout, b"write", "{read:?}");
 }
 
-/// Versions before 0.1.3 count moved values towards the limit of a commit. Beside them, newer replicas must too.
+/// Moved values do not count towards the limit of a commit, once the log records that all members agree.
 #[test]
 fn both_versions_decide_alike_on_a_commit_that_moves_much() {
     let programs = ["PENTAD_OLD", "PENTAD_NEW"].map(|name| std::env::var(name).expect(name));
-    let version = Command::new(&programs[0]).arg("--version").output().unwrap().stdout;
-    let counts_moves = ["pentad 0.1.0", "pentad 0.1.1", "pentad 0.1.2"]
-        .iter()
-        .any(|old| version.starts_with(old.as_bytes()));
-    let expected = if counts_moves { Err(ErrorKind::InvalidInput) } else { Ok(120) };
     let directory = tempfile::tempdir().unwrap();
     let addresses = [free_address(), free_address()];
     let _nodes = [0, 1].map(|number| serve(&programs[number], directory.path(), &addresses, number));
@@ -259,6 +247,6 @@ fn both_versions_decide_alike_on_a_commit_that_moves_much() {
             (0..120).fold(batch, |batch, _| batch.set_expiry("long", Expiry::Never))
         });
         let renewed = runtime.block_on(moves).map(|outcome| outcome.renewed);
-        assert_eq!(renewed.map_err(|error| error.kind()), expected, "node {leader}");
+        assert_eq!(renewed.map_err(|error| error.kind()), Ok(120), "node {leader}");
     }
 }

@@ -13,10 +13,8 @@
 //! The commit *depends* on a key if a change of that key by another client makes the commit a conflict. A
 //! read through the `Transaction` creates such a dependency, and a read from its view does not.
 //!
-//! `perform` also starts a new attempt if the answer must wait for memory, if the commit has changed nothing,
-//! or if an old member of the cluster refuses conditions on ranges. In the last case the commit depends only
-//! on the rows that a comparison has found. A key that is added to a compared range is then no conflict,
-//! which is the one exception to the first invariant.
+//! `perform` also starts a new attempt if the answer must wait for memory, or if the commit has changed
+//! nothing.
 //!
 //! Invariants: the commit depends on the keys and ranges of the comparisons, and on the keys whose value or
 //! lease a put keeps. It does not depend on rows that the answer only reports. If other commits came between
@@ -64,14 +62,12 @@ pub(crate) async fn perform(
     let consistency = if is_blind_put(request) { Consistency::Eventual } else { Consistency::Linearizable };
     let begin = || Transaction::begin_with(Arc::clone(keyspace), consistency);
     let mut transaction = begin().await.map_err(errors::of)?;
-    // Whether the commit may have conditions on whole ranges. An old member of the cluster refuses them.
-    let mut uses_range_conditions = true;
     let mut has_conflicted = false;
     let mut memory = caller.account().reservation();
     loop {
         let view = Arc::clone(transaction.view());
         let mut path = Vec::new();
-        choose_branches(&mut transaction, request, uses_range_conditions, &mut path).await?;
+        choose_branches(&mut transaction, request, &mut path).await?;
         let mut branches = Branches::new(&**keyspace, &view, request);
         branches.answer_bytes_max = branches.answer_bytes_max.min(caller.account().call_bytes_max());
         let mut response = branches.run(request, &mut path.iter()).await?;
@@ -122,15 +118,6 @@ pub(crate) async fn perform(
             }
             // `again` queues for a turn on the keys. Other writers then wait for the next attempt.
             Err(error) if error.kind() == ErrorKind::Conflict => transaction.again().await,
-            // A member is too old for conditions on ranges.
-            Err(error)
-                if error.kind() == ErrorKind::Unsupported
-                    && !error.is_outcome_unknown()
-                    && uses_range_conditions =>
-            {
-                uses_range_conditions = false;
-                begin().await
-            }
             Err(error) => Err(error),
         };
         transaction = next_attempt.map_err(errors::of)?;
@@ -151,42 +138,35 @@ fn is_blind_put(request: &TxnRequest) -> bool {
 async fn choose_branches(
     transaction: &mut Transaction,
     request: &TxnRequest,
-    uses_range_conditions: bool,
     path: &mut Vec<bool>,
 ) -> Result<(), Status> {
     let mut succeeded = true;
     for compare in &request.compare {
         // The loop goes on after a failed comparison, so the commit depends on the keys of all comparisons.
-        succeeded &= evaluate_comparison(transaction, compare, uses_range_conditions).await?;
+        succeeded &= evaluate_comparison(transaction, compare).await?;
     }
     path.push(succeeded);
     for operation in if succeeded { &request.success } else { &request.failure } {
         if let Some(Op::RequestTxn(inner)) = &operation.request {
-            Box::pin(choose_branches(transaction, inner, uses_range_conditions, path)).await?;
+            Box::pin(choose_branches(transaction, inner, path)).await?;
         }
     }
     Ok(())
 }
 
 /// Whether a comparison holds for all rows of its range. Makes the commit depend on that range.
-async fn evaluate_comparison(
-    transaction: &mut Transaction,
-    compare: &Compare,
-    uses_range_conditions: bool,
-) -> Result<bool, Status> {
+async fn evaluate_comparison(transaction: &mut Transaction, compare: &Compare) -> Result<bool, Status> {
     let range = range_of(&compare.key, &compare.range_end)?;
     let compares_values = compare.target() == compare::CompareTarget::Value;
     let scan = if compares_values { Scan::new(range.clone()) } else { Scan::keys(range.clone()) };
     let found = rows(transaction.view(), scan).await?;
 
-    if single_key(&range).is_none() && uses_range_conditions {
+    if let Some(key) = single_key(&range) {
+        // The commit depends on the key even if it is absent.
+        transaction.info(key).await.map_err(errors::of)?;
+    } else {
         // Opening a scan is enough to make the commit depend on the whole range.
         drop(transaction.scan(Scan::keys(range)));
-    } else {
-        // The commit depends on each key that was found, and on a single key even if that key is absent.
-        for key in found.iter().map(|row| &row.key).chain(single_key(&range)) {
-            transaction.info(key).await.map_err(errors::of)?;
-        }
     }
 
     if found.is_empty() {

@@ -66,7 +66,6 @@ pub(super) async fn revoke(records: &Arc<dyn Keyspace>, id: i64, expected: Expec
     let begin = || Transaction::begin(Arc::clone(records));
     let listings = KeyRange::prefix(listing_key(id, b""));
     let mut transaction = begin().await?;
-    let mut uses_range_conditions = true;
     let mut next_removal = Removal::StaleAttachments;
     loop {
         let leases = Arc::clone(transaction.view());
@@ -85,24 +84,12 @@ pub(super) async fn revoke(records: &Arc<dyn Keyspace>, id: i64, expected: Expec
         }
 
         transaction.delete(lease_key(id));
-        if uses_range_conditions {
-            // Opening a scan makes the commit depend on the range. So the commit fails if a client attaches
-            // another key first.
-            drop(transaction.scan(Scan::keys(listings.clone())));
-        }
+        // Opening a scan makes the commit depend on the range. So the commit fails if a client attaches
+        // another key first.
+        drop(transaction.scan(Scan::keys(listings.clone())));
         transaction = match transaction.commit_with(batch).await {
             Ok(_) => return Ok(()),
             Err(error) if error.kind() == ErrorKind::Conflict => transaction.again().await?,
-            // A member is too old for conditions on ranges. Without the condition, the commit misses a key
-            // that is attached meanwhile. The next lessor deletes such keys when it takes over.
-            Err(error)
-                if error.kind() == ErrorKind::Unsupported
-                    && !error.is_outcome_unknown()
-                    && uses_range_conditions =>
-            {
-                uses_range_conditions = false;
-                begin().await?
-            }
             Err(error) => return Err(error),
         };
     }

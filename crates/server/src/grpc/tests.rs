@@ -4,7 +4,6 @@ mod answers;
 mod conformance;
 mod hostile;
 mod local;
-mod older;
 mod own_writes;
 mod retries;
 mod server;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pentad_protocol::wire::RelayRequest;
 use pentad_protocol::{Failure, FailureKind};
-use tonic::Code;
 
 use super::Gateway;
 use crate::peers;
@@ -31,7 +30,7 @@ impl Gateway {
     }
 
     /// Sends a message to the receiver for `protocol` on a member, and returns its answer. `None` if that node
-    /// is no member, has no such receiver, or is too old for relayed messages. The caller sets the time limit.
+    /// is no member, or has no such receiver. The caller sets the time limit.
     ///
     /// # Errors
     ///
@@ -45,7 +44,6 @@ impl Gateway {
         let request = RelayRequest { header, protocol: protocol.to_owned(), payload };
         match self.service.host.peers.client(&address)?.relay(request).await {
             Ok(response) => Ok(response.into_inner().payload),
-            Err(status) if status.code() == Code::Unimplemented => Ok(None),
             Err(status) => {
                 let text = format!("node {member} at {address} does not answer: {}", status.message());
                 Err(Failure::new(FailureKind::Unavailable, text))

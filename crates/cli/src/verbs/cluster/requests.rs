@@ -9,8 +9,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use pentad_client::wire::{MemberHealth, MembersResponse, StatusResponse};
+use pentad_client::wire::{MembersResponse, StatusResponse};
 use pentad_client::{Client, FailureKind, wire};
 
 use super::{init, recover, report};
@@ -51,9 +50,9 @@ async fn send_request(global: &Global, verb: &ClusterVerb) -> Result<()> {
     match verb {
         ClusterVerb::Status => {
             let (_, status) = first_answering(&query_client, endpoints).await?;
-            report::status(global, &status, members_with_health(&query_client).await)
+            report::status(global, &status, query_client.cluster().members().await)
         }
-        ClusterVerb::Members => report::members(global, &members_with_health(&query_client).await?),
+        ClusterVerb::Members => report::members(global, &query_client.cluster().members().await?),
         ClusterVerb::Bootstrap { .. } | ClusterVerb::Init | ClusterVerb::Recover { .. } => {
             unreachable!("it was done above")
         }
@@ -85,32 +84,11 @@ async fn bootstrap(global: &Global, addresses: &[String]) -> Result<()> {
 /// also left out if the two answers differ in the number of members.
 async fn print_change(global: &Global, client: &Client, after_change: wire::MembersResponse) -> Result<()> {
     let wire::MembersResponse { members, leader_id, cluster_id, .. } = after_change;
-    let health = match members_with_health(&client.with_deadline(QUERY_TIMEOUT)).await {
+    let health = match client.with_deadline(QUERY_TIMEOUT).cluster().members().await {
         Ok(answer) if answer.members.len() == members.len() => answer,
         _ => MembersResponse::default(),
     };
     report::members(global, &MembersResponse { members, leader_id, cluster_id, ..health })
-}
-
-/// The members and their health.
-///
-/// A node of an older version reports no health, and so no versions. Each member is then asked for its own
-/// version. That matters during an upgrade, in which the leader is the last node to get the new version.
-async fn members_with_health(client: &Client) -> Result<MembersResponse, pentad_client::Failure> {
-    let mut answer = client.cluster().members().await?;
-    if answer.health.is_empty() {
-        let requests = answer.members.iter().map(async |member| {
-            let status =
-                if member.reachable { client.cluster().status_of(&member.address).await.ok() } else { None };
-            MemberHealth {
-                id: member.id,
-                version: status.unwrap_or_default().version,
-                ..MemberHealth::default()
-            }
-        });
-        answer.health = join_all(requests).await;
-    }
-    Ok(answer)
 }
 
 /// The first of the named nodes that answers, and its status. If none answers, the error is the

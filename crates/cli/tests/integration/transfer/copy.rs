@@ -188,24 +188,3 @@ fn a_cluster_takes_the_prehashed_entries_of_a_container() {
     }
     assert!(both.same(&["export", "--format", "tsv", "-"]).errors.contains("1 entry stored by hash only"));
 }
-
-#[test]
-fn f16_page_tokens_of_older_versions_continue_their_listing() {
-    use base64::Engine as _;
-    let both = Both::new();
-    for key in ["a", "b", "c"] {
-        both.same(&["put", key, "1"]);
-    }
-    let store = Store::open(both.sandbox.path("store")).unwrap();
-    let page = store.page("".., pentad_engine::Order::Forward, 1, None).unwrap();
-    store.close().unwrap();
-    let of_bucket = [&[0][..], &crc32fast::hash(b"a").to_le_bytes(), b"a"].concat();
-    for (store, token) in [("store", page.next.unwrap().to_bytes()), ("NODE", of_bucket)] {
-        let token = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(token);
-        let scan = format!("--store {store} scan --keys --json --limit 1 --resume");
-        let page = ends(&both, &format!("{scan} {token}"), 0, "").json();
-        let next = ends(&both, &format!("{scan} {}", page[1]["next"].as_str().unwrap()), 0, "").json();
-        assert_eq!([&page[0]["key"], &next[0]["key"]], ["b", "c"]);
-        ends(&both, &format!("{scan} {token} --reverse"), 2, "token");
-    }
-}

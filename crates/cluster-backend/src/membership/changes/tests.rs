@@ -20,7 +20,7 @@ fn voter(id: u32, matched: u64, heard_s: Option<u64>) -> MemberState {
         is_voter: true,
         matched: Some(matched),
         heard: heard_s.map(Duration::from_secs),
-        ..MemberState::default()
+        replication: crate::raft::Replication { applied: Some(matched), ..Default::default() },
     }
 }
 
@@ -92,7 +92,7 @@ fn f28_a_learner_is_promoted_when_it_has_applied_its_log() {
     assert!(is_promotable(Some(4_950), 0));
     assert!(!is_promotable(Some(4_899), 0), "it has not reached the entry that added it");
     assert!(!is_promotable(Some(4_950), 5), "few entries can be much work");
-    assert!(is_promotable(None, 0), "an older version does not report it");
+    assert!(!is_promotable(None, 0), "it has not answered this leader");
 }
 
 /// Regression: a joint configuration that a leader had left behind stayed for ever, and blocked all

@@ -22,8 +22,8 @@ use pentad_server::writes::Admission;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::bundling::Bundling;
 use super::lag::Lag;
-use super::levels::Bundling;
 use super::lifecycle::LogSettings;
 use super::membership::is_too_early;
 use super::proposal_queue::Proposals;
@@ -37,6 +37,7 @@ use crate::raft::log_store::LogStore;
 use crate::raft::lost_entries::LostEntries;
 use crate::raft::network::addresses::Addresses;
 use crate::raft::network::followers::Followers;
+use crate::raft::network::versions::Versions;
 use crate::raft::replica::{Applier, GroupDirectory, Snapshotter, View};
 use crate::raft::time::ClusterTime;
 use crate::raft::timing::Timing;
@@ -94,6 +95,7 @@ pub(crate) struct Parts {
     pub(in crate::raft) warnings: Arc<Warnings>,
     /// The reports of the other members to this node as their leader.
     pub(in crate::raft) followers: Arc<Followers>,
+    pub(in crate::raft) versions: Arc<Versions>,
     /// Samples of the leader's log, which measure in time how far members are behind.
     pub(super) lag: Mutex<Lag>,
     /// Set while the log or the store of this node finishes none of its waiting work.

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::state::{MemberState, State};
+use super::state::State;
 
 /// The most samples that are kept. With five samples per second, they cover 13 minutes.
 const SAMPLES_MAX: usize = 4_000;
@@ -64,7 +64,7 @@ impl Lag {
 
         // The index that every member has both received and applied.
         let slowest_index =
-            state.members.iter().map(|member| applied_by(member).min(member.matched)).min().flatten();
+            state.members.iter().map(|member| member.replication.applied.min(member.matched)).min().flatten();
         self.samples.drain(..self.first_after(slowest_index));
         if self.samples.len() > SAMPLES_MAX {
             // Keep the oldest sample, because it gives the lag of the slowest member.
@@ -85,7 +85,7 @@ impl Lag {
         for member in &mut state.members {
             // No member can apply an entry before its commit, so that wait is no lag.
             let commit_wait = age_after(state.committed);
-            member.replication.lag = age_after(applied_by(member)).saturating_sub(commit_wait);
+            member.replication.lag = age_after(member.replication.applied).saturating_sub(commit_wait);
             if member.matched < state.committed {
                 member.replication.log_lag = age_after(member.matched);
             }
@@ -104,15 +104,10 @@ impl Lag {
     }
 }
 
-/// The applied index of a member. Older versions do not report it, so the end of their log stands in for it.
-fn applied_by(member: &MemberState) -> Option<u64> {
-    member.replication.applied.or(member.matched)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::Replication;
+    use crate::raft::{MemberState, Replication};
 
     /// The indexes of a leader and its follower at one moment. The leader has applied all committed entries.
     struct Indexes {

@@ -20,14 +20,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::RaftError;
 use openraft::{AsyncRuntime as _, Config, Raft};
 use pentad_protocol::wire;
 use pentad_server::telemetry::Durations;
 
+use super::bundling::Bundling;
 use super::handle::{Group, Parts, RaftHandle, WriteError, in_task_set, stopped};
-use super::levels::Bundling;
 use super::proposal_queue::Proposals;
 use crate::clock::{Reading, SuspensionDetector};
 use crate::env::{self, DiskPermits, TaskSet};
@@ -39,6 +38,7 @@ use crate::raft::convert::member_from_wire;
 use crate::raft::log_store::LogStore;
 use crate::raft::lost_entries::LostEntries;
 use crate::raft::network::outbound::Network;
+use crate::raft::network::versions::Versions;
 use crate::raft::replica::{Applier, GroupDirectory, Snapshotter, View};
 use crate::raft::time::ClusterTime;
 use crate::raft::timing::Timing;
@@ -114,8 +114,7 @@ fn start_proposals(
         let command = crate::command::join(commands);
         async move { Ok(raft.client_write(command.into()).await?.data) }.boxed()
     };
-    let metrics = raft.metrics();
-    let may_bundle = move || bundling.ask(metrics.borrow_watched().current_term);
+    let may_bundle = move || bundling.ask();
     in_task_set(tasks, || Proposals::start(write, may_bundle))
 }
 
@@ -201,6 +200,7 @@ impl Group {
             let lost_entries = LostEntries::load(log.clone())
                 .map_err(|error| Error::new(kind_of(&error), format!("cannot read the Raft log: {error}")))?;
             let network = Network {
+                versions: Arc::new(Versions::new(Arc::clone(&me), Arc::clone(&view))),
                 me,
                 time,
                 followers: Arc::default(),
@@ -213,7 +213,8 @@ impl Group {
             let raft = start_raft(id, config, network.clone(), log, applier, tasks.as_ref()).await?;
 
             // Assemble the group. It shares these parts with openraft's copy of the network.
-            let Network { me, time, followers, lost_entries, warnings, addresses, log, .. } = network;
+            let Network { me, time, followers, versions, lost_entries, warnings, addresses, log, .. } =
+                network;
             // A restarted node may have promised a leader to vote for no other node, and waits that out.
             let silent_until = if had_log { env::now() + timing.election_min } else { env::now() };
             let suspensions = SuspensionDetector::new(Reading::now());
@@ -237,6 +238,7 @@ impl Group {
                 time,
                 warnings,
                 followers,
+                versions,
                 lag: Mutex::default(),
                 stall: Mutex::default(),
                 heard_leader: Default::default(),

@@ -116,7 +116,7 @@ impl Group {
         let replication = if id == metrics.id {
             self.own_replication(own_applied)
         } else if metrics.state == ServerState::Leader {
-            self.followers.replication(id.0)
+            Replication { old_version: self.versions.old_version(id.0), ..self.followers.replication(id.0) }
         } else {
             Replication::default()
         };

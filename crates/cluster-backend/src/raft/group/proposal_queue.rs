@@ -66,7 +66,7 @@ pub(super) struct Proposals<E>(mpsc::UnboundedSender<(Command, Caller<E>)>);
 
 impl<E: Clone + Send + 'static> Proposals<E> {
     /// Starts the task. It calls `write` with the commands of each entry, and expects their results in the
-    /// same order. `may_bundle` says whether all members accept bundles. A call of it also asks the leader to
+    /// same order. `may_bundle` says whether the cluster has enabled bundles. A call of it also asks the leader to
     /// enable them, so `pack_entries` calls it only when needed.
     pub(in crate::raft) fn start<F: Future<Output = Result<CommandResults, E>> + Send>(
         write: impl Fn(Vec<Command>) -> F + Send + Sync + 'static,
@@ -149,8 +149,8 @@ fn pack_entries<E>(
     let mut entries = Vec::<PendingEntry<E>>::new();
     // The bytes that the last entry can still take.
     let mut free_bytes = 0;
-    // A call of `may_bundle` also notes that bundles are wanted, which in the end shuts older nodes out of
-    // the cluster. So it is called only when two writes could really share an entry.
+    // A call of `may_bundle` also notes that bundles are wanted, so it is called only when two writes could
+    // really share an entry.
     let may_bundle = LazyCell::new(may_bundle);
     for (command, caller) in proposals.filter(|(_, caller)| !caller.is_closed()) {
         // A command that may not be bundled counts as endless. It joins no entry, and leaves no space in its
@@ -207,7 +207,7 @@ mod tests {
     use super::{Command, Proposals, oneshot, pack_entries};
 
     #[test]
-    fn only_adjacent_short_writes_share_an_entry_and_only_if_all_members_know_bundles() {
+    fn only_adjacent_short_writes_share_an_entry_and_only_after_the_first_bundle() {
         use pentad_protocol::wire::{Put, RequestId, Write, command, operation};
         // The number of writes in each entry, for puts whose values have these lengths.
         let writes_per_entry = |lengths: &[usize], may_bundle: bool| {
@@ -232,7 +232,7 @@ mod tests {
         // A bundle ends at 256 KiB, or at 512 writes.
         assert_eq!(writes_per_entry(&[8_000; 40], true), [32, 8]);
         assert_eq!(writes_per_entry(&[1; 600], true), [512, 88]);
-        // A member does not know bundles.
+        // The first bundle is not applied yet.
         assert_eq!(writes_per_entry(&[1, 1], false), [1, 1]);
     }
 

@@ -23,6 +23,7 @@ use pentad_protocol::wire;
 use tokio::time::Instant;
 
 use crate::planted::{Bug, planted};
+use crate::raft::network::versions::OldVersion;
 
 /// The greatest lag with which a learner can become a voter.
 pub(super) const PROMOTION_LAG_MAX: Duration = Duration::from_secs(1);
@@ -45,12 +46,13 @@ pub(crate) struct MemberState {
 /// How a member follows the log. The leader knows this of all members, and another node only of itself.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Replication {
-    /// The version of the member's program; empty if the member reports none.
+    /// The version of the member's program; empty until it answers this leader.
     pub(crate) version: String,
     /// The highest level of commands that the member's version knows; `None` until it answers this leader.
-    /// Newer kinds of commands have higher levels.
     pub(crate) level: Option<u32>,
-    /// The index up to which the member has applied the log; `None` if it reports none.
+    /// Set while the leader refuses the member for its version.
+    pub(crate) old_version: Option<OldVersion>,
+    /// The index up to which the member has applied the log; `None` until it answers this leader.
     pub(crate) applied: Option<u64>,
     /// The age of the oldest committed entry that the member has not applied; known only to the leader. The
     /// present wait for the next commit is subtracted, because no member can apply an uncommitted entry.
@@ -191,16 +193,12 @@ impl State {
         Some(wire::LeaderHint { id, address: member.info.address.clone() })
     }
 
-    /// Whether a member has applied the log, apart from the writes of the last moment. True for older
-    /// versions, which do not report it.
+    /// Whether a member has applied the log, apart from the writes of the last moment.
     pub(crate) fn has_applied_log(&self, id: u32) -> bool {
         let Some(MemberState { replication, .. }) = self.member(id) else { return false };
-        let is_unreported = replication.applied.is_none();
         // The lag of a new member begins at zero, so it must also have reached the entry that added it.
         let has_applied_membership = replication.applied >= self.members_index;
-        is_unreported
-            || (has_applied_membership && replication.lag <= PROMOTION_LAG_MAX)
-            || planted(Bug::PromotedBeforeApply)
+        (has_applied_membership && replication.lag <= PROMOTION_LAG_MAX) || planted(Bug::PromotedBeforeApply)
     }
 
     pub(crate) fn member(&self, id: u32) -> Option<&MemberState> {

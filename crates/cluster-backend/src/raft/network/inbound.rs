@@ -87,7 +87,8 @@ impl Group {
         }
     }
 
-    /// Fails with the reason if a header does not match this node or its membership.
+    /// Fails with the reason if a header does not match this node or its membership, or if its sender is
+    /// too old.
     fn check_header(&self, header: Option<&wire::PeerHeader>) -> Result<(), String> {
         let header = header.ok_or("the message names no sender")?;
         let from = header.from.as_ref().ok_or("the message names no sender")?;
@@ -110,7 +111,11 @@ impl Group {
                 from.address
             ));
         }
-        self.check_sender_is_member(from)
+        self.check_sender_is_member(from)?;
+        match self.versions.check(from.node_id, &from.address) {
+            Some(version) => Err(format!("node {} at {} {version}", from.node_id, from.address)),
+            None => Ok(()),
+        }
     }
 
     /// Fails with the reason if the sender was removed, or if its store or address differs from that of the
@@ -194,7 +199,13 @@ impl Group {
         message: wire::AppendRequest,
         opening: &OnceLock<StreamOpening>,
     ) -> Result<AppendEntriesRequest<Types>> {
-        if opening.get().is_none() {
+        if let Some(opening) = opening.get() {
+            // The stream may have begun before this node knew the version of the leader.
+            let leader = opening.leader.node_id;
+            if let Some(version) = self.versions.old_version(leader.0) {
+                return Err(Error::new(ErrorKind::Mismatch, format!("node {leader} {version}")));
+            }
+        } else {
             self.check(message.header.as_ref())?;
             let leader = Vote::required(message.vote, "an append has no vote")?.leader_id;
             let acknowledged = LogId::optional(message.acknowledged)?;
@@ -247,7 +258,6 @@ impl Group {
         }
         Ok(wire::AppendResponse {
             is_full: self.space().is_full(),
-            // The leader takes an absent index for an older version, so an empty store reports 0.
             applied_index: Some(self.view.progress().applied.map_or(0, |id| id.index)),
             version: std::mem::take(version),
             level: crate::raft::LEVEL,
@@ -338,14 +348,7 @@ impl Group {
 
         // In a handover, this is the vote of the leader that has asked the candidate to take over. In any
         // other election it is `None`. A `Vote` names a term and a node, and a greater vote is newer.
-        let transfer_from = match Vote::optional(message.transfer_from)? {
-            // A node of an older version does not name that leader. The leader had an earlier term than the
-            // candidate, so this node's own vote stands in for it if that vote is from an earlier term.
-            None if message.leadership_transfer => {
-                own_vote.filter(|own| own.leader_id.term < vote.leader_id.term)
-            }
-            named => named,
-        };
+        let transfer_from = Vote::optional(message.transfer_from)?;
 
         // Before its restart, this node may have promised a leader to vote for no other node. The promise
         // protects the leader's lease. A leader that hands over holds no lease any more, and neither do its

@@ -43,10 +43,12 @@ use super::followers::{AppendStream, Followers};
 use super::pacing::Coverage;
 use super::snapshot_sender;
 use super::snapshot_sender::Unsent;
+use super::versions::{OldVersion, Versions};
 use super::vote_channels::VoteChannels;
 use crate::env::Channel;
 use crate::identity::LocalNode;
 use crate::planted::{Bug, planted};
+use crate::raft::LEVEL_MIN;
 use crate::raft::convert::{Malformed, Wire};
 use crate::raft::log_store::LogStore;
 use crate::raft::lost_entries::LostEntries;
@@ -86,6 +88,7 @@ pub(crate) struct Network {
     pub(in crate::raft) me: Arc<LocalNode>,
     pub(in crate::raft) time: Arc<ClusterTime>,
     pub(in crate::raft) followers: Arc<Followers>,
+    pub(in crate::raft) versions: Arc<Versions>,
     pub(in crate::raft) lost_entries: Arc<LostEntries>,
     pub(in crate::raft) warnings: Arc<Warnings>,
     pub(in crate::raft) addresses: Arc<Addresses>,
@@ -113,17 +116,45 @@ pub(crate) struct PeerLink {
 }
 
 impl PeerLink {
-    /// A client for the present address of the node.
-    fn client(&mut self) -> Result<PeerClient<Channel>, RPCError<Types>> {
+    /// The connection to the present address of the node.
+    fn channel(&mut self) -> Result<Channel, RPCError<Types>> {
         let present_address = self.network.addresses.now(self.target.0, &self.address);
         if present_address != self.address {
             self.channel = self.network.me.channel(&present_address);
             self.address = present_address;
         }
         match &self.channel {
-            Ok(channel) => Ok(peers::client(channel.clone())),
+            Ok(channel) => Ok(channel.clone()),
             Err(text) => Err(RPCError::Unreachable(Unreachable::from_string(text))),
         }
+    }
+
+    /// A client for a node that is not known to be too old.
+    fn client(&mut self) -> Result<PeerClient<Channel>, RPCError<Types>> {
+        let channel = self.channel()?;
+        match self.network.versions.check(self.target.0, &self.address) {
+            Some(version) => Err(self.refuse(version)),
+            None => Ok(peers::client(channel)),
+        }
+    }
+
+    /// A client for entries and snapshots, which must never reach a node that is too old.
+    async fn verified_client(&mut self) -> Result<PeerClient<Channel>, RPCError<Types>> {
+        let channel = self.channel()?;
+        match self.network.versions.verify(self.target.0, channel.clone()).await {
+            Ok(None) => Ok(peers::client(channel)),
+            Ok(Some(version)) => Err(self.refuse(version)),
+            Err(status) => Err(self.note_failure(&status)),
+        }
+    }
+
+    /// The error for a node that is too old. Logs it once.
+    fn refuse(&self, version: OldVersion) -> RPCError<Types> {
+        let why = format!("node {} at {} {version}", self.target, self.address);
+        if self.network.warnings.should_log(&format!("version of node {}", self.target), &why) {
+            tracing::warn!(%why, "another node is refused");
+        }
+        RPCError::Unreachable(Unreachable::from_string(why))
     }
 
     /// A client for a request of an election. It reuses a connection that has just answered, if there is one,
@@ -236,11 +267,16 @@ impl PeerLink {
                 Err(_) => return Some(Err(self.timeout_error(RPCTypes::AppendEntries, answer_max))),
             }
         };
-        self.network.followers.note_answer(&mut stream.record, &message);
         if let Some(wire::append_response::Result::Failure(failure)) = &message.result {
             // The failure may say that this node was removed from the cluster.
             self.network.me.note_refused(&failure.message);
+        } else if message.level < LEVEL_MIN
+            && let Some(version) = self.network.versions.note_level(self.target.0, message.level)
+        {
+            // The node has gone back to an old version since it was verified.
+            return Some(Err(self.refuse(version)));
         }
+        self.network.followers.note_answer(&mut stream.record, &message);
         Some(append_answer(message))
     }
 
@@ -334,7 +370,7 @@ impl RaftNetworkV2<Types> for PeerLink {
             // Pace the requests, and turn each into a message. The pacing holds some requests back for a few
             // milliseconds, so that fewer of them carry the same entries and commits.
             let (requests, mut acknowledge) = self.network.log.pacing.throttle(requests, coverage_of);
-            let mut client = self.client()?;
+            let mut client = self.verified_client().await?;
             let mut opening = wire::AppendRequest {
                 header: Some(self.header()),
                 acknowledged: record.acknowledged.as_ref().map(Wire::to_wire),
@@ -402,7 +438,7 @@ impl RaftNetworkV2<Types> for PeerLink {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let client = self.client()?;
+        let client = self.verified_client().await?;
         let files = &snapshot.snapshot.files;
         let transfer = snapshot_sender::send(client, &self.network.followers, self.header(), &vote, files);
         let mut cancel = std::pin::pin!(cancel);

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_client::Client;
-use pentad_keyspace::{Batch, Keyspace, Outcome, Result, Upload};
+use pentad_keyspace::{Batch, Keyspace, Outcome, Result};
 use pentad_testkit::PATIENCE;
-use tokio::task::block_in_place;
 
 pub(crate) async fn connect(addresses: impl IntoIterator<Item = String>) -> Arc<dyn Keyspace> {
     Client::connect(addresses).await.unwrap().with_deadline(PATIENCE).keyspace()
@@ -21,21 +20,11 @@ pub(crate) async fn commit(
     keyspace.commit(batch).await
 }
 
-pub(crate) async fn tail(keyspace: &Arc<dyn Keyspace>) -> Result<u64> {
-    let mut batch = Batch::new();
-    batch.tail = true;
-    Ok(keyspace.commit(batch).await?.tail)
-}
-
 /// Bytes in which a misplaced piece shows.
 pub(crate) fn pattern(length: usize) -> Bytes {
     let mut bytes = Vec::from_iter(0..251_u8).repeat(length / 251 + 1);
     bytes.truncate(length);
     bytes.into()
-}
-
-pub(crate) fn send(upload: &mut Box<dyn Upload>, bytes: &[u8]) {
-    block_in_place(|| upload.write(bytes)).unwrap();
 }
 
 /// Increments a counter with many calls at once. Each acknowledged call must get a number of its own.
