@@ -343,7 +343,7 @@ impl Watch for Parts {
 async fn only_the_last_message_of_a_range_delete_ends_the_commit() {
     let delete = keyspace::Change { key: Bytes::new(), value: None, deadline: None, previous: None };
     let parts = Parts([vec![delete.clone(); 1 << 20], vec![delete]].into());
-    let mut messages = super::messages_from_watch(Box::new(parts), u64::MAX);
+    let mut messages = super::LiveMessages::new(Box::new(parts), u64::MAX);
 
     let first = messages.next().await.unwrap().unwrap();
     assert!(first.iter().all(|message| matches!(message, Event::Commit(part) if part.is_continued)));
