@@ -2,10 +2,12 @@
 //!
 //! | file | contents |
 //! | --- | --- |
+//! | `cursor` | the position of one watch in the log |
 //! | `stream` | the requests and responses of one stream, which has many watches |
 //! | `unsent_events` | the response or the fragments of one revision |
-//! | `watcher` | the position and the events of one watch |
+//! | `watcher` | the events of one watch |
 
+mod cursor;
 mod stream;
 mod unsent_events;
 mod watcher;

@@ -31,8 +31,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::cursor::Readiness;
 use super::unsent_events::UnsentEvents;
-use super::watcher::{Readiness, Report, Watcher};
+use super::watcher::{Report, Watcher};
 use crate::errors;
 use crate::ranges::range_of;
 use crate::revisions::Revisions;
@@ -135,7 +136,7 @@ impl Watches {
                 Some(id) = ready_ids.recv() => {
                     let Some(watcher) = self.watchers.get(&id) else { continue };
                     // Clear the flag before the read, so that an event during the read queues the id again.
-                    watcher.readiness.is_queued.store(false, Ordering::SeqCst);
+                    watcher.cursor.readiness.is_queued.store(false, Ordering::SeqCst);
                     self.report(id, self.current_revision()).await?;
                 }
                 _ = checks.tick(), if !self.watchers.is_empty() => self.check().await?,
@@ -190,7 +191,7 @@ impl Watches {
         match opened {
             Ok(watcher) => {
                 // Queue the id, so that the loop reads the watcher for the first time.
-                Arc::clone(&watcher.readiness).wake();
+                Arc::clone(&watcher.cursor.readiness).wake();
                 self.watchers.insert(id, watcher);
                 Ok(())
             }
