@@ -85,7 +85,7 @@ fn long_keys_and_values_are_refused_before_they_are_copied() {
             wait(check_traits(&Interfaces(store.keyspace().clone()), &long));
             assert!(store.iter().next().is_none(), "nothing was written");
         }
-        runtime.block_on(check_client(&client, &long));
+        runtime.block_on(check_traits(&client, &long));
         #[cfg(feature = "object")]
         check_bucket(&long);
     });
@@ -203,14 +203,6 @@ where
     refused(ClientApi::put(store, "k", value).await, VALUE_BYTES);
     refused(ClientApi::compare_and_swap(store, "k", Some(value), "v").await, VALUE_BYTES);
     refused(store.batch(vec![pentad_any::BatchOp::Delete { key: long.key.clone() }]).await, KEY_BYTES);
-}
-
-async fn check_client(client: &Client, long: &Long) {
-    let (key, value) = (&long.key[..], &long.value[..]);
-    refused(client.keys().commit(client::Batch::swapping(key, None, b"v")).await, KEY_BYTES);
-    refused(client.keys().commit(client::Batch::swapping(b"k", Some(value), b"v")).await, VALUE_BYTES);
-    refused(client.keys().commit(client::Batch::swapping(b"k", None, value)).await, VALUE_BYTES);
-    assert!(client.keys().get(key).await.unwrap().is_none());
 }
 
 #[cfg(feature = "object")]

@@ -3,6 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `handle`, `builder`, `interfaces` | the [`Client`], its options, and its five traits |
+//! | `state` | what the clones of a client share |
 //! | `discovery`, `known_nodes` | finds the nodes and the probable leader, and remembers them |
 //! | `retry`, `backoff` | executes one call, node by node, until its deadline |
 //! | `failover` | decides when a call without a reply moves to another node |
@@ -10,11 +11,11 @@
 //! | `session` | numbers the writes, so that they can be repeated safely |
 //! | `own_writes` | keeps an eventual get from missing a write of this client |
 //! | `address`, `link`, `call_stream` | the connection to one node, and the stream of calls on it |
-//! | `stream_pool` | further connections to one node, for watches and listings |
+//! | `stream_pool` | further connections to one node, for watches |
 //! | `home_runtime` | the runtime that runs the connections, and its end |
 //! | `background` | a private runtime, for callers that have none or that block |
 //! | `hold` | the nodes that hold a view, and its release |
-//! | `watch`, `newest_first` | streams of changes, and of entries by age |
+//! | `watch` | streams of changes |
 //! | `watch_joiner` | joins the messages of a watch into whole commits |
 //! | `watch_start` | opens a watch at once, and orders later calls behind it |
 //! | `cluster`, `maintenance`, `backup` | calls for operators |
@@ -36,10 +37,10 @@ mod interfaces;
 mod known_nodes;
 mod link;
 mod maintenance;
-mod newest_first;
 mod own_writes;
 mod retry;
 mod session;
+mod state;
 mod stream_pool;
 mod watch;
 mod watch_joiner;
@@ -50,5 +51,4 @@ pub use builder::ClientBuilder;
 pub use cluster::Cluster;
 pub use handle::Client;
 pub(crate) use hold::Hold;
-pub use newest_first::NewestFirst;
 pub use watch::{ValueBuffer, Watch, WatchEvent, WatchFilter, WatchFrom};

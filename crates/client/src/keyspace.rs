@@ -5,12 +5,10 @@
 //! | `remote` | the keyspace of a client |
 //! | `snapshot_view` | a view for which a node holds a snapshot |
 //! | `paged_read` | one read on a view, page by page |
-//! | `retained` | a view that is read from the retained history, for nodes too old to hold snapshots |
 //! | `watch` | watches and the batch log |
 
 mod paged_read;
 mod remote;
-mod retained;
 mod snapshot_view;
 mod watch;
 

@@ -8,13 +8,18 @@
 //! Invariant: tokens are entries of an ordinary namespace that only administrators can reach. They are
 //! therefore replicated, backed up and restored like all other data.
 
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use std::sync::Arc;
+
+use futures_util::TryStreamExt as _;
+use pentad_keyspace::{Batch, Consistency, KeyRange, Keyspace, Row, Scan};
+use pentad_protocol::keyspace::calls::make_namespace;
 use pentad_protocol::security::{Grant, TOKENS, Token, TokenRecord, certificate_id};
-use pentad_protocol::wire::{Failure, FailureKind, Row};
-use pentad_protocol::{Batch, Caller, Keys, PageRequest};
+use pentad_protocol::wire::{Failure, FailureKind};
 use prost::Message as _;
 
-/// The tokens of a cluster, over a [`Caller`]. All methods need the admin scope or the certificate of a node.
+use crate::Client;
+
+/// The tokens of a cluster. All methods need the admin scope or the certificate of a node.
 ///
 /// ```no_run
 /// use pentad_client::security::{Grant, Scope};
@@ -27,22 +32,25 @@ use prost::Message as _;
 /// # }
 /// ```
 #[derive(Clone, Copy, Debug)]
-pub struct Tokens<C> {
-    keys: Keys<C>,
+pub struct Tokens<'c> {
+    client: &'c Client,
 }
 
-impl<C: Caller + Clone> Tokens<C> {
-    /// Tokens over `caller`.
-    pub fn new(caller: C) -> Self {
-        Self { keys: Keys::new(caller) }
+impl<'c> Tokens<'c> {
+    pub(crate) fn new(client: &'c Client) -> Self {
+        Self { client }
+    }
+
+    fn keyspace(&self) -> &Arc<dyn Keyspace> {
+        &self.client.direct_interfaces().0
     }
 
     /// Creates a token with the rights in `grant`. The token is valid when this returns.
     ///
     /// # Errors
     ///
-    /// `INVALID_INPUT` for a grant without a scope. Like all methods here, it also fails if the [`Caller`]
-    /// fails.
+    /// `INVALID_INPUT` for a grant without a scope. Like all methods here, it also fails if no node
+    /// accepts the call.
     pub async fn create(&self, grant: Grant) -> Result<Token, Failure> {
         let token = Token::draw()?;
         self.store_record(&token.id(), token.record(grant)).await?;
@@ -66,10 +74,10 @@ impl<C: Caller + Clone> Tokens<C> {
         if record.scopes.is_empty() {
             return Err(Failure::invalid("a token needs a scope: read, write or admin"));
         }
-        self.keys.make_namespace(TOKENS).await?;
+        make_namespace(self.client, TOKENS).await?;
         let mut batch = Batch::new();
-        batch.put(id, record.encode_to_vec());
-        self.keys.clone().in_namespace(TOKENS).commit(batch).await?;
+        batch.in_namespace(TOKENS).put(id, record.encode_to_vec());
+        self.keyspace().commit(batch).await?;
         Ok(())
     }
 
@@ -79,12 +87,12 @@ impl<C: Caller + Clone> Tokens<C> {
     ///
     /// `DAMAGED` for a record that cannot be read.
     pub async fn list(&self) -> Result<Vec<(String, Grant)>, Failure> {
-        let keys = self.keys.clone().in_namespace(TOKENS);
-        let rows: Vec<_> = match keys.rows(PageRequest::default()).boxed().try_collect().await {
-            // The namespace does not exist before the first token.
-            Err(failure) if failure.kind() == FailureKind::KeyNotFound => Vec::new(),
-            rows => rows?,
+        // The namespace does not exist before the first token.
+        let Some(tokens) = self.keyspace().find_namespace(TOKENS, Consistency::Linearizable).await? else {
+            return Ok(Vec::new());
         };
+        let (_sequence, rows) = tokens.scan(Scan::new(KeyRange::ALL), Consistency::Linearizable).await?;
+        let rows: Vec<_> = rows.try_collect().await?;
         rows.into_iter().map(decode_token).collect()
     }
 
@@ -92,11 +100,11 @@ impl<C: Caller + Clone> Tokens<C> {
     ///
     /// # Errors
     ///
-    /// If the [`Caller`] fails.
+    /// If no node accepts the call.
     pub async fn revoke(&self, id: &str) -> Result<bool, Failure> {
         let mut batch = Batch::new();
-        batch.delete(id);
-        match self.keys.clone().in_namespace(TOKENS).commit(batch).await {
+        batch.in_namespace(TOKENS).delete(id);
+        match self.keyspace().commit(batch).await.map_err(Failure::from) {
             Ok(result) => Ok(result.deleted > 0),
             // Without the namespace there is no token to revoke.
             Err(failure) if failure.kind() == FailureKind::KeyNotFound => Ok(false),
@@ -107,8 +115,9 @@ impl<C: Caller + Clone> Tokens<C> {
 
 /// The id and the rights of the token that `row` stores.
 fn decode_token(row: Row) -> Result<(String, Grant), Failure> {
-    let id = String::from_utf8_lossy(&row.key).into_owned();
-    let Ok(record) = TokenRecord::decode(row.value) else {
+    let (key, value) = row.into_pair();
+    let id = String::from_utf8_lossy(&key).into_owned();
+    let Ok(record) = TokenRecord::decode(value) else {
         let text = format!("the record of the token {id} cannot be read; revoke it");
         return Err(Failure::new(FailureKind::Damaged, text));
     };

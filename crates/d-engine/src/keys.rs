@@ -88,7 +88,7 @@ fn success(success: Success) -> ClientResponse {
 
 #[cfg(test)]
 mod tests {
-    use pentad_client::{ClientApi as _, Keys, PAGE_BYTES_MAX};
+    use pentad_client::{ClientApi as _, PAGE_BYTES_MAX};
     use pentad_cluster_backend::Node;
 
     use super::*;
@@ -116,7 +116,9 @@ mod tests {
         // An insert keeps its time to live, and the delete of a missing key succeeds.
         let insert = Insert { key: "k".into(), value: "".into(), ttl_secs: 3_600 };
         assert!(succeeds(&node, Operation::Insert(insert)).await);
-        assert!(Keys::new(&node).describe("k").await.unwrap().unwrap().deadline_ns.is_some());
+        let key = pentad_keyspace::Lookup::Key(b"k");
+        let info = node.keyspace().info(key, pentad_keyspace::Consistency::Linearizable).await.unwrap();
+        assert!(info.unwrap().deadline.is_some());
         assert!(succeeds(&node, Operation::Delete(Delete { key: "missing".into() })).await);
 
         // The key has an empty value, which differs from an absent key.

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use pentad_keyspace::At;
+use pentad_protocol::Failure;
 use pentad_protocol::wire::{MemberStatus, MembersResponse};
-use pentad_protocol::{Caller as _, Failure};
 use pentad_server::{Gateway, Guest};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};

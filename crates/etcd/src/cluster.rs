@@ -6,7 +6,6 @@
 //! which can ask the other members of the cluster.
 
 use futures_util::future::join_all;
-use pentad_protocol::Caller as _;
 use pentad_protocol::wire::Role;
 use tonic::{Request, Response, Status};
 

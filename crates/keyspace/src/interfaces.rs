@@ -1,6 +1,5 @@
 //! The five traits over any keyspace.
 
-mod adapter;
 mod client_api;
 mod data_store_reader;
 mod data_store_writer;
@@ -10,7 +9,6 @@ mod store_engine;
 
 use std::sync::Arc;
 
-pub use self::adapter::{Adapter, Primitives};
 pub use self::data_store_writer::read_stream;
 use crate::keyspace::Keyspace;
 

@@ -82,7 +82,7 @@ pub use error::{Error, ErrorKind, Result, escape_key};
 pub use handoff::{Caller, on_thread};
 pub use interfaces::Interfaces;
 #[doc(hidden)]
-pub use interfaces::{Adapter, Primitives, read_stream};
+pub use interfaces::read_stream;
 pub use keyspace::{
     At, Backup, Capabilities, Consistency, Keyspace, Members, Namespaces, Status, Turn, Upload,
 };

@@ -7,11 +7,9 @@
 //! | `write`, `upload` | batches, and values of any length |
 //! | `turn` | the turns of transactions |
 //! | `lock_waiters` | the writes that wait for an exclusive transaction |
-//! | `primitives` | the calls below `ClientApi` and `KvBackend` |
 
 pub mod calls;
 pub mod lock_waiters;
-mod primitives;
 pub mod turn;
 mod upload;
 pub mod write;

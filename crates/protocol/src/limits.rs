@@ -1,7 +1,6 @@
 //! Limits on the size of messages, keys and values, and the check of a write against them.
 //!
-//! Most limits apply to one message. A longer value or write is *staged*: the client uploads it in several
-//! messages, and a last message commits it.
+//! Most limits apply to one message. A longer value or write is staged in several messages.
 //!
 //! Invariant: client and node check the same numbers. The client refuses an oversized write before it is
 //! sent, and the node refuses it before it enters any log.
@@ -40,6 +39,23 @@ pub const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// The version of the protocol that this crate speaks.
 pub const PROTOCOL_VERSION: u32 = 1;
+
+/// The limits of `KvBackend`, which returns `InvalidKey`, `ValueTooLarge` and `QuotaExceeded` beyond them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InterfaceLimits {
+    /// Longest key in bytes.
+    pub key_bytes_max: usize,
+    /// Longest value in bytes.
+    pub kv_value_bytes_max: usize,
+    /// Maximum number of live keys in the store after a write; `None` is no limit.
+    pub kv_keys_max: Option<u64>,
+}
+
+impl Default for InterfaceLimits {
+    fn default() -> Self {
+        Self { key_bytes_max: KEY_BYTES_MAX, kv_value_bytes_max: STAGED_BYTES_MAX, kv_keys_max: None }
+    }
+}
 
 impl Write {
     /// Refuses too many operations. A final `Tail` does not count, because it only asks for the end of the
@@ -120,11 +136,11 @@ fn check_operation(kind: &operation::Kind) -> Result<usize, Failure> {
     }
 }
 
-pub(crate) fn check_value(value: &[u8]) -> Result<(), Failure> {
+fn check_value(value: &[u8]) -> Result<(), Failure> {
     check("bytes in a value", value.len(), VALUE_BYTES_MAX)
 }
 
-pub(crate) fn check_expected_value(value: &[u8]) -> Result<(), Failure> {
+fn check_expected_value(value: &[u8]) -> Result<(), Failure> {
     check("bytes in the value that is expected", value.len(), VALUE_BYTES_MAX)
 }
 
@@ -143,15 +159,15 @@ fn check(what: &str, actual: usize, limit: usize) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Write;
-    use crate::{Batch, Expect};
+    use crate::wire::condition::Expect;
 
-    /// The text with which the batch that `fill` builds is refused.
-    fn refusal(fill: impl FnOnce(&mut Batch) -> &mut Batch) -> String {
-        let mut batch = Batch::new();
-        fill(&mut batch);
-        assert!(Write::from(batch.clone()).check_limits().is_err());
-        batch.into_write().and_then(|write| write.check_limits()).unwrap_err().message
+    fn put(key: &[u8], value: &[u8]) -> operation::Kind {
+        let key = key.to_vec().into();
+        operation::Kind::Put(wire::Put { key, value: value.to_vec().into(), expiry: None })
+    }
+
+    fn write_of(kinds: impl IntoIterator<Item = operation::Kind>) -> Write {
+        Write { operations: kinds.into_iter().map(Into::into).collect(), ..Write::default() }
     }
 
     #[test]
@@ -160,25 +176,28 @@ mod tests {
         let long_value = vec![0; VALUE_BYTES_MAX + 1];
 
         // Keys are checked in operations and in conditions.
-        for text in [
-            refusal(|batch| batch.put(&long_key, "")),
-            refusal(|batch| batch.delete(&long_key)),
-            refusal(|batch| batch.rename("a", &long_key)),
-            refusal(|batch| batch.require(&long_key, Expect::Absent)),
+        let key = bytes::Bytes::from(long_key.clone());
+        let condition = wire::Condition { key: key.clone(), expect: Some(Expect::Absent(wire::Nothing {})) };
+        for write in [
+            write_of([put(&long_key, b"")]),
+            write_of([operation::Kind::Delete(wire::Delete { key: key.clone() })]),
+            write_of([operation::Kind::Rename(wire::Rename { from: "a".into(), to: key })]),
+            Write { conditions: vec![condition], ..Write::default() },
         ] {
+            let text = write.check_limits().unwrap_err().message;
             assert!(text.contains("65536") && text.contains("65535"), "{text}");
         }
 
         // The value has one byte more than 63 MiB.
-        let text = refusal(|batch| batch.put("k", &long_value));
+        let text = write_of([put(b"k", &long_value)]).check_limits().unwrap_err().message;
         assert!(text.contains("66060289") && text.contains("66060288"), "{text}");
 
         // Two values of 40 MiB and their keys of one byte exceed `WRITE_BYTES_MAX` together.
-        let text = refusal(|batch| batch.put("a", &long_value[..40 << 20]).put("b", &long_value[..40 << 20]));
+        let both = write_of([put(b"a", &long_value[..40 << 20]), put(b"b", &long_value[..40 << 20])]);
+        let text = both.check_limits().unwrap_err().message;
         assert!(text.contains("83886082") && text.contains("66125823"), "{text}");
 
-        let mut batch = Batch::new();
-        batch.put(&long_key[1..], &long_value[1..]);
-        Write::from(batch).check_limits().expect("the longest key and value fit together");
+        let longest = write_of([put(&long_key[1..], &long_value[1..])]);
+        longest.check_limits().expect("the longest key and value fit together");
     }
 }

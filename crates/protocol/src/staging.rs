@@ -12,15 +12,15 @@
 //! 3. A last write refers to the uploads, and commits everything.
 //! 4. If that write is not applied, the uploads are discarded, or else they expire.
 //!
-//! Invariants: a write that fits is sent as it is, so older nodes take it. Any other write is still one
-//! commit, and nothing of it is visible before that commit.
+//! Invariants: a write that fits is sent as it is. Any other write is still one commit,
+//! and nothing of it is visible before that commit.
 
 use bytes::Bytes;
 use prost::Message;
 
-use crate::caller::CompleteCaller;
 use crate::limits::{STAGED_BYTES_MAX, VALUE_BYTES_MAX, check_key};
 use crate::security::random_bytes;
+use crate::transport::Transport;
 use crate::wire::{
     self, Failure, FailureKind, Write, WriteRequest, WriteResult, call, condition::Expect, operation::Kind,
     reply, stage::Step,
@@ -54,11 +54,7 @@ impl Staging {
     }
 
     /// Sends the next step, and waits until the cluster has acknowledged it.
-    pub(crate) async fn step(
-        &mut self,
-        caller: &(impl CompleteCaller + ?Sized),
-        step: Step,
-    ) -> Result<(), Failure> {
+    pub(crate) async fn step(&mut self, transport: &impl Transport, step: Step) -> Result<(), Failure> {
         let length = match &step {
             Step::Piece(bytes) | Step::Part(bytes) => bytes.len() as u64,
             Step::Discard(_) => 0,
@@ -66,7 +62,7 @@ impl Staging {
         let stage = wire::Stage { upload: self.id.clone(), offset: self.length, step: Some(step) };
         let request =
             WriteRequest { write: Some(single_operation(Kind::Stage(stage))), ..WriteRequest::default() };
-        if let Err(failure) = send(caller, request).await {
+        if let Err(failure) = send(transport, request).await {
             // A step changes no key, so the user need not wonder whether it took place.
             if failure.outcome_unknown {
                 let text = format!("an upload was interrupted, and no key was changed: {}", failure.message);
@@ -79,8 +75,8 @@ impl Staging {
     }
 
     /// Asks the cluster to remove the upload.
-    pub(crate) async fn discard(&mut self, caller: &(impl CompleteCaller + ?Sized)) -> Result<(), Failure> {
-        self.step(caller, Step::Discard(wire::Nothing {})).await
+    pub(crate) async fn discard(&mut self, transport: &impl Transport) -> Result<(), Failure> {
+        self.step(transport, Step::Discard(wire::Nothing {})).await
     }
 
     /// The reference by which a write names this upload. It does not set `keep`, so the commit of that write
@@ -96,29 +92,20 @@ fn single_operation(kind: Kind) -> Write {
 }
 
 /// Sends a write as one message.
-async fn send(
-    caller: &(impl CompleteCaller + ?Sized),
-    request: WriteRequest,
-) -> Result<WriteResult, Failure> {
-    match caller.call_complete(call::Kind::Write(request)).await? {
+async fn send(transport: &impl Transport, request: WriteRequest) -> Result<WriteResult, Failure> {
+    match transport.call(call::Kind::Write(request)).await? {
         reply::Kind::Write(result) => Ok(result),
-        _ => {
-            let is_write = true;
-            Err(Failure::wrong_reply(is_write))
-        }
+        _ => Err(Failure::wrong_reply_to_write()),
     }
 }
 
 /// Executes a write of any permitted size.
-pub(crate) async fn write(
-    caller: &(impl CompleteCaller + ?Sized),
-    request: WriteRequest,
-) -> Result<WriteResult, Failure> {
+pub(crate) async fn write(transport: &impl Transport, request: WriteRequest) -> Result<WriteResult, Failure> {
     if request.write.as_ref().is_none_or(fits_one_message) {
-        return send(caller, request).await;
+        return send(transport, request).await;
     }
     // Boxed, because the future of every write is as large as its largest path.
-    Box::pin(write_staged(caller, request)).await
+    Box::pin(write_staged(transport, request)).await
 }
 
 /// Whether `write` needs no staging. The first test spares all but the largest writes the full check. So a
@@ -128,16 +115,13 @@ fn fits_one_message(write: &Write) -> bool {
 }
 
 /// Stages a write that is too large for one message, and commits it.
-async fn write_staged(
-    caller: &(impl CompleteCaller + ?Sized),
-    request: WriteRequest,
-) -> Result<WriteResult, Failure> {
+async fn write_staged(transport: &impl Transport, request: WriteRequest) -> Result<WriteResult, Failure> {
     let mut write = request.write.unwrap_or_default();
     check_totals(&write)?;
     let mut uploads = Vec::new();
     // The block catches each `?`, so that the uploads can be discarded after a failure.
     let stage_and_commit = async {
-        stage_values(caller, &mut write, &mut uploads).await?;
+        stage_values(transport, &mut write, &mut uploads).await?;
         if !fits_one_message(&write) {
             // A commit under a lock has a *fence*: a condition that never holds, and that the leader removes
             // if the lock is intact (see `keyspace/turn.rs`). The leader does not read the parts for that. So
@@ -145,10 +129,10 @@ async fn write_staged(
             let conditions = write.take_fences();
             let merges_hashes = std::mem::take(&mut write.merges_hashes);
             let steps = write.into_parts().map(Step::Part);
-            let staged = stage(caller, steps, &mut uploads).await?;
+            let staged = stage(transport, steps, &mut uploads).await?;
             write = Write { conditions, merges_hashes, ..single_operation(Kind::StagedWrite(staged)) };
         }
-        send(caller, WriteRequest { write: Some(write), ..request }).await
+        send(transport, WriteRequest { write: Some(write), ..request }).await
     };
     let outcome = stage_and_commit.await;
 
@@ -160,7 +144,7 @@ async fn write_staged(
     };
     if should_discard {
         for upload in uploads.iter_mut().filter(|upload| upload.length > 0) {
-            let discarded = upload.discard(caller).await;
+            let discarded = upload.discard(transport).await;
             if discarded.is_err() {
                 // The leader discards the remaining uploads when they expire.
                 break;
@@ -222,14 +206,14 @@ fn check_totals(write: &Write) -> Result<(), Failure> {
 /// Sends `steps` as a new upload, and returns the reference to it. The upload is added to `uploads` first, so
 /// that the caller can discard it if a step fails.
 async fn stage(
-    caller: &(impl CompleteCaller + ?Sized),
+    transport: &impl Transport,
     steps: impl Iterator<Item = Step>,
     uploads: &mut Vec<Staging>,
 ) -> Result<wire::Staged, Failure> {
     let index = uploads.len();
     uploads.push(Staging::new()?);
     for step in steps {
-        uploads[index].step(caller, step).await?;
+        uploads[index].step(transport, step).await?;
     }
     Ok(uploads[index].reference())
 }
@@ -248,7 +232,7 @@ fn take_pieces(value: &mut Bytes) -> impl Iterator<Item = Step> + use<> {
 
 /// Replaces the long values of `write` by uploads.
 async fn stage_values(
-    caller: &(impl CompleteCaller + ?Sized),
+    transport: &impl Transport,
     write: &mut Write,
     uploads: &mut Vec<Staging>,
 ) -> Result<(), Failure> {
@@ -256,20 +240,20 @@ async fn stage_values(
         if let Some(Expect::Value(value)) = &mut condition.expect
             && value.len() > INLINE_BYTES_MAX
         {
-            let staged = stage(caller, take_pieces(value), uploads).await?;
+            let staged = stage(transport, take_pieces(value), uploads).await?;
             condition.expect = Some(Expect::StagedValue(staged));
         }
     }
     for operation in &mut write.operations {
         match &mut operation.kind {
             Some(Kind::Put(put)) if put.value.len() > INLINE_BYTES_MAX => {
-                let staged = stage(caller, take_pieces(&mut put.value), uploads).await?;
+                let staged = stage(transport, take_pieces(&mut put.value), uploads).await?;
                 let put_staged =
                     wire::PutStaged { key: put.key.clone(), value: Some(staged), expiry: put.expiry };
                 *operation = Kind::PutStaged(put_staged).into();
             }
             Some(Kind::PutHashed(put)) if put.value.len() > INLINE_BYTES_MAX => {
-                put.staged = Some(stage(caller, take_pieces(&mut put.value), uploads).await?);
+                put.staged = Some(stage(transport, take_pieces(&mut put.value), uploads).await?);
             }
             _ => {}
         }

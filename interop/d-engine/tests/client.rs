@@ -95,7 +95,8 @@ async fn one_program_runs_on_d_engine_and_on_pentad() {
     {
         timeout(PATIENCE, program(&connect(&[endpoint], compression).await)).await.unwrap();
     }
-    assert_eq!(plain.client().await.keys().get("/b/1").await.unwrap().unwrap(), "hit");
+    let value = pentad_client::ClientApi::get(&plain.client().await, "/b/1").await.unwrap();
+    assert_eq!(value.unwrap(), "hit");
 }
 
 #[tokio::test]

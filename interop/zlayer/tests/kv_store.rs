@@ -68,11 +68,9 @@ async fn a_local_store_answers_like_zlayer_and_survives_a_restart() {
 #[tokio::test]
 async fn three_nodes_answer_like_zlayer_and_survive_their_leader() {
     let mut nodes = three_voters().await;
-    let mut batch = pentad_client::Batch::new();
-    for key in filling() {
-        batch.put(key, "");
-    }
-    nodes[0].client().await.keys().commit(batch).await.unwrap();
+    let insert = |key: String| pentad_client::BatchOp::Insert { key: key.into(), value: "".into() };
+    let inserts = filling().map(insert).collect();
+    pentad_client::ClientApi::batch(&nodes[0].client().await, inserts).await.unwrap();
     let addresses = nodes.iter().map(|node| &node.address);
     let store =
         on(Backend::connect(Client::builder().deadline(PATIENCE), addresses).await.unwrap().with_key_rules());

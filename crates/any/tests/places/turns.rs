@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use pentad_any::keyspace::turns::{Claim, FENCE, KeySet};
 use pentad_any::keyspace::{Expect, KeyRange, Result, Turn, wait, wait_for};
 use pentad_any::{Batch, Client, Database, ErrorKind, Options, TableDefinition};
-use pentad_client::CompleteCaller as _;
+use pentad_client::Transport as _;
 use pentad_client::wire::{TurnRequest, call};
 use pentad_testkit::{PATIENCE, until};
 use tokio::runtime::Builder;
@@ -49,7 +49,7 @@ fn turns_end_with_their_connection(place: Place) {
                 let mut request = TurnRequest::default();
                 request.ranges.push(KeyRange::only("hot".into()).into());
                 (request.ticket, request.length_ms) = (Some(ticket), 7_000);
-                Box::pin(client.call_complete(call::Kind::Turn(request)))
+                Box::pin(client.call(call::Kind::Turn(request)))
             });
             futures_util::future::select_all(requests).await.0.unwrap();
         });

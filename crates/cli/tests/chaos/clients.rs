@@ -8,7 +8,7 @@ use std::time::Duration;
 use pentad_client::wire::{
     self, GetRequest, condition::Expect, keys_client::KeysClient, operation::Kind, stage::Step,
 };
-use pentad_client::{Client, CompleteCaller as _, Consistency, Failure};
+use pentad_client::{Client, Consistency, Failure, Transport as _};
 use pentad_testkit::{Random, eventually};
 use pentad_traits::conformance::history::{Action, Operation, Value};
 use pentad_traits::{ClientApi as _, ClientApiError, ErrorCode};
@@ -211,7 +211,7 @@ async fn call_extended(
                 let stage =
                     wire::Stage { upload: staged.upload.clone(), offset: 0, step: Some(Step::Piece(value)) };
                 let step = wire::Write { operations: vec![Kind::Stage(stage).into()], ..Default::default() };
-                client.call_complete(step.into()).await?;
+                client.call(step.into()).await?;
                 [Kind::PutStaged(wire::PutStaged { key, value: Some(staged), expiry: None }), hashed]
             } else {
                 [Kind::Put(wire::Put { key, value, expiry: None }), hashed]
@@ -222,7 +222,7 @@ async fn call_extended(
         }
     };
     write.operations.extend(kinds.map(Into::into));
-    let wire::reply::Kind::Write(result) = client.call_complete(write.into()).await? else {
+    let wire::reply::Kind::Write(result) = client.call(write.into()).await? else {
         panic!("a write has a result")
     };
     Ok(match action {

@@ -17,7 +17,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::unconstrained;
 
-use super::handle::{Client, Inner};
+use super::handle::Client;
+use super::state::Inner;
 
 /// A runtime on a thread of its own. Dropping it ends the thread without a wait, so any thread may do that.
 #[derive(Debug)]
@@ -106,14 +107,7 @@ impl Client {
             let _context = background.handle.enter();
             self.inner.known_nodes.twin()?
         };
-        let mut twin = Inner::new(self.inner.settings.clone(), known_nodes, Some(background))?;
-        // To their user the two clients are one, so they share what they know of the cluster, of the commits
-        // that were seen and written, and of the watches that are being opened.
-        twin.cluster_conflict = Arc::clone(&self.inner.cluster_conflict);
-        twin.serves_bucket = self.inner.serves_bucket.clone();
-        twin.seen = Arc::clone(&self.inner.seen);
-        twin.written = Arc::clone(&self.inner.written);
-        twin.watch_starts = Arc::clone(&self.inner.watch_starts);
-        Ok(twin)
+        let knowledge = Arc::clone(&self.inner.knowledge);
+        Inner::new(self.inner.settings.clone(), knowledge, known_nodes, Some(background))
     }
 }

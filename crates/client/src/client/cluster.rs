@@ -21,7 +21,7 @@ use pentad_protocol::wire::{
     AddLearnerRequest, BootstrapRequest, Failure, FailureKind, LeaderHint, MembersResponse, PromoteRequest,
     RemoveRequest, SnapshotRequest, SnapshotResponse, StatusResponse, TransferLeadershipRequest,
 };
-use pentad_protocol::{Caller as _, failure_of_request, never_left};
+use pentad_protocol::{failure_of_request, never_left};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Response, Status};
 
@@ -100,7 +100,7 @@ impl<'c> Cluster<'c> {
     ///
     /// If no node responds within the client's deadline, as for all methods here.
     pub async fn members(self) -> Result<MembersResponse, Failure> {
-        self.client.members().await
+        self.client.drive(self.client.ask_for_members()).await
     }
 
     /// Forms a cluster of nodes that belong to none yet. `addresses` must include a node that this client

@@ -18,7 +18,7 @@
 //! requests for the status and the members of one node are here too.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,9 +34,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::address::Dialer;
 use super::background::Background;
 use super::builder::ClientBuilder;
-use super::handle::{Client, Inner};
+use super::handle::Client;
 use super::known_nodes::KnownNodes;
 use super::link::Link;
+use super::state::{Inner, Knowledge};
 
 /// How long to wait for the other nodes after the first response, to check that they belong to one cluster.
 const OTHER_NODES_WAIT: Duration = Duration::from_millis(250);
@@ -44,6 +45,8 @@ const OTHER_NODES_WAIT: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The wait that a failed connection recommends before the next one.
 const CONNECT_RETRY_AFTER_MS: u64 = 1_000;
+/// These versions lack calls or guarantees on which the client relies.
+const REFUSED_VERSIONS: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
 
 /// A node, and the result of asking it for its status.
 type StatusAnswer = (Arc<Link>, Result<StatusResponse, Failure>);
@@ -66,7 +69,7 @@ pub(super) async fn connect(
 ) -> Result<Client, Failure> {
     let dialer = Dialer::new(&builder.security.clone().unwrap_or_default(), builder.attempt)?;
     let deadline = builder.deadline;
-    let inner = Inner::new(builder, KnownNodes::new(addresses, dialer)?, background)?;
+    let inner = Inner::new(builder, Arc::default(), KnownNodes::new(addresses, dialer)?, background)?;
     let client = Client::of(Arc::new(inner), deadline);
 
     let mut requests: StatusRequests =
@@ -76,7 +79,7 @@ pub(super) async fn connect(
     let status = &reference.status;
     // A node that knows no leader reports an empty address, from which `learn_leader` learns no leader.
     let leader = LeaderHint { id: status.leader_id.unwrap_or(0), address: status.leader_address.clone() };
-    client.inner.serves_bucket.get_or_init(|| status.serves_bucket);
+    client.inner.knowledge.serves_bucket.get_or_init(|| status.serves_bucket);
     client.inner.known_nodes.learn_leader(Some(&leader));
     client.inner.known_nodes.learn_cluster(&cluster_of(status));
     // With all members known, a call can go straight to the leader, and no node has to forward it. A failure
@@ -86,8 +89,8 @@ pub(super) async fn connect(
     }
 
     if !requests.is_empty() {
-        let cluster_conflict = Arc::downgrade(&client.inner.cluster_conflict);
-        tokio::spawn(check_late_responses(cluster_conflict, requests, reference));
+        let knowledge = Arc::downgrade(&client.inner.knowledge);
+        tokio::spawn(check_late_responses(knowledge, requests, reference));
     }
     Ok(client)
 }
@@ -161,18 +164,18 @@ fn describe_failures(failures: &[(Arc<Link>, Failure)]) -> String {
 /// Reads the answers that come after the client has connected. If one names another cluster than `reference`
 /// does, this sets `cluster_conflict`, which makes the client refuse its calls.
 async fn check_late_responses(
-    cluster_conflict: Weak<OnceLock<Failure>>,
+    knowledge: Weak<Knowledge>,
     mut requests: StatusRequests,
     reference: ReferenceNode,
 ) {
     while let Some((link, answer)) = requests.next().await {
         // The upgrade fails when the client was dropped.
-        let Some(cluster_conflict) = cluster_conflict.upgrade() else { return };
+        let Some(knowledge) = knowledge.upgrade() else { return };
         if let Ok(status) = answer
             && let Err(failure) = check_same_cluster(&reference.link, &reference.status, &link, &status)
         {
             // The first conflict is enough.
-            cluster_conflict.get_or_init(|| failure);
+            knowledge.cluster_conflict.get_or_init(|| failure);
             return;
         }
     }
@@ -207,9 +210,17 @@ fn check_same_cluster(
     Err(Failure::new(FailureKind::Mismatch, text))
 }
 
-/// Returns `status` if the node speaks the protocol version of this client, or lists no versions.
+/// Returns `status` if this client can work with the version of the node.
 fn check_version(link: &Link, status: StatusResponse) -> Result<StatusResponse, Failure> {
-    if status.protocol_versions.is_empty() || status.protocol_versions.contains(&PROTOCOL_VERSION) {
+    if REFUSED_VERSIONS.contains(&status.version.as_str()) {
+        let text = format!(
+            "it runs Pentad {}, and this client needs 0.1.3 or later; upgrade the server, or take a cluster \
+             to 0.1.3 first",
+            status.version
+        );
+        return Err(Failure::new(FailureKind::Mismatch, text));
+    }
+    if status.protocol_versions.contains(&PROTOCOL_VERSION) {
         return Ok(status);
     }
     let text = format!("{} speaks other versions of the protocol than {PROTOCOL_VERSION}", link.address());
@@ -267,7 +278,7 @@ impl Inner {
 
     /// Refuses a call if a late answer has shown that the named nodes belong to two clusters.
     pub(super) fn check_one_cluster(&self) -> Result<(), Failure> {
-        match self.cluster_conflict.get() {
+        match self.knowledge.cluster_conflict.get() {
             Some(failure) => Err(failure.clone()),
             None => Ok(()),
         }
@@ -318,6 +329,22 @@ mod tests {
     fn node_of(cluster: &'static [u8]) -> StatusResponse {
         let node = NodeIdentity { cluster_id: Bytes::from_static(cluster), ..NodeIdentity::default() };
         StatusResponse { node: Some(node), ..StatusResponse::default() }
+    }
+
+    #[tokio::test]
+    async fn a_server_from_before_0_1_3_is_refused_with_its_version_and_the_remedy() {
+        let link = Link::new("a:1", &Dialer::default()).unwrap();
+        let status = |version: &str| StatusResponse {
+            version: version.to_owned(),
+            protocol_versions: vec![PROTOCOL_VERSION],
+            ..StatusResponse::default()
+        };
+        let failure = check_version(&link, status("0.1.2")).unwrap_err();
+        assert!(failure.message.contains("runs Pentad 0.1.2"), "{failure}");
+        assert!(failure.message.contains("upgrade the server"), "{failure}");
+        for version in ["0.1.3", "0.1.20", env!("CARGO_PKG_VERSION")] {
+            check_version(&link, status(version)).unwrap();
+        }
     }
 
     /// Regression: a first node that had lost its disk founded a new cluster, and clients with the addresses

@@ -83,14 +83,7 @@ impl Events {
     async fn open(
         call: impl Future<Output = Result<Response<Streaming<MaintenanceResponse>>, Status>>,
     ) -> Result<Self, Failure> {
-        match await_answer(call).await {
-            Ok(response) => Ok(Self { messages: response.into_inner() }),
-            Err(failure) if failure.kind() == FailureKind::Unsupported => {
-                let text = "the node is too old to compact or verify on request; upgrade it";
-                Err(Failure::new(FailureKind::Unsupported, text))
-            }
-            Err(failure) => Err(failure),
-        }
+        Ok(Self { messages: await_answer(call).await?.into_inner() })
     }
 
     /// The next event that is not a progress report. The reports before it go to `progress`.

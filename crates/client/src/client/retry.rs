@@ -188,7 +188,7 @@ impl Client {
     fn record_own_write(&self, answer: &Result<reply::Kind, Failure>) {
         if let Ok(reply::Kind::Write(result)) = answer {
             let sequence = result.sequence.unwrap_or(result.last_sequence);
-            self.inner.written.fetch_max(sequence, Ordering::AcqRel);
+            self.inner.knowledge.written.fetch_max(sequence, Ordering::AcqRel);
         }
     }
 
@@ -397,8 +397,7 @@ fn matching_reply(call: &call::Kind, reply: reply::Kind) -> Result<reply::Kind, 
         return Ok(reply);
     }
     // For a write, `Attempts::judge` marks the outcome as unknown later.
-    let outcome_unknown = false;
-    Err(Unanswered::NotUnderstood(Failure::wrong_reply(outcome_unknown)))
+    Err(Unanswered::NotUnderstood(Failure::wrong_reply()))
 }
 
 /// Whether the kind of a reply matches this read of a namespace.

@@ -328,7 +328,8 @@ impl WatchReader {
     async fn locate_missing_commit(&self, until: Instant) -> MissingCommit {
         let Some(needed) = self.request.from else { return MissingCommit::Nowhere };
         let time_left = until.saturating_duration_since(Instant::now());
-        let Ok(extent) = self.client.with_deadline(time_left).keys().extent().await else {
+        let client = self.client.with_deadline(time_left);
+        let Ok(extent) = client.reads("", pentad_keyspace::Consistency::Linearizable).extent().await else {
             // No node can answer at the moment, so the watch tries again.
             return MissingCommit::Elsewhere;
         };

@@ -88,7 +88,7 @@ pub(super) fn start(owner: Client, namespace: String, request: WatchRequest) -> 
     });
     let is_for_new_commits = start.request.from.is_none();
     if is_for_new_commits {
-        start.owner.inner.watch_starts.add(&start);
+        start.owner.inner.knowledge.watch_starts.add(&start);
     }
     let any_node = None;
     start.spawn_attempt(&start.owner, any_node);
@@ -143,7 +143,7 @@ impl Client {
     /// Holds a call back while earlier watches are being opened, at most until `until`, the end of its
     /// deadline.
     pub(super) async fn wait_for_watches(&self, until: Instant) -> Result<(), Failure> {
-        let starts = self.inner.watch_starts.list();
+        let starts = self.inner.knowledge.watch_starts.list();
         if starts.is_empty() {
             return Ok(());
         }

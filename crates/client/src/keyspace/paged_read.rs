@@ -108,8 +108,7 @@ impl PagedRead {
         let kind = call::Kind::View(ViewCall { consistency, request: Some(request) });
         let holds = Vec::from_iter(std::iter::once(&self.hold).chain(self.view_hold.as_deref()));
         let reply::Kind::View(mut page) = self.client.call_holding(kind, &holds).await? else {
-            let is_write = false;
-            return Err(Failure::wrong_reply(is_write).into());
+            return Err(Failure::wrong_reply().into());
         };
 
         // The node frees the hold by itself after the last page of a request, unless it was asked to keep the

@@ -3,17 +3,10 @@
 //!
 //! Each method of `Keyspace` becomes calls of the client. There are two families of reads:
 //!
-//! - *Plain* reads, through `Keys`, which all nodes know. The reply has to fit into one message.
-//! - *Paged* reads, through `PagedRead`. They can return values of any length, and find entries by the hash
-//!   of their key. An older node refuses them as `Unsupported`.
+//! - *Plain* reads, through `Reads`, are the cheapest. The reply has to fit into one message.
+//! - *Paged* reads, through `PagedRead`, return values of any length, and find entries by the hash of their key.
 //!
-//! A get of a key tries the plain read first. Most other reads try the paged read first, and fall back to
-//! plain reads on an older node. Such a fallback is a future, which runs only if it is needed. Where it needs
-//! a view, it uses a `HistoryView`, which reads one commit with plain reads.
-//!
-//! The calls need a Tokio runtime. A *direct* keyspace uses that of its client. A *detached* keyspace uses a
-//! private runtime, so that any thread can wait for it. If the client has none, it starts a *twin* that has
-//! one. The two share the highest sequence that either has seen, which `Client::see` raises.
+//! A get of a key tries the plain read first.
 
 use std::sync::{Arc, OnceLock};
 
@@ -22,18 +15,18 @@ use futures_util::TryStreamExt as _;
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Batch, Capabilities, Change, Commit, Consistency, Error, ErrorKind, Info, Items, Keyspace, Lookup,
-    Members, Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, Values, View, Watch, WatchRequest,
+    Members, Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, View, Watch, WatchRequest,
     async_trait,
 };
+use pentad_protocol::keyspace::calls::Reads;
 use pentad_protocol::keyspace::turn::OwnTurns;
 use pentad_protocol::keyspace::{calls, write};
 use pentad_protocol::wire::{Nothing, view_request::Kind};
 
 use super::paged_read::{Fetch, PagedRead, lookups_request};
-use super::retained::{HistoryView, describe, key_of, keys_of, too_old};
-use super::snapshot_view::{SnapshotView, fall_back_if_unsupported, info_of, scan_request, stream_rows};
+use super::snapshot_view::{SnapshotView, info_of, scan_request, stream_rows};
 use super::watch::{self, RemoteWatch};
-use crate::{Caller as _, Client, FailureKind, Keys, Within};
+use crate::{Client, FailureKind};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Remote {
@@ -44,8 +37,6 @@ pub(crate) struct Remote {
     calling: OnceLock<Client>,
     /// The namespace; empty for the default keyspace.
     name: String,
-    /// Requests turns for transactions. While a transaction has its turn, the leader holds back other writes
-    /// of its keys.
     turns: Arc<OwnTurns>,
     is_read_only: bool,
 }
@@ -84,8 +75,8 @@ impl Remote {
     }
 
     /// The plain reads of this namespace.
-    fn keys(&self, consistency: Consistency) -> Result<Keys<Within<'_, &Client>>> {
-        Ok(self.client()?.keys().reading(consistency.into()).in_namespace(&self.name))
+    fn reads(&self, consistency: Consistency) -> Result<Reads<'_, Client>> {
+        Ok(self.client()?.reads(&self.name, consistency))
     }
 
     /// Prepares a paged read of the present state of this namespace.
@@ -119,26 +110,11 @@ impl Remote {
     }
 }
 
-/// Chooses between two ways to read values. `whole` is the plain read, in one message. `in_pieces` is the
-/// paged read, which is needed if a lookup may name a hash, or if the values turn out too long for one
-/// message.
-async fn read_whole_or_in_pieces<T>(
-    lookups: &[Lookup<'_>],
-    whole: impl Future<Output = Result<T>>,
-    in_pieces: impl Future<Output = Result<T>>,
-) -> Result<T> {
-    // Plain reads cannot look up a hash, so for such lookups `whole` is only the fallback on an older node.
-    let has_only_keys = lookups.iter().all(|lookup| matches!(lookup, Lookup::Key(_)));
-    if !has_only_keys {
-        return fall_back_if_unsupported(Box::pin(in_pieces).await, whole).await;
-    }
-    match whole.await {
-        // A reply that is too long for a message is refused as invalid input. If the node is too old for
-        // pages, the caller gets that first error.
-        Err(error) if error.kind() == ErrorKind::InvalidInput => {
-            fall_back_if_unsupported(Box::pin(in_pieces).await, async { Err(error) }).await
-        }
-        values => values,
+/// The key of a lookup that a plain read can answer.
+fn plain_key<'k>(lookup: &Lookup<'k>) -> Option<&'k [u8]> {
+    match lookup {
+        Lookup::Key(key) => Some(key),
+        Lookup::KeyOrHash(_) | Lookup::Hash(_) => None,
     }
 }
 
@@ -163,70 +139,50 @@ impl Keyspace for Remote {
     async fn view(&self, at: At) -> Result<Arc<dyn View>> {
         let view = SnapshotView::open(self.client()?, &self.name, at).await?;
         self.origin.see(view.sequence());
-        Ok(view)
+        Ok(Arc::new(view))
     }
 
     async fn get(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Bytes>> {
-        let keys = self.keys(consistency)?;
-        let whole = async { Ok(keys.get(key_of(lookup)?).await?) };
-        let in_pieces = async {
-            let entry = self.paged_values(consistency)?.with_lookups(&[lookup]).next_entry().await?;
-            Ok(entry.and_then(|entry| entry.value))
-        };
-        read_whole_or_in_pieces(&[lookup], whole, in_pieces).await
+        if let Some(key) = plain_key(&lookup) {
+            match self.reads(consistency)?.get(key).await {
+                // The value is longer than a message.
+                Err(failure) if failure.kind() == FailureKind::InvalidInput => {}
+                value => return Ok(value?),
+            }
+        }
+        // Boxed, because the future of every get is as large as its largest path.
+        let mut read = Box::new(self.paged_values(consistency)?.with_lookups(&[lookup]));
+        let entry = Box::pin(read.next_entry()).await?;
+        Ok(entry.and_then(|entry| entry.value))
     }
 
     async fn get_many(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
-        let keys = self.keys(consistency)?;
-        let whole = async { Ok(keys.get_many(keys_of(lookups)?).await?) };
-        let in_pieces = async { self.paged_values(consistency)?.with_lookups(lookups).values().await };
-        read_whole_or_in_pieces(lookups, whole, in_pieces).await
+        if let Some(keys) = lookups.iter().map(plain_key).collect::<Option<Vec<_>>>() {
+            match self.reads(consistency)?.get_many(&keys).await {
+                // The keys or the values are longer than a message.
+                Err(failure) if failure.kind() == FailureKind::InvalidInput => {}
+                values => return Ok(values?),
+            }
+        }
+        Box::pin(self.paged_values(consistency)?.with_lookups(lookups).values()).await
     }
 
     async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
-        let entry = self
-            .paged_read(consistency, lookups_request(Fetch::InfoOnly))?
-            .with_lookups(&[lookup])
-            .next_entry()
-            .await;
-        let info = entry.map(|entry| entry.as_ref().and_then(info_of));
-        let fallback = async { describe(self.keys(consistency)?, lookup).await };
-        fall_back_if_unsupported(info, fallback).await
+        let mut read =
+            self.paged_read(consistency, lookups_request(Fetch::InfoOnly))?.with_lookups(&[lookup]);
+        Ok(read.next_entry().await?.as_ref().and_then(info_of))
     }
 
     async fn scan(&self, scan: Scan, consistency: Consistency) -> Result<(u64, Items<Row>)> {
-        let client = self.client()?;
-        let mut read = self.paged_read(consistency, scan_request(&scan))?;
+        let mut read = self.paged_read(consistency, scan_request(scan))?;
         // The first page fixes the view, and so gives the sequence to return.
-        let paged_scan = read.fetch().await.map(|page| {
-            // A later page may reach an older node. The scan then continues with plain reads of the same
-            // commit.
-            let same_commit = HistoryView {
-                client: client.clone(),
-                name: self.name.clone(),
-                consistency,
-                sequence: page.sequence,
-                time: page.time_ns,
-            };
-            (page.sequence, stream_rows(read, same_commit, scan.clone()))
-        });
-        let fallback = async {
-            let view = HistoryView::open(client, &self.name, At::Now(consistency)).await?;
-            Ok((view.sequence, view.scan(scan)))
-        };
-        fall_back_if_unsupported(paged_scan, fallback).await
+        let first_page = read.fetch().await?;
+        Ok((first_page.sequence, stream_rows(read)))
     }
 
     async fn last_value(&self) -> Result<Option<Bytes>> {
-        let entry =
-            self.paged_read(Consistency::Linearizable, Kind::LastValue(Nothing {}))?.next_entry().await;
-        let value = entry.map(|entry| entry.and_then(|entry| entry.value));
-        let fallback = async {
-            let view = HistoryView::open(self.client()?, &self.name, At::NOW).await?;
-            let newest = view.newest_first(Values::All, 1).try_next().await?;
-            Ok(newest.and_then(|entry| entry.value))
-        };
-        fall_back_if_unsupported(value, fallback).await
+        let mut read = self.paged_read(Consistency::Linearizable, Kind::LastValue(Nothing {}))?;
+        Ok(read.next_entry().await?.and_then(|entry| entry.value))
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
@@ -264,7 +220,7 @@ impl Keyspace for Remote {
 
     /// The keys and values that the commit `sequence` has put; `None` if the batch log lacks that commit.
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
-        match self.keys(Consistency::Linearizable)?.batch(sequence).await {
+        match self.reads(Consistency::Linearizable)?.pairs(sequence).await {
             // The commit is longer than a message, so it has to come from the stream of commits below.
             Err(failure) if failure.kind() == FailureKind::InvalidInput => {}
             pairs => return Ok(pairs?),
@@ -277,13 +233,20 @@ impl Keyspace for Remote {
     }
 
     async fn prune(&self, before: u64) -> Result<u64> {
-        Ok(self.writer()?.keys().prune(before).await?)
+        Ok(calls::prune(self.writer()?, before).await?)
     }
 
     async fn status(&self, consistency: Consistency) -> Result<Status> {
-        let status = calls::status(self.client()?, &self.name, consistency).await?;
-        self.origin.see(status.sequence);
-        Ok(status)
+        let extent = self.reads(consistency)?.extent().await?;
+        self.origin.see(extent.sequence);
+        // A store without commits can be read at the sequence 0.
+        let view_of_empty_store = (extent.sequence == 0).then_some(0);
+        Ok(Status {
+            sequence: extent.sequence,
+            oldest_commit: extent.oldest_batch,
+            oldest_view: extent.oldest_readable.or(view_of_empty_store),
+            entries: extent.live_keys,
+        })
     }
 
     fn sequence_seen(&self) -> u64 {
@@ -292,23 +255,16 @@ impl Keyspace for Remote {
     }
 
     async fn stored_bytes(&self) -> Result<u64> {
-        let page = self.paged_read(Consistency::Linearizable, Kind::StoredBytes(Nothing {}))?.fetch().await;
-        fall_back_if_unsupported(page.map(|page| page.bytes), async { Err(too_old("report its size")) }).await
+        let mut read = self.paged_read(Consistency::Linearizable, Kind::StoredBytes(Nothing {}))?;
+        Ok(read.fetch().await?.bytes)
     }
 
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
-        if !create {
-            return self.find_namespace(name, Consistency::Linearizable).await;
+        let found = self.find_namespace(name, Consistency::Linearizable).await?;
+        if found.is_some() || !create {
+            return Ok(found);
         }
-        // A read-only keyspace can still return a namespace that exists. For a missing one, `writer` fails
-        // below.
-        if self.is_read_only {
-            let found = self.find_namespace(name, Consistency::Linearizable).await?;
-            if found.is_some() {
-                return Ok(found);
-            }
-        }
-        calls::ensure_namespace(self.writer()?, name).await?;
+        calls::make_namespace(self.writer()?, name).await?;
         Ok(Some(self.with_namespace(name)))
     }
 
@@ -317,16 +273,16 @@ impl Keyspace for Remote {
         name: &str,
         consistency: Consistency,
     ) -> Result<Option<Arc<dyn Keyspace>>> {
-        let exists = calls::has_namespace(self.client()?, name, consistency).await?;
+        let exists = self.client()?.reads(name, consistency).has_namespace().await?;
         Ok(exists.then(|| self.with_namespace(name)))
     }
 
     async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces> {
-        calls::namespaces(self.client()?, consistency).await
+        Ok(self.reads(consistency)?.namespaces().await?)
     }
 
     async fn members(&self) -> Result<Members> {
-        calls::members(self.client()?).await
+        Ok(self.client()?.cluster().members().await?.into())
     }
 
     fn close(&self) -> Result<()> {

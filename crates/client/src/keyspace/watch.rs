@@ -39,7 +39,7 @@ impl RemoteWatch {
         let mut refused_start = None;
         loop {
             let LogEnds { oldest, next_commit } =
-                LogEnds::of(&client.keys().in_namespace(name).extent().await?);
+                LogEnds::of(&client.reads(name, pentad_keyspace::Consistency::Linearizable).extent().await?);
             // The first commit of a store has the sequence 1.
             let requested = from.unwrap_or(next_commit).max(1);
             if requested > next_commit {
@@ -116,7 +116,8 @@ impl pentad_keyspace::Watch for RemoteWatch {
 /// Streams the retained commits from `from` up to the present, for
 /// [`Keyspace::commits`](pentad_keyspace::Keyspace::commits).
 pub(super) async fn commits(client: &Client, name: &str, from: u64) -> Result<Items<Commit>> {
-    let LogEnds { oldest, next_commit } = LogEnds::of(&client.keys().in_namespace(name).extent().await?);
+    let LogEnds { oldest, next_commit } =
+        LogEnds::of(&client.reads(name, pentad_keyspace::Consistency::Linearizable).extent().await?);
     let reader = LogReader {
         watch: None,
         client: client.clone(),

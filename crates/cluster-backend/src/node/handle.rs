@@ -174,7 +174,7 @@ impl Node {
     ///
     /// [`ErrorKind::Unavailable`] while the node does not belong to a cluster.
     pub async fn members(&self) -> Result<wire::MembersResponse> {
-        Ok(pentad_protocol::Caller::members(self.server.owner()).await?)
+        Ok(self.server.owner().members().await?)
     }
 
     /// Adds the node at `address`, which must be waiting for an invitation, as a learner. With

@@ -61,7 +61,6 @@ async fn unread_streams_delay_no_call_and_no_other_watch() {
     let mut watches = try_join_all((0..8).map(|_| watch(&client, "long"))).await.unwrap();
     let value = Vec::from_iter(0..251).repeat(20_000);
     put(&*node.keyspace(), "long", &value);
-    let _listing = client.newest_first(Default::default()).await.unwrap();
     let view = client.keyspace().view(At::NOW).await.unwrap();
     let _readers = try_join_all((0..20).map(|_| view.pieces(Lookup::Key(b"long")))).await.unwrap();
     // This call stays in the middle of opening the stream of calls.
@@ -176,8 +175,7 @@ async fn a_client_whose_runtime_has_ended_fails_at_once_and_says_so() {
     let calls = async {
         [
             client.put("k", "lost").await.unwrap_err().to_string(),
-            client.keys().extent().await.unwrap_err().to_string(),
-            client.newest_first(Default::default()).await.unwrap_err().to_string(),
+            client.tokens().list().await.unwrap_err().to_string(),
             client.cluster().members().await.unwrap_err().to_string(),
             client.cluster().status().await.remove(0).1.unwrap_err().to_string(),
             client.cluster().transfer(None).await.unwrap_err().to_string(),

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use pentad_client::CompleteCaller as _;
+use pentad_client::Transport as _;
 use pentad_client::wire::{Consistency, FailureKind, GetRequest, TurnRequest, call};
 use pentad_keyspace::Transaction;
 use pentad_testkit::{PATIENCE, eventually};
@@ -77,7 +77,7 @@ async fn f25_a_stopping_node_takes_no_turns_and_still_releases_them() {
     let trio = three_with(|builder| builder.timing(STEADY)).await;
     let server = trio.node(1).server();
     server.host().begin_closing();
-    let ask = |request| server.owner().call_complete(call::Kind::Turn(request));
+    let ask = |request| server.owner().call(call::Kind::Turn(request));
 
     let refusal = ask(TurnRequest { ticket: Some(7), ..TurnRequest::default() }).await.unwrap_err();
     assert_eq!(refusal.kind(), FailureKind::Stopped);

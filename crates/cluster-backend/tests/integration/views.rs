@@ -70,15 +70,12 @@ async fn f24_a_node_releases_abandoned_reads_and_the_views_of_a_dead_client() {
     let dies = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            use pentad_client::CompleteCaller as _;
+            use pentad_client::Transport as _;
             use pentad_client::wire::{Nothing, ViewCall, ViewRequest, call, view_request::Kind};
             let client = Client::connect(addresses).await.unwrap();
             let request =
                 ViewRequest { id: 1, hold: true, kind: Some(Kind::Open(Nothing {})), ..Default::default() };
-            client
-                .call_complete(call::Kind::View(ViewCall { consistency: 0, request: Some(request) }))
-                .await
-                .unwrap();
+            client.call(call::Kind::View(ViewCall { consistency: 0, request: Some(request) })).await.unwrap();
             assert_eq!(node.store().unwrap().stats().snapshots, 1);
             std::mem::forget(client);
         });
@@ -180,7 +177,7 @@ async fn f14_replies_that_are_longer_than_a_message_come_in_pieces() {
     assert!((&change.value, &change.previous) == (&Some(a), &Some(b)));
 }
 
-/// Regression: a failed backup and a failed listing reported their end, and a watch panicked after its end.
+/// Regression: a failed backup reported its end, and a watch panicked after its end.
 #[tokio::test]
 async fn f31_streams_of_a_node_never_end_cleanly_after_a_failure() {
     let (_dir, node, addresses) = start();
@@ -189,13 +186,8 @@ async fn f31_streams_of_a_node_never_end_cleanly_after_a_failure() {
     let mut backup = client.cluster().backup_from(&addresses[0]).await.unwrap();
     // The backup has no such part.
     backup.ask([Default::default()]);
-    // The second row does not fit into a message.
-    put(&*node.keyspace(), "long", vec![0; 64 << 20]);
-    put(&*node.keyspace(), "b", "1");
-    let mut listing = client.newest_first(Default::default()).await.unwrap();
-    listing.next().await.unwrap();
     for _ in 0..3 {
-        assert_eq!([backup.next().await.is_err(), listing.next().await.is_err()], [true; 2]);
+        assert!(backup.next().await.is_err());
     }
     let mut refused = client.watch_in_namespace("none", Default::default(), Default::default());
     refused.try_next().await.unwrap_err();

@@ -1,6 +1,5 @@
 //! The view that a request reads: without a history, and after an expiry.
 
-use pentad_client::Keys;
 use pentad_etcd::wire::lease_client::LeaseClient;
 use pentad_etcd::wire::{LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest};
 use pentad_testkit::eventually;
@@ -14,7 +13,7 @@ async fn f12_the_revision_of_a_first_page_stays_readable_without_a_history() {
     let served = Served::start().await;
     let mut kv = served.kv();
     kv.put(put("a", "1")).await.unwrap();
-    Keys::new(&*served.node).prune(u64::MAX).await.unwrap();
+    served.node.keyspace().prune(u64::MAX).await.unwrap();
     let revision = kv.range(get("a")).await.unwrap().into_inner().header.unwrap().revision;
     kv.put(put("a", "2")).await.unwrap();
     let older = kv.range(RangeRequest { revision, ..get("a") }).await.unwrap().into_inner();

@@ -1,8 +1,7 @@
-//! Implements `ClientApi`, the client interface of d-engine, for `Adapter`.
+//! Implements `ClientApi`, the client interface of d-engine, for `Interfaces`.
 //!
-//! `Adapter` wraps a type with the `Primitives`, a subset of the calls of a keyspace. So `self.0` is the
-//! keyspace here. Each method becomes one call of it: one read, or one commit. A read is linearizable unless
-//! the method names another consistency. `?` converts the keyspace's error to a `ClientApiError`.
+//! Each method becomes one read or one commit of the keyspace. A read is linearizable unless the method names
+//! another consistency.
 
 use std::time::Duration;
 
@@ -11,30 +10,31 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_traits::{BatchOp, ClientApi, ClientApiResult, NodeMeta, ReadConsistencyPolicy, ScanResult};
 
-use super::{Adapter, Primitives};
+use super::Interfaces;
 use crate::batch::{Batch, Expect, Expiry};
 use crate::borrowed::{BorrowedBatch, Writes};
 use crate::keyspace::Consistency;
 use crate::limits;
-use crate::view::{Row, Values};
+use crate::range::KeyRange;
+use crate::view::{Lookup, Row, Scan};
 
-impl<P: Primitives> Adapter<P> {
+impl Interfaces {
     /// Commits writes without conditions.
-    async fn write(&self, writes: Writes<'_>) -> ClientApiResult<()> {
+    async fn write_plain(&self, writes: Writes<'_>) -> ClientApiResult<()> {
         self.0.commit_borrowed(BorrowedBatch::new(writes)).await?;
         Ok(())
     }
 
     async fn get_with(&self, key: &[u8], consistency: Consistency) -> ClientApiResult<Option<Bytes>> {
-        Ok(self.0.get(key, consistency).await?)
+        Ok(self.0.get(Lookup::Key(key), consistency).await?)
     }
 }
 
 #[async_trait]
-impl<P: Primitives> ClientApi for Adapter<P> {
+impl ClientApi for Interfaces {
     async fn put(&self, key: impl AsRef<[u8]> + Send, value: impl AsRef<[u8]> + Send) -> ClientApiResult<()> {
         let put = Writes::Put { key: key.as_ref(), value: value.as_ref(), expiry: Expiry::Never };
-        self.write(put).await
+        self.write_plain(put).await
     }
 
     async fn put_with_ttl(
@@ -46,7 +46,7 @@ impl<P: Primitives> ClientApi for Adapter<P> {
         // In this trait, a time to live of 0 means that the key never expires.
         let expiry = if ttl_secs == 0 { Expiry::Never } else { Duration::from_secs(ttl_secs).into() };
         let put = Writes::Put { key: key.as_ref(), value: value.as_ref(), expiry };
-        self.write(put).await
+        self.write_plain(put).await
     }
 
     async fn get(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
@@ -60,11 +60,11 @@ impl<P: Primitives> ClientApi for Adapter<P> {
 
     async fn delete(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<()> {
         let keys = [key.as_ref()];
-        self.write(Writes::Delete(&keys)).await
+        self.write_plain(Writes::Delete(&keys)).await
     }
 
     async fn batch(&self, ops: Vec<BatchOp>) -> ClientApiResult<()> {
-        self.write(Writes::Mixed(&ops)).await
+        self.write_plain(Writes::Mixed(&ops)).await
     }
 
     async fn compare_and_swap(
@@ -101,7 +101,8 @@ impl<P: Primitives> ClientApi for Adapter<P> {
             ReadConsistencyPolicy::LeaseRead => Consistency::Lease,
             ReadConsistencyPolicy::EventualConsistency => Consistency::Eventual,
         };
-        Ok(self.0.get_many(keys, consistency).await?)
+        let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
+        Ok(self.0.get_many(&lookups, consistency).await?)
     }
 
     async fn get_linearizable(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
@@ -117,9 +118,9 @@ impl<P: Primitives> ClientApi for Adapter<P> {
     }
 
     async fn scan_prefix(&self, prefix: impl AsRef<[u8]> + Send) -> ClientApiResult<ScanResult> {
-        let prefix = prefix.as_ref();
+        let scan = Scan::new(KeyRange::prefix(prefix));
         // The trait calls the sequence of the view its revision.
-        let (revision, rows) = self.0.scan(prefix, Values::All).await?;
+        let (revision, rows) = self.0.scan(scan, Consistency::Linearizable).await?;
         let entries = rows.map_ok(Row::into_pair).try_collect().await?;
         Ok(ScanResult { entries, revision })
     }

@@ -6,8 +6,7 @@
 //!
 //! 1. The entry rule calls the rule with the name of each trait, here `@KvBackend`.
 //! 2. That rule lists the signatures of the trait's methods, and passes them to `@async` or `@blocking`.
-//! 3. `@async` or `@blocking` writes the `impl`. Each method calls the same method on a *target*.
-//! 4. For `@async`, the rule `@target` supplies the expression of that target.
+//! 3. `@async` or `@blocking` writes the `impl`. Each method calls the same method of `Interfaces`.
 
 /// Implements some of the five traits for a type that has a method `fn interfaces(&self) -> &Interfaces`.
 ///
@@ -35,35 +34,20 @@ macro_rules! forward {
             $($crate::forward!(@$name $type);)+
         };
     };
-    // The entry rule for Pentad's own crates, for `ClientApi` and `KvBackend` only. The type needs no
-    // `interfaces` method. Instead, the function `$primitives` turns `&self` into a value that implements
-    // `Primitives`.
-    (@primitives $($name:ident),+ for $type:ty, $primitives:path) => {
-        const _: () = {
-            use $crate::traits;
-            $($crate::forward!(@$name $type, $primitives);)+
-        };
-    };
-    // The target of a method, where `$this` is `self`. With `[]`, the target is the `Interfaces` of the type.
-    (@target [] $this:ident) => { $this.interfaces() };
-    // `Interfaces` implements `ClientApi` and `KvBackend` by calling an `Adapter`. With `[adapter]`, the
-    // target is that adapter itself, which saves the allocation of one future.
-    (@target [adapter] $this:ident) => { &$crate::Adapter($this.interfaces()) };
-    (@target [adapter $primitives:path] $this:ident) => { &$crate::Adapter($primitives($this)) };
-    // Implements an asynchronous trait. `$target` is the bracket for `@target`. The items in braces go into
-    // the `impl` as they are. Each `fn name(arguments) -> result;` after them becomes a forwarding method.
-    (@async $name:ident $type:ty, $target:tt { $($items:tt)* }
+    // Implements an asynchronous trait. The items in braces go into the `impl` as they are. Each
+    // `fn name(arguments) -> result;` after them becomes a forwarding method.
+    (@async $name:ident $type:ty, { $($items:tt)* }
         $(fn $method:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {
         #[$crate::async_trait]
         impl traits::$name for $type {
             $($items)*
             $(async fn $method(&self, $($argument: $kind),*) -> $result {
-                traits::$name::$method($crate::forward!(@target $target self), $($argument),*).await
+                traits::$name::$method(self.interfaces(), $($argument),*).await
             })*
         }
     };
     (@AsyncDataStoreReader $type:ty) => {
-        $crate::forward! { @async AsyncDataStoreReader $type, [] { type EntryHandleType = $crate::Bytes; }
+        $crate::forward! { @async AsyncDataStoreReader $type, { type EntryHandleType = $crate::Bytes; }
             fn exists(key: &[u8]) -> std::io::Result<bool>;
             fn exists_with_key_hash(prehashed_key: u64) -> std::io::Result<bool>;
             fn read(key: &[u8]) -> std::io::Result<Option<$crate::Bytes>>;
@@ -84,7 +68,7 @@ macro_rules! forward {
         // The future of a write, which returns the end of the log.
         type Tail<'a> = std::pin::Pin<Box<dyn Future<Output = std::io::Result<u64>> + Send + 'a>>;
 
-        $crate::forward! { @async AsyncDataStoreWriter $type, [] {
+        $crate::forward! { @async AsyncDataStoreWriter $type, {
                 type DataStoreType = Self;
 
                 fn write_stream<'life0, 'life1, 'life2, 'async_trait, R>(
@@ -150,7 +134,7 @@ macro_rules! forward {
             fn get_many(keys: &[&[u8]]) -> Result<Vec<(Vec<u8>, Option<Vec<u8>>)>, String>;
         }
     };
-    // Implements a synchronous trait. Its target is always the `Interfaces` of the type.
+    // Implements a synchronous trait.
     (@blocking $name:ident $type:ty, $(fn $method:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {
         impl traits::$name for $type {
             $(fn $method(&self, $($argument: $kind),*) -> $result {
@@ -158,8 +142,8 @@ macro_rules! forward {
             })*
         }
     };
-    (@KvBackend $type:ty $(, $primitives:path)?) => {
-        $crate::forward! { @async KvBackend $type, [adapter $($primitives)?] {}
+    (@KvBackend $type:ty) => {
+        $crate::forward! { @async KvBackend $type, {}
             fn get(key: &str) -> Result<Option<Vec<u8>>, traits::KvError>;
             fn set(key: &str, value: &[u8]) -> Result<(), traits::KvError>;
             fn set_with_ttl(key: &str, value: &[u8], ttl_ns: u64) -> Result<(), traits::KvError>;
@@ -171,10 +155,10 @@ macro_rules! forward {
                 -> Result<bool, traits::KvError>;
         }
     };
-    (@ClientApi $type:ty $(, $primitives:path)?) => {
+    (@ClientApi $type:ty) => {
         use traits::ClientApiResult;
 
-        $crate::forward! { @async ClientApi $type, [adapter $($primitives)?] {}
+        $crate::forward! { @async ClientApi $type, {}
             fn put(key: impl AsRef<[u8]> + Send, value: impl AsRef<[u8]> + Send) -> ClientApiResult<()>;
             fn put_with_ttl(key: impl AsRef<[u8]> + Send, value: impl AsRef<[u8]> + Send, ttl_secs: u64)
                 -> ClientApiResult<()>;

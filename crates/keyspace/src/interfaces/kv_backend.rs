@@ -1,7 +1,6 @@
-//! Implements `KvBackend`, a key-value interface with string keys, for `Adapter`.
+//! Implements `KvBackend`, a key-value interface with string keys, for `Interfaces`.
 //!
-//! `Adapter` wraps a type with the `Primitives`, a subset of the calls of a keyspace. So `self.0` is the
-//! keyspace here. Each method becomes one linearizable read or one commit.
+//! Each method becomes one linearizable read or one commit of the keyspace.
 //!
 //! The trait has limits of its own, which come from the `Capabilities` of the keyspace. `check_kv` checks a
 //! key and a value before the call. The limit on the number of keys travels with each commit as `keys_max`,
@@ -14,17 +13,18 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_traits::{KvBackend, KvError};
 
-use super::{Adapter, Primitives};
+use super::Interfaces;
 use crate::batch::{Batch, Expect, Expiry, Outcome};
 use crate::borrowed::{BorrowedBatch, Writes};
 use crate::keyspace::Consistency::Linearizable;
 use crate::limits::expected_value;
-use crate::view::Values;
+use crate::range::KeyRange;
+use crate::view::{Lookup, Scan};
 
-impl<P: Primitives> Adapter<P> {
+impl Interfaces {
     /// Checks a key and a value against the limits of `KvBackend`. A call without a value passes an empty
     /// one.
-    pub fn check_kv(&self, key: &str, value: &[u8]) -> Result<(), KvError> {
+    fn check_kv(&self, key: &str, value: &[u8]) -> Result<(), KvError> {
         let limits = self.0.capabilities();
         if key.is_empty() || key.len() > limits.key_bytes_max {
             return Err(KvError::InvalidKey);
@@ -61,10 +61,10 @@ impl<P: Primitives> Adapter<P> {
 }
 
 #[async_trait]
-impl<P: Primitives> KvBackend for Adapter<P> {
+impl KvBackend for Interfaces {
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, KvError> {
         self.check_kv(key, &[])?;
-        Ok(self.0.get(key.as_bytes(), Linearizable).await?.map(Vec::from))
+        Ok(self.0.get(Lookup::Key(key.as_bytes()), Linearizable).await?.map(Vec::from))
     }
 
     async fn set(&self, key: &str, value: &[u8]) -> Result<(), KvError> {
@@ -83,11 +83,11 @@ impl<P: Primitives> KvBackend for Adapter<P> {
 
     async fn exists(&self, key: &str) -> Result<bool, KvError> {
         self.check_kv(key, &[])?;
-        Ok(self.0.exists(key.as_bytes()).await?)
+        Ok(self.0.info(Lookup::Key(key.as_bytes()), Linearizable).await?.is_some())
     }
 
     async fn list_keys(&self, prefix: &str) -> Result<Vec<String>, KvError> {
-        let (_sequence, rows) = self.0.scan(prefix.as_bytes(), Values::None).await?;
+        let (_sequence, rows) = self.0.scan(Scan::keys(KeyRange::prefix(prefix)), Linearizable).await?;
         // Other interfaces can write keys that this trait cannot name: empty keys, and keys that are not
         // UTF-8. The list leaves them out.
         let string_key = |key: Bytes| String::from_utf8(key.into()).ok().filter(|key| !key.is_empty());

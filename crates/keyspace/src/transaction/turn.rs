@@ -203,7 +203,7 @@ async fn acquire_lock(keyspace: &dyn Keyspace, others: &[&str]) -> Result<(Turn,
     }
     // If the store is closed or has no leader, taking a view fails with that more precise error.
     keyspace.view(At::NOW).await?;
-    let text = format!("{} grants no exclusive transaction: it is too busy or too old", keyspace.place());
+    let text = format!("{} grants no exclusive transaction: it is too busy", keyspace.place());
     Err(Error::new(ErrorKind::Unavailable, text))
 }
 
@@ -220,11 +220,8 @@ fn explain_denial(error: Error) -> Error {
 
 /// Waits for the turn that `claim` asks for. Returns `None` if the keyspace grants no turn.
 async fn turn_for(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Option<GrantedTurn>> {
-    match keyspace.claim(claim).await {
-        // The leader is too old for turns.
-        Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
-        granted => Ok(granted?.map(|(turn, is_lock)| GrantedTurn { turn, is_lock })),
-    }
+    let granted = keyspace.claim(claim).await?;
+    Ok(granted.map(|(turn, is_lock)| GrantedTurn { turn, is_lock }))
 }
 
 /// Waits for a turn, and lets `watchdog` drop first the request and later the granted turn.

@@ -26,11 +26,14 @@ impl Failure {
         Self { code: ErrorCode::InvalidResponse.into(), message: message.into(), ..Self::default() }
     }
 
-    /// The reply has another kind than its call. If the call was a write, the node may have applied it, so
-    /// the outcome is unknown.
-    #[doc(hidden)]
-    pub fn wrong_reply(is_write: bool) -> Self {
-        Self { outcome_unknown: is_write, ..Self::malformed("the kind of the reply does not match the call") }
+    /// A reply that does not have the kind of its call.
+    pub fn wrong_reply() -> Self {
+        Self::malformed("the kind of the reply does not match the call")
+    }
+
+    /// A [wrong reply](Self::wrong_reply) to a write, which leaves its outcome unknown.
+    pub(crate) fn wrong_reply_to_write() -> Self {
+        Self { outcome_unknown: true, ..Self::wrong_reply() }
     }
 
     /// The deadline passed or the connection broke, and the outcome of the write is unknown.

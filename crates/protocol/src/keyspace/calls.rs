@@ -1,17 +1,15 @@
-//! The simple methods of a remote keyspace, for any [`Caller`], and the conversions of their arguments to
-//! messages.
-//!
-//! The client's implementation of `Keyspace` forwards to these functions, and the server uses some of them
-//! too. Most of them make one call through [`Keys`], and convert the reply to the type of the keyspace.
+//! The methods of a remote keyspace that take one call, and the conversions of their arguments to messages.
 
 use std::ops::Bound;
 
 use bytes::Bytes;
-use pentad_keyspace::{Capabilities, Consistency, KeyRange, Members, Namespaces, Result, Status};
+use pentad_keyspace::limits::clip_key;
+use pentad_keyspace::{Capabilities, Consistency, KeyRange, Members, Namespaces};
+use pentad_traits::NodeMeta;
 
-use crate::caller::{Caller, InterfaceLimits};
-use crate::keys::Keys;
-use crate::wire::{self, Bounds, FailureKind};
+use crate::limits::InterfaceLimits;
+use crate::transport::Transport;
+use crate::wire::{self, Bounds, Failure, call, operation, reply, within_request::Kind as Read};
 
 impl From<Consistency> for wire::Consistency {
     fn from(consistency: Consistency) -> Self {
@@ -20,6 +18,18 @@ impl From<Consistency> for wire::Consistency {
             Consistency::Lease => Self::Lease,
             Consistency::Eventual => Self::Eventual,
         }
+    }
+}
+
+impl Bounds {
+    /// Every key.
+    pub fn all() -> Self {
+        Self::default()
+    }
+
+    /// Every key that starts with `prefix`.
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
+        Self { start: searched_key(prefix.as_ref()), prefix: true, ..Self::default() }
     }
 }
 
@@ -64,50 +74,173 @@ pub fn capabilities(limits: InterfaceLimits, serves_bucket: bool) -> Capabilitie
     }
 }
 
-/// [`Keyspace::status`](pentad_keyspace::Keyspace::status) of the namespace `name`.
-pub async fn status(caller: impl Caller, name: &str, consistency: Consistency) -> Result<Status> {
-    let extent = Keys::new(caller).reading(consistency.into()).in_namespace(name).extent().await?;
-    // A store without commits can be read at the sequence 0.
-    let view_of_empty_store = (extent.sequence == 0).then_some(0);
-    Ok(Status {
-        sequence: extent.sequence,
-        oldest_commit: extent.oldest_batch,
-        oldest_view: extent.oldest_readable.or(view_of_empty_store),
-        entries: extent.live_keys,
-    })
+impl From<wire::MembersResponse> for Members {
+    fn from(response: wire::MembersResponse) -> Self {
+        let node = |wire::Member { id, address, role, status, .. }| NodeMeta { id, address, role, status };
+        Self { nodes: response.members.into_iter().map(node).collect(), leader: response.leader_id }
+    }
 }
 
-/// Whether the namespace `name` exists.
-pub async fn has_namespace(caller: impl Caller, name: &str, consistency: Consistency) -> Result<bool> {
-    if name.is_empty() {
-        return Ok(true);
+/// Copies the key of a read for a message. A key that is longer than any stored key is cut.
+fn searched_key(key: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(clip_key(key))
+}
+
+/// The reads of one namespace whose reply is a single message. Each sees the latest commit.
+#[derive(Debug)]
+pub struct Reads<'a, T> {
+    /// Carries the calls.
+    pub transport: &'a T,
+    /// Empty for the main keyspace.
+    pub namespace: &'a str,
+    /// How recent the state has to be.
+    pub consistency: Consistency,
+}
+
+impl<T: Transport> Reads<'_, T> {
+    /// The value of `key`.
+    pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
+        let key = searched_key(key);
+        let request = wire::GetRequest { key, consistency: self.wire_consistency(), at_sequence: None };
+        match self.ask(Read::Get(request)).await? {
+            reply::Kind::Get(answer) => Ok(answer.value),
+            _ => Err(Failure::wrong_reply()),
+        }
     }
-    // A get of zero keys fails if the namespace is missing. Any token that covers a part of the namespace may
-    // make this call.
-    match Keys::new(caller).reading(consistency.into()).in_namespace(name).get_many(Vec::new()).await {
-        Ok(_) => Ok(true),
-        Err(failure) if failure.kind() == FailureKind::KeyNotFound => Ok(false),
-        Err(failure) => Err(failure.into()),
+
+    /// The values of `keys` in their order, from one view.
+    pub async fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Failure> {
+        let request = wire::GetMultiRequest {
+            keys: keys.iter().map(|key| searched_key(key)).collect(),
+            consistency: self.wire_consistency(),
+            at_sequence: None,
+        };
+        let reply::Kind::GetMulti(answer) = self.ask(Read::GetMulti(request)).await? else {
+            return Err(Failure::wrong_reply());
+        };
+        if answer.values.len() != keys.len() {
+            let text = format!("the reply has {} values for {} keys", answer.values.len(), keys.len());
+            return Err(Failure::malformed(text));
+        }
+        Ok(answer.values.into_iter().map(|value| value.value).collect())
+    }
+
+    /// The number of keys, and the range of retained commits.
+    pub async fn extent(&self) -> Result<wire::ExtentResponse, Failure> {
+        let request = wire::ExtentRequest { consistency: self.wire_consistency() };
+        match self.ask(Read::Extent(request)).await? {
+            reply::Kind::Extent(answer) => Ok(answer),
+            _ => Err(Failure::wrong_reply()),
+        }
+    }
+
+    /// The pairs that the commit `sequence` has put, in their order; `None` if it is not retained.
+    pub async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>, Failure> {
+        let request = wire::BatchRequest { sequence, consistency: self.wire_consistency() };
+        let reply::Kind::Batch(answer) = self.ask(Read::Batch(request)).await? else {
+            return Err(Failure::wrong_reply());
+        };
+        let pairs = answer.pairs.into_iter().map(|row| (row.key, row.value));
+        Ok(answer.found.then(|| pairs.collect()))
+    }
+
+    /// Whether the namespace exists.
+    pub async fn has_namespace(&self) -> Result<bool, Failure> {
+        if self.namespace.is_empty() {
+            return Ok(true);
+        }
+        // A get of zero keys fails if the namespace is missing. Any token that covers a part of the namespace
+        // may make this call.
+        match self.get_many(&[]).await {
+            Ok(_) => Ok(true),
+            Err(failure) if failure.kind() == wire::FailureKind::KeyNotFound => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// The names of all namespaces of the store.
+    pub async fn namespaces(&self) -> Result<Namespaces, Failure> {
+        let request = wire::NamespacesRequest { consistency: self.wire_consistency() };
+        match self.transport.call(call::Kind::Namespaces(request)).await? {
+            reply::Kind::Namespaces(answer) => Ok(Namespaces { names: answer.names, fault: answer.fault }),
+            _ => Err(Failure::wrong_reply()),
+        }
+    }
+
+    fn wire_consistency(&self) -> i32 {
+        wire::Consistency::from(self.consistency).into()
+    }
+
+    fn ask(&self, read: Read) -> impl Future<Output = Result<reply::Kind, Failure>> {
+        let kind = match read {
+            // The main keyspace has shorter messages of its own.
+            Read::Get(request) if self.namespace.is_empty() => call::Kind::Get(request),
+            Read::GetMulti(request) if self.namespace.is_empty() => call::Kind::GetMulti(request),
+            Read::Extent(request) if self.namespace.is_empty() => call::Kind::Extent(request),
+            Read::Batch(request) if self.namespace.is_empty() => call::Kind::Batch(request),
+            read => {
+                let namespace = self.namespace.to_owned();
+                call::Kind::Within(wire::WithinRequest { namespace, kind: Some(read) })
+            }
+        };
+        self.transport.call(kind)
     }
 }
 
 /// Creates the namespace `name`, unless it exists.
-pub async fn ensure_namespace(caller: impl Caller, name: &str) -> Result<()> {
-    if !has_namespace(&caller, name, Consistency::Linearizable).await? {
-        Keys::new(&caller).make_namespace(name).await?;
+pub async fn make_namespace(transport: &impl Transport, name: &str) -> Result<(), Failure> {
+    let make = operation::Kind::MakeNamespace(wire::Namespace { name: name.to_owned() });
+    let write = wire::Write { operations: vec![make.into()], ..wire::Write::default() };
+    match transport.call(write.into()).await? {
+        reply::Kind::Write(_) => Ok(()),
+        _ => Err(Failure::wrong_reply_to_write()),
     }
-    Ok(())
 }
 
-/// [`Keyspace::namespaces`](pentad_keyspace::Keyspace::namespaces): the names of the namespaces.
-pub async fn namespaces(caller: impl Caller, consistency: Consistency) -> Result<Namespaces> {
-    let wire::NamespacesResponse { names, fault, .. } =
-        Keys::new(caller).reading(consistency.into()).namespaces().await?;
-    Ok(Namespaces { names, fault })
+/// Drops the commits before `before` from the batch log on all nodes, and returns their number.
+pub async fn prune(transport: &impl Transport, before: u64) -> Result<u64, Failure> {
+    let request = wire::PruneBatchesRequest { prune: Some(wire::PruneBatches { before }), request: None };
+    match transport.call(call::Kind::PruneBatches(request)).await? {
+        reply::Kind::PruneBatches(answer) => Ok(answer.dropped),
+        _ => Err(Failure::wrong_reply_to_write()),
+    }
 }
 
-/// [`Keyspace::members`](pentad_keyspace::Keyspace::members): the nodes of the cluster, and its leader.
-pub async fn members(caller: impl Caller) -> Result<Members> {
-    let members = crate::Members::of(&caller).await?;
-    Ok(Members { nodes: members.nodes(), leader: members.leader_id() })
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use pentad_keyspace::wait;
+
+    use super::*;
+
+    /// Records its last call, and answers every call as if it were a get.
+    #[derive(Default)]
+    struct OnlyGets(Mutex<Option<call::Kind>>);
+
+    impl Transport for OnlyGets {
+        async fn call(&self, kind: call::Kind) -> Result<reply::Kind, Failure> {
+            *self.0.lock().unwrap() = Some(kind);
+            Ok(reply::Kind::Get(wire::GetResponse::default()))
+        }
+    }
+
+    #[test]
+    fn f19_a_write_that_is_answered_with_something_else_is_of_unknown_outcome() {
+        let transport = OnlyGets::default();
+        assert!(wait(make_namespace(&transport, "orders")).unwrap_err().outcome_unknown);
+        assert!(wait(prune(&transport, 1)).unwrap_err().outcome_unknown);
+        let reads = Reads { transport: &transport, namespace: "", consistency: Consistency::Lease };
+        assert!(!wait(reads.extent()).unwrap_err().outcome_unknown, "a read changes nothing");
+    }
+
+    #[test]
+    fn a_read_names_its_namespace_and_keeps_its_consistency() {
+        let transport = OnlyGets::default();
+        let reads = Reads { transport: &transport, namespace: "orders", consistency: Consistency::Eventual };
+        wait(reads.get(b"k")).unwrap();
+        let sent = transport.0.into_inner().unwrap().unwrap();
+        assert_eq!(sent.consistency(), wire::Consistency::Eventual);
+        assert!(matches!(sent, call::Kind::Within(within) if within.namespace == "orders"));
+    }
 }

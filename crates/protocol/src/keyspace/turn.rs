@@ -1,23 +1,14 @@
 //! Asks the leader for a turn, renews and releases it, and finds the fences of its write.
 //!
-//! A transaction that has lost a conflict asks for a *turn* on its keys. During the turn the leader holds
-//! back other writes to these keys, so the next attempt can commit. A [`Claim`] describes the keys and the
-//! length of the turn. An *exclusive* transaction instead keeps its turn for as long as it is active. Only
-//! its claim has a *lease*, which records that activity.
-//!
 //! 1. The transaction queues in [`OwnTurns`], behind the transactions of the same handle on the same keys.
-//! 2. It sends a request with a random *ticket*. It repeats the request until the turn begins; the ticket
+//! 2. It sends a request with a random ticket. It repeats the request until the turn begins; the ticket
 //!    keeps its position in the leader's queue.
 //! 3. For an exclusive transaction, a task renews the turn twice per second.
 //! 4. The commit ends the turn, or else the drop of the [`Turn`] releases it.
 //!
-//! An older leader grants a shorter turn and no lock. If the leader grants no turn at all, the transaction
-//! pauses for a random time, and goes on without a turn.
+//! If the leader grants no turn, the transaction pauses for a random time, and goes on without one.
 //!
-//! A turn may be a *lock*. Its commit then relies on the turn in place of its conditions on keys that may
-//! expire, so that an expiry is no conflict. It has a *fence* for them: a condition that can never hold. The
-//! leader removes the fence only if no other write has changed a key of the turn. In every other case, also
-//! on an older leader, the commit is a conflict.
+//! On the wire, a fence is a condition that can never hold. The leader removes it only if the lock is intact.
 //!
 //! The request fails at the client's deadline. The transactions in the handle's queue then fail too, each
 //! when it has waited for that long.
@@ -33,7 +24,7 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, unconstrained};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::CompleteCaller;
+use crate::Transport;
 use crate::wire::{
     Condition, Failure, FailureKind, TurnKeys, TurnRequest, TurnResponse, Write, call, condition::Expect,
     reply,
@@ -62,14 +53,14 @@ impl OwnTurns {
     ///
     /// The leader has the time `deadline` to grant the turn. The wait behind the handle's other transactions
     /// counts towards that time only after the leader has failed to serve one of them.
-    pub async fn claim<C: CompleteCaller + Clone + 'static>(
+    pub async fn claim<T: Transport + Clone + 'static>(
         &self,
-        caller: &C,
+        transport: &T,
         runtime: &Handle,
         claim: &Claim,
         deadline: Duration,
     ) -> Result<Option<(Turn, bool)>> {
-        let request = Box::pin(ask_leader(caller, runtime, claim, deadline));
+        let request = Box::pin(ask_leader(transport, runtime, claim, deadline));
         self.claim_with(runtime, claim, deadline, request).await
     }
 
@@ -158,8 +149,8 @@ fn request_for(claim: &Claim) -> Result<TurnRequest> {
 
 /// Repeats the request until the leader grants or refuses the turn. The flag in the result says whether the
 /// turn is a lock. `deadline` limits only the renewals; the caller limits the wait.
-async fn ask_leader<C: CompleteCaller + Clone + 'static>(
-    caller: &C,
+async fn ask_leader<T: Transport + Clone + 'static>(
+    transport: &T,
     runtime: &Handle,
     claim: &Claim,
     deadline: Duration,
@@ -167,37 +158,31 @@ async fn ask_leader<C: CompleteCaller + Clone + 'static>(
     let request = request_for(claim)?;
     // The guard exists before the wait, so a transaction that gives up removes its ticket from the leader's
     // queue.
-    let mut release =
-        Release { caller: caller.clone(), runtime: runtime.clone(), id: request.ticket, renewing: None };
+    let mut release = Release {
+        transport: transport.clone(),
+        runtime: runtime.clone(),
+        id: request.ticket,
+        renewing: None,
+    };
     let length = claim.length().min(Claim::SERVED_LENGTH_MAX);
     loop {
         // Only an exclusive transaction has a lease. `Renewals` has to note the time before the request is
         // sent.
         let renewals = claim.lease().map(|lease| Renewals::new(lease, length));
-        match caller.call_complete(call::Kind::Turn(request.clone())).await {
-            Ok(reply::Kind::Turn(TurnResponse { id: Some(id), is_lock, is_held, .. })) => {
-                // The release names the turn by its id from here on, because an older leader knows no
-                // tickets.
+        match transport.call(call::Kind::Turn(request.clone())).await {
+            Ok(reply::Kind::Turn(TurnResponse { id: Some(id), is_lock, .. })) => {
                 release.id = Some(id);
-                // `is_held` is absent if the node is too old for exclusive turns. Such a turn has a fixed
-                // length.
-                if is_held == Some(true)
-                    && let Some(mut renewals) = renewals
-                {
+                if let Some(mut renewals) = renewals {
                     renewals.confirm();
-                    let task = runtime.spawn(renew(caller.clone(), id, renewals, deadline));
+                    let task = runtime.spawn(renew(transport.clone(), id, renewals, deadline));
                     release.renewing = Some(task.abort_handle());
                 }
                 return Ok(Some((Turn { id, guard: Box::new(release) }, is_lock)));
             }
             // The ticket is still in the leader's queue.
             Ok(reply::Kind::Turn(TurnResponse { is_waiting: true, .. })) => {}
-            Err(failure)
-                if !matches!(failure.kind(), FailureKind::Unsupported | FailureKind::InvalidInput) =>
-            {
-                return Err(failure.into());
-            }
-            // A node is too old, the leader has changed or is busy, or the ranges fit into no call.
+            Err(failure) if failure.kind() != FailureKind::InvalidInput => return Err(failure.into()),
+            // The leader has changed or is busy, or the ranges fit into no call.
             Ok(_) | Err(_) => break,
         }
     }
@@ -213,14 +198,14 @@ async fn ask_leader<C: CompleteCaller + Clone + 'static>(
 ///
 /// The task ends when the turn is lost, or when the renewals have failed for `deadline`, but at least for the
 /// longest turn. The drop of `renewals` then marks the lock as lost for the transaction.
-async fn renew(caller: impl CompleteCaller, id: u64, mut renewals: Renewals, deadline: Duration) {
+async fn renew(transport: impl Transport, id: u64, mut renewals: Renewals, deadline: Duration) {
     let failing_time_max = deadline.max(Claim::SERVED_LENGTH_MAX);
     let mut failing_since: Option<Instant> = None;
     while failing_since.is_none_or(|since| since.elapsed() < failing_time_max) {
         sleep(RENEWAL_PERIOD).await;
         let was_active = renewals.begin();
         let request = TurnRequest { renew: Some(id), is_idle: !was_active, ..TurnRequest::default() };
-        match timeout(Claim::SERVED_LENGTH_MAX, caller.call_complete(call::Kind::Turn(request))).await {
+        match timeout(Claim::SERVED_LENGTH_MAX, transport.call(call::Kind::Turn(request))).await {
             Ok(Ok(reply::Kind::Turn(TurnResponse { is_held: Some(false), .. }))) => return,
             Ok(Ok(reply::Kind::Turn(TurnResponse { is_held: Some(true), .. }))) => {
                 renewals.confirm();
@@ -235,8 +220,8 @@ async fn renew(caller: impl CompleteCaller, id: u64, mut renewals: Renewals, dea
 }
 
 /// Releases a turn when it is dropped. The leader ignores the release of a turn that a commit has ended.
-struct Release<C: CompleteCaller + Clone + 'static> {
-    caller: C,
+struct Release<T: Transport + Clone + 'static> {
+    transport: T,
     runtime: Handle,
     /// The ticket of the request, or the id of the turn once it is granted.
     id: Option<u64>,
@@ -244,15 +229,15 @@ struct Release<C: CompleteCaller + Clone + 'static> {
     renewing: Option<AbortHandle>,
 }
 
-impl<C: CompleteCaller + Clone + 'static> Drop for Release<C> {
+impl<T: Transport + Clone + 'static> Drop for Release<T> {
     fn drop(&mut self) {
         if let Some(renewing) = &self.renewing {
             renewing.abort();
         }
-        let caller = self.caller.clone();
+        let transport = self.transport.clone();
         let request = TurnRequest { release: self.id, ..TurnRequest::default() };
         // If the release fails, the turn runs out.
-        self.runtime.spawn(async move { drop(caller.call_complete(call::Kind::Turn(request)).await) });
+        self.runtime.spawn(async move { drop(transport.call(call::Kind::Turn(request)).await) });
     }
 }
 

@@ -9,8 +9,7 @@
 //! 5. The commit removes the upload, or else the drop of the lease discards it.
 //!
 //! Invariants:
-//! - An upload holds one piece in memory. While a member is too old for uploads, it holds the value instead,
-//!   up to the length that an ordinary put takes.
+//! - An upload holds one piece in memory.
 //! - A value that is shorter than a piece stays in memory until its commit.
 
 use std::convert::Infallible;
@@ -21,23 +20,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use pentad_keyspace::{Error, ErrorKind, Keyspace, Result, Staged, Upload, wait};
 
-use crate::caller::CompleteCaller;
-use crate::limits::VALUE_BYTES_MAX;
 use crate::staging::{PIECE_BYTES, Staging};
-use crate::wire::{self, FailureKind, stage::Step};
+use crate::transport::Transport;
+use crate::wire::{self, stage::Step};
 
 /// The pause between the steps that keep an upload from expiring.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a drop waits for the cluster to discard an upload. The process may end right after it.
 const DISCARD_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// [`Keyspace::upload`] of `keyspace`. The futures of `caller` must need no runtime.
-pub fn upload(caller: impl CompleteCaller + 'static, keyspace: &dyn Keyspace) -> Result<Box<dyn Upload>> {
-    let caller = Arc::new(caller);
+/// [`Keyspace::upload`] of `keyspace`. The futures of `transport` must need no runtime.
+pub fn upload(transport: impl Transport + 'static, keyspace: &dyn Keyspace) -> Result<Box<dyn Upload>> {
+    let transport = Arc::new(transport);
     let staging = Staging::new()?;
     let store_id = keyspace.store_id();
     Ok(Box::new(Sender {
-        caller,
+        transport,
         staging,
         store_id,
         buffer: Vec::new(),
@@ -47,8 +45,8 @@ pub fn upload(caller: impl CompleteCaller + 'static, keyspace: &dyn Keyspace) ->
 }
 
 /// An upload that is being written.
-struct Sender<C> {
-    caller: Arc<C>,
+struct Sender<T> {
+    transport: Arc<T>,
     /// The id of the upload, and the number of bytes that the cluster has acknowledged.
     staging: Staging,
     /// Identifies the store, so that no other store is given the value.
@@ -65,45 +63,32 @@ enum State {
     Unsent,
     /// The cluster has at least one piece.
     Sending(Lease),
-    /// The first piece was refused with this error, because a member is too old for uploads. The buffer
-    /// collects the whole value for an ordinary put, and the error is returned only if the value gets too
-    /// long.
-    Unsupported(Error),
     /// A write has failed. Later bytes and `finish` get the same error.
     Failed(Error),
 }
 
-impl<C: CompleteCaller + 'static> Sender<C> {
-    /// Sends the buffer as the next piece. The result of the first piece decides the next state.
+impl<T: Transport + 'static> Sender<T> {
+    /// Sends the buffer as the next piece.
     fn send_buffer(&mut self) -> Result<()> {
         let piece = Bytes::from(std::mem::take(&mut self.buffer));
-        let sent = wait(self.staging.step(&*self.caller, Step::Piece(piece.clone())));
-        match (sent, &self.state) {
-            (Ok(()), State::Unsent) => {
-                let lease = Lease::start(Arc::clone(&self.caller), self.staging.clone(), self.discard_wait)?;
-                self.state = State::Sending(lease);
-            }
-            (Err(failure), State::Unsent) if failure.kind() == FailureKind::Unsupported => {
-                self.buffer = piece.into();
-                self.state = State::Unsupported(failure.into());
-            }
-            (sent, _) => sent?,
+        wait(self.staging.step(&*self.transport, Step::Piece(piece)))?;
+        if matches!(self.state, State::Unsent) {
+            let lease = Lease::start(Arc::clone(&self.transport), self.staging.clone(), self.discard_wait)?;
+            self.state = State::Sending(lease);
         }
         Ok(())
     }
 
     /// Adds `bytes` to the buffer. A full buffer is sent only when a further byte needs the room.
     fn append(&mut self, mut bytes: &[u8]) -> Result<()> {
+        if let State::Failed(error) = &self.state {
+            return Err(error.clone());
+        }
         while !bytes.is_empty() {
-            let free_bytes = match &self.state {
-                State::Unsent | State::Sending(_) => PIECE_BYTES - self.buffer.len(),
-                State::Unsupported(_) if self.buffer.len() + bytes.len() <= VALUE_BYTES_MAX => bytes.len(),
-                State::Unsupported(error) | State::Failed(error) => return Err(error.clone()),
-            };
-            if free_bytes == 0 {
+            if self.buffer.len() == PIECE_BYTES {
                 self.send_buffer()?;
-                continue;
             }
+            let free_bytes = PIECE_BYTES - self.buffer.len();
             let (fitting, remaining) = bytes.split_at(free_bytes.min(bytes.len()));
             self.buffer.extend_from_slice(fitting);
             bytes = remaining;
@@ -112,7 +97,7 @@ impl<C: CompleteCaller + 'static> Sender<C> {
     }
 }
 
-impl<C: CompleteCaller + 'static> Upload for Sender<C> {
+impl<T: Transport + 'static> Upload for Sender<T> {
     fn stays_in_memory(&self, more_bytes: usize) -> bool {
         matches!(self.state, State::Unsent) && self.buffer.len() + more_bytes <= PIECE_BYTES
     }
@@ -135,7 +120,7 @@ impl<C: CompleteCaller + 'static> Upload for Sender<C> {
         }
         let Self { staging, store_id, buffer, state, .. } = *self;
         let (length, value) = match state {
-            State::Unsent | State::Unsupported(_) => (buffer.len() as u64, Value::Bytes(buffer.into())),
+            State::Unsent => (buffer.len() as u64, Value::Bytes(buffer.into())),
             State::Sending(lease) => {
                 // The staged value may be cloned and put again. The commit of its last clone clears `keep`.
                 let reference = wire::Staged { keep: true, ..staging.reference() };
@@ -163,10 +148,10 @@ pub(super) enum Value {
 }
 
 impl Value {
-    /// Unwraps `staged` for a commit to `keyspace`. Refuses a value that was uploaded to another store.
-    pub(super) fn of(staged: &Staged, keyspace: &dyn Keyspace) -> Result<Self> {
+    /// Unwraps `staged` for a commit to the store `store_id`. Refuses a value that was uploaded to another store.
+    pub(super) fn of(staged: &Staged, store_id: &[u8]) -> Result<Self> {
         let receipt = staged.receipt::<Receipt>()?;
-        if receipt.store_id != keyspace.store_id() {
+        if receipt.store_id != store_id {
             let text = "a staged value can be put only into the store that it was written to";
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
@@ -198,7 +183,7 @@ enum Ending {
 impl Lease {
     /// Starts the thread for the upload `staging`.
     fn start(
-        caller: Arc<impl CompleteCaller + 'static>,
+        transport: Arc<impl Transport + 'static>,
         staging: Staging,
         discard_wait: Duration,
     ) -> Result<Self> {
@@ -208,7 +193,7 @@ impl Lease {
         std::thread::Builder::new().name("pentad-upload".to_owned()).spawn(move || {
             // The drop of this sender closes `thread_ended`.
             let _thread_alive = thread_alive;
-            renew_until_end(&*caller, staging, &ending_receiver);
+            renew_until_end(&*transport, staging, &ending_receiver);
         })?;
         Ok(Self { id, ending, thread_ended: Mutex::new(thread_ended), discard_wait })
     }
@@ -230,15 +215,15 @@ impl Drop for Lease {
 
 /// The thread of a lease. It ignores the failure of a step: the upload then expires at worst, and its next
 /// piece or its commit reports that.
-fn renew_until_end(caller: &impl CompleteCaller, mut staging: Staging, ending: &mpsc::Receiver<Ending>) {
+fn renew_until_end(transport: &impl Transport, mut staging: Staging, ending: &mpsc::Receiver<Ending>) {
     loop {
         match ending.recv_timeout(RENEWAL_INTERVAL) {
             Err(RecvTimeoutError::Timeout) => {
                 // An empty piece only keeps the upload from expiring.
-                drop(wait(staging.step(caller, Step::Piece(Bytes::new()))));
+                drop(wait(staging.step(transport, Step::Piece(Bytes::new()))));
             }
             Ok(Ending::Discard) | Err(RecvTimeoutError::Disconnected) => {
-                drop(wait(staging.discard(caller)));
+                drop(wait(staging.discard(transport)));
                 return;
             }
             Ok(Ending::Committed) => return,

@@ -1,58 +1,33 @@
-//! Commits the batches of a keyspace through a [`CompleteCaller`].
+//! Commits the batches of a keyspace through a [`Transport`].
 //!
 //! A batch is one list of steps, but the message `Write` has one list of conditions and one of operations.
 //! [`commit`] works in three steps:
 //!
 //! 1. It sorts the steps into these two lists. Each list selects its namespaces itself.
 //! 2. It sends the write, and converts the result.
-//! 3. A put may name an *upload*: a value that the cluster has received in advance. A *lease* keeps each
-//!    upload from expiring. If the commit has removed an upload, its lease is ended.
-//!
-//! Invariant: a write uses the newer conditions and operations, those of *level 1*, only for steps that need
-//! them. So older nodes take all other batches.
+//! 3. If the commit has removed an upload, it ends the [`Lease`] that has kept the upload from expiring.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_keyspace::effects::Effects as _;
 use pentad_keyspace::turns::turn_of_thread;
-use pentad_keyspace::{Batch, Content, Keyspace, Outcome, Result, Step};
+use pentad_keyspace::{Batch, Content, Expect, Expiry, Keyspace, Outcome, Result, Step};
 
 pub use super::upload::upload;
 use super::upload::{Lease, Value};
-use crate::batch::{expect_of, expiry_of};
-use crate::caller::CompleteCaller;
 use crate::staging;
-use crate::wire::{self, Failure, FailureKind, Write, WriteRequest, WriteResult, condition, operation::Kind};
+use crate::transport::Transport;
+use crate::wire::{self, Write, WriteRequest, WriteResult, condition, expiry::When, operation::Kind};
 
 /// [`Keyspace::commit`] of `keyspace`.
-pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch: Batch) -> Result<Outcome> {
-    let Batch { steps, is_ensured, previous, tail, always, keys_max, merges_hashes, turn, .. } = batch;
-    let write = Write {
-        operations: Vec::with_capacity(steps.len()),
-        previous,
-        always,
-        keys_max,
-        merges_hashes,
-        ..Write::default()
-    };
-    let mut conversion = Conversion { keyspace, write, pending_selection: None, leases: Vec::new() };
-    if !keyspace.name().is_empty() {
-        conversion.select(keyspace.name().to_owned());
-    }
-    for step in steps {
-        conversion.add(step)?;
-    }
-    if tail {
-        // This operation changes nothing. It asks for the end of the log in the result.
-        conversion.write.operations.push(Kind::Tail(wire::Nothing {}).into());
-    }
-    let (write, last_used_leases) = conversion.finish();
-
+pub async fn commit(transport: &impl Transport, keyspace: &dyn Keyspace, batch: Batch) -> Result<Outcome> {
+    let is_ensured = batch.is_ensured;
     // A batch that names no turn commits under the turn that this thread holds, if any.
-    let turn = turn.or_else(turn_of_thread);
+    let turn = batch.turn.or_else(turn_of_thread);
+    let (write, last_used_leases) = convert(batch, keyspace.name(), &|| keyspace.store_id())?;
+    let request = WriteRequest { write: Some(write), turn, ..WriteRequest::default() };
     let WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, .. } =
-        send(caller, write, turn).await?;
+        staging::write(transport, request).await?;
     if applied {
         for lease in &last_used_leases {
             lease.end();
@@ -62,37 +37,45 @@ pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch
     Outcome { applied, sequence, tail, deleted, renewed, counter, previous }.ensured(is_ensured)
 }
 
-/// Sends a write. If a member is too old for it, this sends its fallback, if it has one.
-async fn send(caller: &impl CompleteCaller, write: Write, turn: Option<u64>) -> Result<WriteResult, Failure> {
-    let fallback = fallback_for_older_members(&write);
-    let request = |write| WriteRequest { write: Some(write), turn, ..WriteRequest::default() };
-    match (staging::write(caller, request(write)).await, fallback) {
-        (Err(failure), Some(fallback))
-            if failure.kind() == FailureKind::Unsupported && !failure.outcome_unknown =>
-        {
-            Box::pin(staging::write(caller, request(fallback))).await
-        }
-        (result, _) => result,
-    }
+/// The message for a batch of the main keyspace that puts no upload.
+pub fn message_of(batch: Batch) -> Result<Write> {
+    let (write, _no_leases) = convert(batch, "", &Vec::new)?;
+    Ok(write)
 }
 
-/// A copy of `write` with plain deletes in place of `DeleteWithHashed`, which also deletes the entry under
-/// the hash of its key. `None` if the write has no such delete, or needs level 1 for another step.
-///
-/// A cluster with a member below level 1 has never stored an entry under a hash, so both deletes do the same
-/// there.
-fn fallback_for_older_members(write: &Write) -> Option<Write> {
-    if !write.kinds().any(|kind| matches!(kind, Kind::DeleteWithHashed(_))) {
-        return None;
+/// Converts a batch that begins in `namespace`. Also returns the leases of the uploads that its commit removes.
+fn convert(
+    batch: Batch,
+    namespace: &str,
+    store_id: &dyn Fn() -> Vec<u8>,
+) -> Result<(Write, Vec<Arc<Lease>>)> {
+    let Batch { steps, previous, tail, always, keys_max, merges_hashes, .. } = batch;
+    let write = Write {
+        operations: Vec::with_capacity(steps.len()),
+        previous,
+        always,
+        keys_max,
+        merges_hashes,
+        ..Write::default()
+    };
+    let mut conversion = Conversion { store_id, write, pending_selection: None, leases: Vec::new() };
+    if !namespace.is_empty() {
+        conversion.select(namespace.to_owned());
     }
-    let mut narrowed = write.clone();
-    narrowed.narrow_to_keys();
-    (narrowed.level() == 0).then_some(narrowed)
+    for step in steps {
+        conversion.add(step)?;
+    }
+    if tail {
+        // This operation changes nothing. It asks for the end of the log in the result.
+        conversion.write.operations.push(Kind::Tail(wire::Nothing {}).into());
+    }
+    Ok(conversion.finish())
 }
 
 /// Builds a write from the steps of a batch.
 struct Conversion<'k> {
-    keyspace: &'k dyn Keyspace,
+    /// The store that gets the write. Only a write with uploads asks for it.
+    store_id: &'k dyn Fn() -> Vec<u8>,
     write: Write,
     /// The namespace that the operations have selected, but the conditions have not yet.
     pending_selection: Option<wire::Namespace>,
@@ -168,7 +151,7 @@ impl Conversion<'_> {
     fn bytes_or_upload(&mut self, content: Content) -> Result<(Bytes, Option<wire::Staged>)> {
         let value = match content {
             Content::Bytes(bytes) => Value::Bytes(bytes),
-            Content::Staged(staged) => Value::of(&staged, self.keyspace)?,
+            Content::Staged(staged) => Value::of(&staged, &(self.store_id)())?,
         };
         Ok(match value {
             Value::Bytes(bytes) => (bytes, None),
@@ -200,4 +183,24 @@ impl Conversion<'_> {
         }
         (self.write, self.leases)
     }
+}
+
+/// The message for a condition.
+fn expect_of(expect: Expect) -> condition::Expect {
+    match expect {
+        Expect::Absent => condition::Expect::Absent(wire::Nothing {}),
+        Expect::Present => condition::Expect::Present(wire::Nothing {}),
+        Expect::Value(value) => condition::Expect::Value(value),
+        Expect::Unmodified(sequence) => condition::Expect::UnmodifiedSince(sequence),
+    }
+}
+
+/// The message for a deadline. An entry that never expires has no such message.
+fn expiry_of(expiry: Expiry) -> Option<wire::Expiry> {
+    let when = match expiry {
+        Expiry::Never => return None,
+        Expiry::After(time) => When::AfterNs(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)),
+        Expiry::At(deadline) => When::AtNs(deadline),
+    };
+    Some(wire::Expiry { when: Some(when) })
 }

@@ -19,8 +19,8 @@ use std::time::Duration;
 use futures_util::{Stream, TryFutureExt as _, TryStreamExt as _};
 use pentad_keyspace::effects::{Action, Effect, Target};
 use pentad_keyspace::{Consistency, Namespaces, yield_periodically};
+use pentad_protocol::Transport;
 use pentad_protocol::wire::{self, call, reply, watch_request::Filter, within_request::Kind};
-use pentad_protocol::{Caller, CompleteCaller, InterfaceLimits};
 
 use super::handle::Guest;
 use super::watch::GuestWatch;
@@ -208,25 +208,8 @@ impl Guest {
     }
 }
 
-impl CompleteCaller for Guest {
-    fn call_complete(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send {
+impl Transport for Guest {
+    fn call(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send {
         self.call_within(kind, CALL_MAX)
-    }
-}
-
-impl Caller for Guest {
-    fn call(
-        &self,
-        kind: wire::call::Kind,
-    ) -> impl Future<Output = Result<wire::reply::Kind, Failure>> + Send {
-        self.call_staged(kind)
-    }
-
-    async fn members(&self) -> Result<wire::MembersResponse, Failure> {
-        self.ask_for_members().await
-    }
-
-    fn limits(&self) -> InterfaceLimits {
-        self.service.host.limits.interface
     }
 }

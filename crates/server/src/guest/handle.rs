@@ -218,8 +218,12 @@ impl Guest {
         self.service.backend.node_and_term()
     }
 
-    /// The members of the cluster, for [`Caller::members`](pentad_protocol::Caller::members).
-    pub(crate) async fn ask_for_members(&self) -> Result<wire::MembersResponse, Failure> {
+    /// The members of the cluster, and its leader.
+    ///
+    /// # Errors
+    ///
+    /// The server has stopped, or belongs to no cluster yet.
+    pub async fn members(&self) -> Result<wire::MembersResponse, Failure> {
         let backend = Arc::clone(&self.service.backend);
         let answer = self.service.host.run(async move { backend.members().await }).await;
         let (members, _statuses) = answer.ok_or_else(crate::error::stopped)??;

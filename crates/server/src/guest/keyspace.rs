@@ -41,7 +41,7 @@ use super::many::LOCAL_STEP;
 use super::revocable_files::RevocableFiles;
 use super::view::{GuestView, ROWS_PER_CHECK};
 use super::watch::{GuestWatch, LargeCommits};
-use super::writes::WriteCaller;
+use super::writes::WriteTransport;
 use crate::backend::CALL_MAX;
 use crate::telemetry::CallKind;
 
@@ -162,7 +162,7 @@ impl Keyspace for GuestKeyspace {
         match self.guest.service.backend.local_writer() {
             Some(writer) => self.guest.commit_locally(writer, &self.name, batch).await,
             // A log or another server needs the batch as a message.
-            None => write::commit(&WriteCaller(&self.guest), self, batch).await,
+            None => write::commit(&WriteTransport(&self.guest), self, batch).await,
         }
     }
 
@@ -251,7 +251,7 @@ impl Keyspace for GuestKeyspace {
     }
 
     async fn members(&self) -> Result<Members> {
-        calls::members(&*self.guest).await
+        Ok(self.guest.members().await?.into())
     }
 
     fn take_backup(&self, to: &std::path::Path) -> Result<Backup> {

@@ -15,7 +15,7 @@ use futures_util::{FutureExt as _, TryFutureExt as _};
 use pentad_keyspace::effects::{Action, Effect, Target};
 use pentad_keyspace::tables::CATALOG;
 use pentad_keyspace::{Consistency, Error, ErrorKind, Namespaces, Result, Status};
-use pentad_protocol::Keys;
+use pentad_protocol::keyspace::calls;
 
 use super::handle::Guest;
 use crate::backend::{CALL_MAX, Read, within};
@@ -87,7 +87,7 @@ impl Guest {
 
     /// Creates a namespace with a call of the wire protocol, which checks the token itself.
     async fn make_namespace_by_message(&self, name: &str) -> Result<()> {
-        Keys::new(self).make_namespace(name).await?;
+        calls::make_namespace(self, name).await?;
         // The program that runs the server must see its own writes. A new namespace takes no sequence, so an
         // eventual read could not tell that the replica lacks it.
         if self.is_owner {
@@ -131,7 +131,7 @@ impl Guest {
             return self.run_write(CallKind::PruneBatches, prune.boxed()).await;
         }
         // The call of the wire protocol checks the token itself.
-        let dropped = Keys::new(self).prune(before).await?;
+        let dropped = calls::prune(self, before).await?;
         // A prune takes no sequence, so only a linearizable read waits until this replica has applied it.
         let context =
             format!("the prune took place, of {dropped} batches, but this replica does not show it yet");

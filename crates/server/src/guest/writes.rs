@@ -16,7 +16,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use pentad_protocol::CompleteCaller;
+use pentad_protocol::Transport;
 use pentad_protocol::wire::{WriteRequest, call, reply};
 
 use super::handle::Guest;
@@ -103,10 +103,10 @@ impl Guest {
 
 /// Lets the protocol's code for commits send its calls through a guest. It takes only writes, so its future
 /// does not contain the path of the reads.
-pub(super) struct WriteCaller<'g>(pub(super) &'g Guest);
+pub(super) struct WriteTransport<'g>(pub(super) &'g Guest);
 
-impl CompleteCaller for WriteCaller<'_> {
-    fn call_complete(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send {
+impl Transport for WriteTransport<'_> {
+    fn call(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send {
         self.0.write_within(Box::new(kind), CALL_MAX)
     }
 }

@@ -141,12 +141,10 @@ mod tests {
         // The 16th put costs a second slot, 200,000 bytes cost three more, and no write takes more than 64.
         for (puts, value_bytes, slots) in [(15, 10, 1), (16, 10, 2), (1, 200_000, 4), (10_000, 10, 64)] {
             let mut batch = pentad_keyspace::Batch::new();
-            let mut message = pentad_protocol::Batch::new();
             for _ in 0..puts {
                 batch.put("key", vec![0; value_bytes]);
-                message.put("key", vec![0; value_bytes]);
             }
-            let message = pentad_protocol::wire::Write::from(message);
+            let message = pentad_protocol::keyspace::write::message_of(batch.clone()).unwrap();
             assert_eq!([slots_for(&batch), slots_for(&message)], [slots; 2]);
         }
     }

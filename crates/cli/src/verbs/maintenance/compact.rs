@@ -66,7 +66,8 @@ fn compact_directory(global: &Global, prune: bool) -> Result<()> {
 fn compact_nodes(global: &Global, nodes: &Nodes<'_>, prune: bool) -> Result<()> {
     let mut pruned_commits = 0;
     if prune {
-        pruned_commits = nodes.wait("pruning", async |client, _| client.keys().prune(u64::MAX).await)?;
+        pruned_commits =
+            nodes.wait("pruning", async |client, _| Ok(client.keyspace().prune(u64::MAX).await?))?;
         warn(&format!("pruned {} on all members", human::counted(pruned_commits, "commit", "commits")));
     }
     nodes.each("compact", |address| {

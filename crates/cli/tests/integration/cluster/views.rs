@@ -6,8 +6,8 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use pentad_client::wire::Bounds;
-use pentad_client::{Batch, Client, Expiry, PageRequest};
+use pentad_client::Client;
+use pentad_keyspace::{At, Batch, Blocking, KeyRange, Lookup, Scan};
 use pentad_testkit::{PATIENCE, free_address, until};
 
 use super::processes::Processes;
@@ -109,35 +109,32 @@ fn f12_a_node_reads_its_newest_commit_after_a_restart_and_after_a_prune() {
 async fn f17_a_view_of_the_present_has_no_expired_keys() {
     let cluster = one(&[]);
     let client = Client::connect([cluster.endpoints()]).await.unwrap();
-    let keys = client.keys();
-    let empty = keys.in_view(keys.view().await.unwrap());
-    assert_eq!(empty.get("stays").await.unwrap(), None);
+    let keyspace = client.keyspace();
+    let [gone, stays, new] = [&b"gone"[..], b"stays", b"new"].map(Lookup::Key);
+    let empty = keyspace.view(At::NOW).await.unwrap();
+    assert_eq!(empty.get(stays).await.unwrap(), None);
     let mut batch = Batch::new();
-    batch.put_expiring("gone", "1", Expiry::After(Duration::from_millis(200)));
-    batch.put_expiring("stays", "2", Expiry::After(Duration::from_secs(3_600)));
-    let sequence = keys.commit(batch).await.unwrap().sequence.unwrap();
+    batch.put_expiring("gone", "1", Duration::from_millis(200));
+    batch.put_expiring("stays", "2", Duration::from_secs(3_600));
+    let sequence = keyspace.commit(batch).await.unwrap().sequence.unwrap();
     until("the key expires", || !cluster.pentad(&["get", "gone"]).status.success());
     let export = done(&cluster, &["export", "-", "--format", "jsonl"]);
     assert_eq!(export.json().iter().map(|row| &row["key"]).collect::<Vec<_>>(), ["stays"]);
 
-    let view = keys.view().await.unwrap();
+    let view = keyspace.view(At::NOW).await.unwrap();
     let mut batch = Batch::new();
     batch.put("stays", "later").put("new", "later");
-    keys.commit(batch).await.unwrap();
-    let snapshot = keys.in_view(view);
-    assert_eq!((view.sequence(), snapshot.get("gone").await.unwrap()), (sequence, None));
-    assert_eq!(snapshot.get("stays").await.unwrap().unwrap(), "2");
-    assert_eq!(snapshot.describe("gone").await.unwrap(), None);
-    let values = snapshot.get_many(vec!["gone".into(), "stays".into(), "new".into()]).await.unwrap();
-    assert_eq!(values, [None, Some("2".into()), None]);
-    assert_eq!(snapshot.count(Bounds::default()).await.unwrap(), 1);
-    let rows = snapshot.page(PageRequest::default()).await.unwrap().rows;
-    assert_eq!(
-        rows.iter().map(|row| (&row.key[..], row.deadline_ns)).collect::<Vec<_>>(),
-        [(&b"stays"[..], None)]
-    );
-    assert_eq!(keys.at(sequence).count(Bounds::default()).await.unwrap(), 2, "a commit keeps its own time");
-    assert_eq!(empty.count(Bounds::default()).await.unwrap(), 0);
+    keyspace.commit(batch).await.unwrap();
+    assert_eq!((view.sequence(), view.get(gone).await.unwrap()), (sequence, None));
+    assert_eq!(view.get(stays).await.unwrap().unwrap(), "2");
+    assert_eq!(view.info(gone).await.unwrap(), None);
+    assert_eq!(view.get_many(&[gone, stays, new]).await.unwrap(), [None, Some("2".into()), None]);
+    assert_eq!(view.count(KeyRange::ALL).await.unwrap(), 1);
+    let keys = Vec::from_iter(Blocking(view.scan(Scan::new(KeyRange::ALL))).map(|row| row.unwrap().key));
+    assert_eq!(keys, ["stays"]);
+    let at_commit = keyspace.view(At::Commit(sequence)).await.unwrap();
+    assert_eq!(at_commit.count(KeyRange::ALL).await.unwrap(), 2, "a commit keeps its own time");
+    assert_eq!(empty.count(KeyRange::ALL).await.unwrap(), 0);
 }
 
 /// Eventual reads and watches go to the nodes in turn. A listing failed when its next page reached a node that

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use pentad_client::wire::{self, call, operation::Kind};
-use pentad_client::{Caller as _, Client};
+use pentad_client::{Client, Transport as _};
 use pentad_keyspace::{Batch, Event, WatchRequest, wait};
 use pentad_testkit::{PATIENCE, Process, free_address, until};
 use rustix::process::{Pid, Signal, kill_process};

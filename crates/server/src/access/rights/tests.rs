@@ -3,12 +3,13 @@
 //! Each test builds the record of a token and some messages of the wire protocol, and asks `Rights::check`
 //! for its verdict. No store is involved. The empty namespace is the main keyspace.
 
+use pentad_keyspace::{Batch, Expect, Expiry, KeyRange};
+use pentad_protocol::keyspace::write::message_of;
 use pentad_protocol::wire::{
     Bounds, DeleteRange, GetRequest, Namespace, Operation, PruneBatchesRequest, RangeRequest, TurnKeys,
     TurnRequest, WithinRequest, Write, WriteRequest, call, operation, operation::Kind as Change, stage::Step,
     within_request::Kind as Read,
 };
-use pentad_protocol::{Batch, Expect, Expiry};
 
 use super::*;
 
@@ -55,7 +56,7 @@ fn range(bounds: Bounds) -> call::Kind {
 fn write(fill: impl FnOnce(&mut Batch) -> &mut Batch) -> call::Kind {
     let mut batch = Batch::new();
     fill(&mut batch);
-    pentad_protocol::wire::Write::from(batch).into()
+    message_of(batch).unwrap().into()
 }
 
 /// The keys from `start` up to, but without, `end`. An empty `end` means no upper bound.
@@ -76,9 +77,9 @@ fn reading_and_writing_are_two_scopes() {
     // A write whose answer depends on the stored value needs both scopes.
     let revealing: [fn(&mut Batch) -> &mut Batch; 4] = [
         |batch| batch.put("a", "1").with_previous(),
-        |batch| batch.put("a", "1").require("a", Expect::Absent),
+        |batch| batch.put("a", "1").when("a", Expect::Absent),
         |batch| batch.increment("a", 1),
-        |batch| batch.delete("b").require("a", Expect::Value("1".into())),
+        |batch| batch.delete("b").when("a", Expect::Value("1".into())),
     ];
     let both = token(&[Scope::Read, Scope::Write], None, "");
     for fill in revealing {
@@ -93,9 +94,9 @@ fn a_prefix_holds_for_every_operation_and_condition() {
     let inside: [fn(&mut Batch) -> &mut Batch; 4] = [
         |batch| batch.put("user:1", "").delete("user:").set_expiry("user:2", Expiry::Never),
         |batch| batch.rename("user:1", "user:2").increment("user:3", 1),
-        |batch| batch.delete_prefix("user:4").require("user:5", Expect::Present),
+        |batch| batch.delete_prefix("user:4").when("user:5", Expect::Present),
         // `;` is the byte after `:`, so this range is exactly the prefix.
-        |batch| batch.delete_range(bounds("user:", "user;")),
+        |batch| batch.delete_range(KeyRange::new("user:".."user;")),
     ];
     for fill in inside {
         check(&token, &write(fill)).unwrap();
@@ -110,7 +111,7 @@ fn a_prefix_holds_for_every_operation_and_condition() {
         |batch| batch.rename("user:1", "stolen"),
         |batch| batch.rename("other", "user:1"),
         |batch| batch.delete_prefix("use"),
-        |batch| batch.put("user:1", "").require("other", Expect::Absent),
+        |batch| batch.put("user:1", "").when("other", Expect::Absent),
         |batch| batch.in_namespace("orders").put("user:1", ""),
         |batch| batch.drop_namespace("orders"),
     ];
@@ -177,15 +178,19 @@ fn a_prefix_of_the_highest_bytes_has_no_key_behind_it() {
 fn a_namespace_is_the_only_one() {
     let token = token(&[Scope::Read, Scope::Write], Some("orders"), "");
     check(&token, &within("orders", Read::Get(get("1")))).unwrap();
-    check(&token, &write(|batch| batch.make_namespace("orders").in_namespace("orders").put("1", "")))
-        .unwrap();
+    let make_namespace = |name: &str| {
+        let make = Change::MakeNamespace(Namespace { name: name.to_owned() });
+        call::Kind::from(Write { operations: vec![make.into()], ..Write::default() })
+    };
+    check(&token, &make_namespace("orders")).unwrap();
+    check(&token, &write(|batch| batch.in_namespace("orders").put("1", ""))).unwrap();
     for call in [
         call::Kind::Get(get("1")),
         within("", Read::Get(get("1"))),
         within("bills", Read::Get(get("1"))),
         write(|batch| batch.put("1", "")),
         write(|batch| batch.in_namespace("orders").put("1", "").in_namespace("").put("1", "")),
-        write(|batch| batch.make_namespace("bills")),
+        make_namespace("bills"),
     ] {
         let refused = check(&token, &call).unwrap_err();
         assert_eq!(refused, "is good for keys of the namespace \"orders\" only", "{call:?}");
@@ -230,7 +235,7 @@ fn a_write_may_be_prepared_with_versions_but_not_with_values() {
     };
 
     // These calls reveal only a version. The scope write suffices for them, but only to prepare a write.
-    let guarded = write(|batch| batch.require("user:1", Expect::Unmodified(1)).delete("user:1"));
+    let guarded = write(|batch| batch.when("user:1", Expect::Unmodified(1)).delete("user:1"));
     for call in [describe("user:1"), guarded] {
         check_preparing_write(&writer, &call).unwrap();
         assert_eq!(check(&writer, &call).unwrap_err(), "lacks the scope read");
@@ -240,7 +245,7 @@ fn a_write_may_be_prepared_with_versions_but_not_with_values() {
     for call in [
         describe("other"),
         call::Kind::Get(get("user:1")),
-        write(|batch| batch.require("user:1", Expect::Value("1".into()))),
+        write(|batch| batch.when("user:1", Expect::Value("1".into()))),
         write(|batch| batch.delete("user:1").with_previous()),
     ] {
         assert!(check_preparing_write(&writer, &call).is_err(), "{call:?}");
@@ -348,8 +353,6 @@ fn a_token_reaches_the_key_types_of_the_tables_that_it_covers() {
 /// Regression: a limited token stored any data in the namespaces that are never evicted.
 #[test]
 fn a_limited_token_stores_only_records_in_the_internal_namespaces() {
-    use pentad_keyspace::Batch as LocalBatch;
-
     let both = [Scope::Read, Scope::Write];
     let limited = token(&both, None, "l");
     // The key of a record in the catalog: the namespace (empty here), 0xff, the table's name, and a NUL. Its
@@ -368,7 +371,7 @@ fn a_limited_token_stores_only_records_in_the_internal_namespaces() {
         (LEASES, b"l12345678", "60", false),
     ] {
         let message = write(|batch| batch.in_namespace(namespace).put(key, value));
-        let mut batch = LocalBatch::new();
+        let mut batch = Batch::new();
         batch.in_namespace(namespace).put(key, value);
         for call in [&message as &dyn Effects, &batch] {
             assert_eq!(check(&limited, call).is_ok(), expected, "{key:?} {value:?}");

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use pentad_client::wire::keys_client::KeysClient;
 use pentad_client::wire::{Call, Calls, GetMultiRequest, GetRequest, Reply, call, reply};
-use pentad_client::{Batch, ClientApi, FailureKind, MESSAGE_BYTES_MAX};
+use pentad_client::{ClientApi, FailureKind, MESSAGE_BYTES_MAX, Transport as _};
+use pentad_keyspace::Batch;
 
 use super::local::Behavior;
 use super::server::Server;
@@ -65,8 +66,8 @@ async fn f24_an_answer_that_is_too_long_fails_its_call_and_no_other() {
     for number in 600..800_u32 {
         second_batch.put(number.to_be_bytes(), vec![7; VALUE_BYTES]);
     }
-    client.keys().commit(first_batch).await.unwrap();
-    client.keys().commit(second_batch).await.unwrap();
+    client.keyspace().commit(first_batch).await.unwrap();
+    client.keyspace().commit(second_batch).await.unwrap();
 
     // These short reads share the connection with the calls that fail.
     let short_reads = {
@@ -80,7 +81,8 @@ async fn f24_an_answer_that_is_too_long_fails_its_call_and_no_other() {
 
     // A read of all values fails.
     let keys: Vec<Bytes> = (0..800_u32).map(|number| Bytes::copy_from_slice(&number.to_be_bytes())).collect();
-    let failure = client.keys().get_many(keys).await.unwrap_err();
+    let read = GetMultiRequest { keys, ..GetMultiRequest::default() };
+    let failure = client.call(call::Kind::GetMulti(read)).await.unwrap_err();
     assert_eq!(failure.kind(), FailureKind::InvalidInput, "{failure}");
 
     // A delete that returns all previous values fails too. The store of these tests does not check the length
@@ -91,7 +93,7 @@ async fn f24_an_answer_that_is_too_long_fails_its_call_and_no_other() {
         delete.delete(number.to_be_bytes());
     }
     let client = client.with_deadline(std::time::Duration::from_millis(500));
-    let failure = client.keys().commit(delete).await.unwrap_err();
-    assert!(failure.outcome_unknown, "{failure}");
+    let error = client.keyspace().commit(delete).await.unwrap_err();
+    assert!(error.is_outcome_unknown(), "{error}");
     short_reads.await.expect("the other calls were answered");
 }

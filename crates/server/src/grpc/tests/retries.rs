@@ -7,11 +7,20 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use pentad_client::{Batch, Client, ClientApi, FailureKind, KvBackend};
+use pentad_client::{Client, ClientApi, Failure, FailureKind, KvBackend, Transport as _};
+use pentad_keyspace::Batch;
+use pentad_protocol::keyspace::write::message_of;
 use pentad_testkit::{PATIENCE, eventually};
 
 use super::local::Behavior;
 use super::server::Server;
+
+/// Puts a value through the connection on the runtime of the test, and returns the whole failure.
+async fn put(client: &Client, key: &str, value: &str) -> Result<(), Failure> {
+    let mut batch = Batch::new();
+    batch.put(key, value);
+    client.call(message_of(batch)?.into()).await.map(drop)
+}
 
 /// A server that applies the next `count` writes, but reports each as timed out.
 fn losing_replies(count: u32) -> Behavior {
@@ -37,11 +46,7 @@ async fn f35_a_slow_server_gets_each_write_once_and_the_backlog_fails_with_a_kno
     let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let builder = Client::builder().deadline(PATIENCE).attempt(Duration::from_millis(200));
     let client = builder.connect([server.address.clone()]).await.unwrap();
-    let put = async |client: Client| {
-        let mut batch = Batch::new();
-        batch.put("k", "v");
-        client.keys().commit(batch).await
-    };
+    let put = async |client: Client| put(&client, "k", "v").await;
 
     // The closed gate holds all writes in the server. The client sends 2,048 writes at a time, so half of the
     // 4,096 puts wait in its backlog.
@@ -70,16 +75,15 @@ async fn f19_a_write_that_is_not_answered_is_of_unknown_outcome() {
     let mut attempt = 0;
     let key = eventually("a write leaves", async || {
         attempt += 1;
-        let mut batch = Batch::new();
-        batch.put(attempt.to_string(), "v");
-        let failure =
-            client.with_deadline(Duration::from_millis(300)).keys().commit(batch).await.unwrap_err();
+        let hasty = client.with_deadline(Duration::from_millis(300));
+        let failure = put(&hasty, &attempt.to_string(), "v").await.unwrap_err();
         assert!(failure.outcome_unknown || server.local.store.is_empty(), "{failure}");
         failure.outcome_unknown.then(|| attempt.to_string())
     })
     .await;
 
-    let value = eventually("it is applied after all", async || client.keys().get(&key).await.unwrap()).await;
+    let value =
+        eventually("it is applied after all", async || ClientApi::get(&client, &key).await.unwrap()).await;
     assert_eq!(value, "v");
     assert_eq!(server.local.store.len(), 1, "a write with a known outcome was applied");
 }
@@ -150,9 +154,7 @@ async fn a_write_that_never_left_is_not_of_unknown_outcome() {
 
     // This call may meet the old connection and have an unknown outcome. The next one must not.
     let _first_call_after_kill = client.set("k", b"w").await;
-    let mut batch = Batch::new();
-    batch.put("k", "x");
-    let failure = client.keys().commit(batch).await.unwrap_err();
+    let failure = put(&client, "k", "x").await.unwrap_err();
     assert!(!failure.outcome_unknown, "{failure:?}");
     assert_eq!(failure.kind(), FailureKind::Unavailable);
 }
@@ -188,9 +190,7 @@ async fn a_node_of_another_cluster_is_reported_at_once() {
     let client = server.client().await.with_deadline(PATIENCE);
     server.local.behavior.is_foreign.store(true, Ordering::Relaxed);
     let begun = Instant::now();
-    let mut batch = Batch::new();
-    batch.put("k", "v");
-    let failure = client.keys().commit(batch).await.unwrap_err();
+    let failure = put(&client, "k", "v").await.unwrap_err();
     assert_eq!(failure.kind(), FailureKind::Mismatch, "{failure}");
     assert!(!failure.outcome_unknown && failure.message.contains(&server.address), "{failure}");
     assert!(begun.elapsed() < PATIENCE / 2);

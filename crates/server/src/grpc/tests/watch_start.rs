@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use pentad_client::{Batch, ClientApi, FailureKind, StoreEngine, Watch, WatchEvent, WatchFilter, WatchFrom};
+use pentad_client::{ClientApi, FailureKind, StoreEngine, Watch, WatchEvent, WatchFilter, WatchFrom};
+use pentad_keyspace::Batch;
 use pentad_testkit::{PATIENCE, eventually};
 
 use super::local::Behavior;
@@ -77,8 +78,8 @@ async fn a_call_waits_for_a_watch_only_until_its_deadline_or_the_drop() {
     let hasty = client.with_deadline(Duration::from_millis(100));
     let mut batch = Batch::new();
     batch.put("a", "1");
-    let failure = hasty.keys().commit(batch).await.unwrap_err();
-    assert!(failure.message.contains("earlier watch") && !failure.outcome_unknown, "{failure}");
+    let error = hasty.keyspace().commit(batch).await.unwrap_err();
+    assert!(error.to_string().contains("earlier watch") && !error.is_outcome_unknown(), "{error}");
     assert_eq!(server.local.behavior.writes.load(Ordering::Relaxed), 0);
 
     // Once the watch is dropped, writes no longer wait for it.

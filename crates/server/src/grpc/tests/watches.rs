@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use pentad_client::{Batch, ClientApi, FailureKind, Watch, WatchEvent, WatchFilter, WatchFrom};
+use pentad_client::{ClientApi, FailureKind, Watch, WatchEvent, WatchFilter, WatchFrom};
 use pentad_engine::Sequence;
+use pentad_keyspace::Batch;
 use pentad_testkit::{PATIENCE, eventually};
 
 use super::local::Behavior;
@@ -60,7 +61,7 @@ async fn a_large_commit_arrives_whole() {
     for number in 0..50_u8 {
         batch.put([number], vec![number; 90_000]);
     }
-    client.keys().commit(batch).await.unwrap();
+    client.keyspace().commit(batch).await.unwrap();
     let mut watch = client.watch(WatchFilter::All, WatchFrom { until_now: true, ..WatchFrom::sequence(1) });
     assert_eq!(next_commit(&mut watch).await, (1, 50));
     assert!(watch.next().await.is_none());

@@ -92,7 +92,7 @@ async fn f24_refusals_are_counted_by_reason_and_do_not_flood_the_log() {
     let mut redis = served.redis();
     redis.ask(&format!("GET k\nAUTH hunter2\nAUTH {}0\nAUTH {token}", token.replace("pentad_", "pentad_0")));
     redis.ask(&["GET other"; 20].join("\n"));
-    served.client(&token).await.keys().get("other").await.unwrap_err();
+    pentad_client::ClientApi::get(&served.client(&token).await, "other").await.unwrap_err();
     served.d_engine(&token, "HandleClientScan", field(2, "other")).await.unwrap_err();
     assert_eq!(["no_token", "invalid_token", "not_permitted"].map(clients), [1, 2, 22].map(Some));
 

@@ -1,10 +1,11 @@
 //! The size bound holds for a limited token, and an operator sees its effects.
 
 use pentad_client::security::{Grant, Scope};
-use pentad_client::{Batch, FailureKind};
+use pentad_client::wire::{self, operation::Kind};
+use pentad_client::{Client, Failure, Transport as _};
 use pentad_etcd::wire::LeaseGrantRequest;
 use pentad_etcd::wire::lease_client::LeaseClient;
-use pentad_keyspace::Keyspace;
+use pentad_keyspace::{Batch, ErrorKind, Keyspace};
 use pentad_testkit::until;
 
 use super::certs::{done, errors, refused};
@@ -18,6 +19,13 @@ fn redis_of(served: &Served, token: &str) -> Redis {
     let mut redis = served.redis();
     assert_eq!(redis.ask(&format!("AUTH {token}")), "+OK");
     redis
+}
+
+/// Creates all namespaces with one write.
+async fn make_namespaces(client: &Client, names: impl IntoIterator<Item = String>) -> Result<(), Failure> {
+    let operations =
+        names.into_iter().map(|name| Kind::MakeNamespace(wire::Namespace { name }).into()).collect();
+    client.call(wire::Write { operations, ..Default::default() }.into()).await.map(drop)
 }
 
 fn put(served: &Served, key: &str, length: usize) -> std::process::Output {
@@ -37,15 +45,16 @@ async fn a_limited_token_cannot_fill_the_size_bound_of_a_cache() {
         let served = Served::start_with(&[kind, "--size-max", "100000", "--evict"]);
         let shop = served.client(&served.token(&SHOP)).await;
         done(&put(&served, "bank:old", 20_000));
+        make_namespaces(&shop, ["pentad-tables".to_owned()]).await.unwrap();
         let mut taken = 0;
         for number in 0..12 {
             let name = format!("shop:{number}{}\0", "n".repeat(10_000));
             let mut batch = Batch::new();
-            batch.make_namespace("pentad-tables").in_namespace("pentad-tables");
+            batch.in_namespace("pentad-tables");
             batch.put([b"\xff", name.as_bytes()].concat(), "u64");
-            match shop.keys().commit(batch).await {
+            match shop.keyspace().commit(batch).await {
                 Ok(_) => taken += 1,
-                Err(failure) => assert_has(&failure.message, WITHOUT_FIGURES),
+                Err(error) => assert_has(&error.to_string(), WITHOUT_FIGURES),
             }
         }
         assert_eq!(taken, 7, "{kind}");
@@ -119,9 +128,9 @@ async fn the_size_bound_refuses_a_limited_token_without_figures_in_every_protoco
 
         let mut batch = Batch::new();
         batch.put("shop:tea", "3");
-        let failure = served.client(&token).await.keys().commit(batch).await.unwrap_err();
-        assert_eq!(failure.kind(), FailureKind::DiskFull);
-        assert_has(&failure.message, WITHOUT_FIGURES);
+        let error = served.client(&token).await.keyspace().commit(batch).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::DiskFull);
+        assert_has(&error.to_string(), WITHOUT_FIGURES);
 
         let mut redis = redis_of(&served, &token);
         for lines in ["SET shop:tea 3", "INCR shop:tea", "APPEND shop:tea 3", "MULTI\nSETNX shop:tea 3\nEXEC"]
@@ -152,12 +161,8 @@ async fn the_size_bound_limits_the_namespaces_of_a_token_with_a_prefix() {
         let operator = served.client(&served.token(&["--scope", "admin"])).await;
         let token = operator.tokens().create(grant).await.unwrap().reveal();
         let shop = served.client(&token).await;
-        let create = async |numbers: std::ops::Range<u32>| {
-            let mut batch = Batch::new();
-            for number in numbers {
-                batch.make_namespace(&format!("n{number}"));
-            }
-            shop.keys().commit(batch).await
+        let create = |numbers: std::ops::Range<u32>| {
+            make_namespaces(&shop, numbers.map(|number| format!("n{number}")))
         };
         assert_has(&create(0..1_000).await.unwrap_err().message, REFUSAL);
         for tens in 0..99 {
@@ -170,9 +175,9 @@ async fn the_size_bound_limits_the_namespaces_of_a_token_with_a_prefix() {
         assert_has(&redis.ask("SELECT more\nSET shop:tea 3"), &format!("-OOM {REFUSAL}"));
 
         create(0..10).await.unwrap();
-        shop.keys().make_namespace("pentad-tables").await.unwrap();
+        make_namespaces(&shop, ["pentad-tables".to_owned()]).await.unwrap();
         let bank = served.client(&served.token(&["--scope", "write", "--namespace", "bank"])).await;
-        bank.keys().make_namespace("bank").await.unwrap();
+        make_namespaces(&bank, ["bank".to_owned()]).await.unwrap();
         done(&served.cluster.pentad(&["put", "--namespace", "more", "key", "value"]));
         assert_eq!(redis.ask("SET shop:tea 3"), "+OK");
     }

@@ -2,10 +2,10 @@
 
 use std::fmt::Debug;
 
-use pentad_any::{AsyncStore, ErrorKind, TableDefinition};
+use pentad_any::{AsyncStore, Batch, Bytes, Consistency, ErrorKind, Expect, TableDefinition};
+use pentad_client::Transport as _;
 use pentad_client::wire::cluster_client::ClusterClient;
-use pentad_client::wire::{Bounds, StatusRequest, WithinRequest, call};
-use pentad_client::{Batch, Caller as _, Expect, PageRequest};
+use pentad_client::wire::{self, Bounds, StatusRequest, WithinRequest, call, within_request::Kind as Read};
 use pentad_etcd::wire as etcd;
 use pentad_etcd::wire::kv_client::KvClient;
 use pentad_etcd::wire::lease_client::LeaseClient;
@@ -54,28 +54,40 @@ async fn ask_native(served: &Served, token: &str, answers: &mut Transcript) {
         cluster.status(with_header(StatusRequest {}, "authorization", &format!("Bearer {token}"))).await;
     let status = status.unwrap().into_inner();
     answers.add("status", (status.live_keys, status.disk_free_bytes));
-    answers.add("namespaces", client.keys().namespaces().await);
+    let keyspace = client.keyspace();
+    answers.add("namespaces", keyspace.namespaces(Consistency::Linearizable).await);
     for namespace in ["", "orders", "secret"] {
-        let keys = client.keys().in_namespace(namespace);
-        answers.add((namespace, "extent"), keys.extent().await);
-        answers.add((namespace, "no keys"), keys.get_many(Vec::new()).await);
-        answers.add((namespace, "empty write"), keys.commit(Batch::new()).await);
-        let unknown = WithinRequest { namespace: namespace.to_owned(), kind: None };
-        answers.add((namespace, "unknown read"), client.call(call::Kind::Within(unknown)).await);
-        for key in ["", "shop/", "secret/", "secret/a"] {
-            let bounds = || Bounds::prefix(key);
-            answers.add((namespace, "get", key), keys.get(key).await);
-            answers.add((namespace, "describe", key), keys.describe(key).await);
-            answers.add((namespace, "page", key), keys.page(PageRequest::new(bounds())).await);
-            answers.add((namespace, "count", key), keys.count(bounds()).await);
-            answers.add((namespace, "estimate", key), keys.estimate(bounds()).await);
-            let mut condition = Batch::new();
-            condition.require(key, Expect::Present);
-            answers.add((namespace, "condition", key), keys.commit(condition).await);
+        let read =
+            |kind| client.call(call::Kind::Within(WithinRequest { namespace: namespace.to_owned(), kind }));
+        let batch = || {
+            let mut batch = Batch::new();
+            batch.in_namespace(namespace);
+            batch
+        };
+        answers.add((namespace, "extent"), read(Some(Read::Extent(Default::default()))).await);
+        answers.add((namespace, "no keys"), read(Some(Read::GetMulti(Default::default()))).await);
+        answers.add((namespace, "empty write"), keyspace.commit(batch()).await);
+        answers.add((namespace, "unknown read"), read(None).await);
+        for key in ["", "shop/", "secret/", "secret/a"].map(Bytes::from) {
+            let range = wire::RangeRequest { bounds: Some(Bounds::prefix(&key)), ..Default::default() };
+            for request in [
+                Read::Get(wire::GetRequest { key: key.clone(), ..Default::default() }),
+                Read::Describe(wire::DescribeRequest { key: key.clone(), ..Default::default() }),
+                Read::Range(range.clone()),
+                Read::Range(wire::RangeRequest { count_only: true, ..range.clone() }),
+                Read::Range(wire::RangeRequest { estimate_only: true, ..range }),
+            ] {
+                answers.add((namespace, &request), read(Some(request.clone())).await);
+            }
+            let mut condition = batch();
+            condition.when(&key, Expect::Present);
+            answers.add((namespace, "condition", key), keyspace.commit(condition).await);
         }
-        let mut limited = Batch::new();
-        limited.put("shop/new", "").delete("shop/a").put("shop/a", "own").limit_keys(1);
-        answers.add((namespace, "limit of keys"), keys.commit(limited).await.map(|result| result.applied));
+        let mut limited = batch();
+        limited.put("shop/new", "").delete("shop/a").put("shop/a", "own");
+        limited.keys_max = Some(1);
+        answers
+            .add((namespace, "limit of keys"), keyspace.commit(limited).await.map(|outcome| outcome.applied));
     }
 }
 
@@ -189,14 +201,11 @@ async fn ask_all(served: &Served, tokens: &[String]) -> Vec<String> {
 async fn f24_a_limited_token_gets_the_same_answers_whether_foreign_keys_exist_or_not() {
     let served = Served::start();
     let admin_token = served.token(&["--scope", "admin"]);
-    let admin = served.client(&admin_token).await;
+    let admin = AsyncStore::new(served.client(&admin_token).await.keyspace());
+    admin.open_namespace("orders").await.unwrap();
     let mut own = Batch::new();
-    own.make_namespace("orders")
-        .put("shop/a", "own")
-        .in_namespace("orders")
-        .put("shop/a", "own")
-        .put("shop/new", "");
-    admin.keys().commit(own).await.unwrap();
+    own.put("shop/a", "own").in_namespace("orders").put("shop/a", "own").put("shop/new", "");
+    admin.commit(own).await.unwrap();
     let tokens = [
         served.token(&["--scope", "read", "--prefix", "shop/"]),
         served.token(&["--scope", "write", "--prefix", "shop/"]),
@@ -205,8 +214,8 @@ async fn f24_a_limited_token_gets_the_same_answers_whether_foreign_keys_exist_or
     ];
     let without = ask_all(&served, &tokens).await;
 
+    admin.open_namespace("secret").await.unwrap();
     let mut foreign = Batch::new();
-    foreign.make_namespace("secret");
     for namespace in ["", "orders", "secret"] {
         foreign
             .in_namespace(namespace)
@@ -214,7 +223,7 @@ async fn f24_a_limited_token_gets_the_same_answers_whether_foreign_keys_exist_or
             .put("shop", "1")
             .put("shop0", "1");
     }
-    admin.keys().commit(foreign).await.unwrap();
+    admin.commit(foreign).await.unwrap();
     let grant = with_header(etcd::LeaseGrantRequest { id: LEASE, ttl: 3_600 }, "token", &admin_token);
     LeaseClient::new(served.channel(&served.etcd).await).lease_grant(grant).await.unwrap();
     let with = ask_all(&served, &tokens).await;
@@ -226,7 +235,7 @@ async fn f24_a_limited_token_gets_the_same_answers_whether_foreign_keys_exist_or
     {
         assert!(with.iter().any(|line| line.contains(own)), "a token sees its own keys: {own}");
     }
-    assert_eq!(admin.keys().extent().await.unwrap().live_keys, 4);
+    assert_eq!(admin.len().await.unwrap(), 4);
 }
 
 /// Regression: a token with the scope write alone could delete a prefix, but `pentad del KEY`, `DEL` of Redis
