@@ -328,7 +328,7 @@ pub struct Command {
     pub known_level: ::core::option::Option<KnownLevel>,
     /// A node stops at a kind that it does not know: it must not continue without a change that the others
     /// applied.
-    #[prost(oneof = "command::Kind", tags = "3, 4, 5, 6, 7, 9, 10")]
+    #[prost(oneof = "command::Kind", tags = "3, 4, 5, 6, 7, 9, 10, 11")]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
@@ -359,6 +359,9 @@ pub mod command {
         /// Like `extended_write`, for a write with `merges_hashes`, which older nodes would overlook. Level 3.
         #[prost(message, tag = "10")]
         MergingWrite(super::Write),
+        /// Like `extended_write`, for a `Stage` with a `pack`, which older nodes would take for a discard. Level 5.
+        #[prost(message, tag = "11")]
+        PackWrite(super::Write),
     }
 }
 /// The result of applying a command. Equal on all nodes.
@@ -464,8 +467,8 @@ pub struct PutStaged {
     #[prost(message, optional, tag = "3")]
     pub expiry: ::core::option::Option<Expiry>,
 }
-/// A step of an upload. An upload holds one value or one write, takes no sequence, and is invisible to reads. The
-/// leader discards an upload that has had no step for five minutes.
+/// A step of an upload. An upload holds one value, one write, or a pack of short values. It takes no sequence, and
+/// is invisible to reads. The leader discards an upload that has had no step for five minutes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Stage {
     /// 16 random bytes that the client draws. A step at the offset 0 begins the upload.
@@ -475,7 +478,7 @@ pub struct Stage {
     #[prost(uint64, tag = "2")]
     pub offset: u64,
     /// A step without any is refused.
-    #[prost(oneof = "stage::Step", tags = "3, 4, 5")]
+    #[prost(oneof = "stage::Step", tags = "3, 4, 5, 6")]
     pub step: ::core::option::Option<stage::Step>,
 }
 /// Nested message and enum types in `Stage`.
@@ -483,7 +486,7 @@ pub mod stage {
     /// A step without any is refused.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Step {
-        /// The next bytes of a value. An empty piece only keeps an upload of either kind from expiring.
+        /// The next bytes of a value. An empty piece only keeps an upload of any kind from expiring.
         #[prost(bytes, tag = "3")]
         Piece(::prost::bytes::Bytes),
         /// The next part of a write, as an encoded `Write`. Each part begins in the default keyspace. All parts have
@@ -493,7 +496,18 @@ pub mod stage {
         /// Removes the upload if it exists.
         #[prost(message, tag = "5")]
         Discard(super::Nothing),
+        /// The next values of a pack, as an encoded `Pack` of at most 256 values and 3 MiB. They are stored like streams,
+        /// so they do not count towards the bytes of a commit.
+        #[prost(bytes, tag = "6")]
+        Pack(::prost::bytes::Bytes),
     }
+}
+/// Some values of a pack.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pack {
+    /// Whole values. A pack has at most 1,048,576 in all its steps.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub values: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// Refers to a complete upload. If the upload is missing or has another length, the write is refused.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -501,12 +515,15 @@ pub struct Staged {
     /// The id of the upload.
     #[prost(bytes = "bytes", tag = "1")]
     pub upload: ::prost::bytes::Bytes,
-    /// Its length in bytes.
+    /// Its length in bytes; for a pack, the length of the value.
     #[prost(uint64, tag = "2")]
     pub length: u64,
     /// Keeps the upload for another write. Otherwise an applied write removes it.
     #[prost(bool, tag = "3")]
     pub keep: bool,
+    /// The number of the value in a pack, from 0. Other uploads ignore it.
+    #[prost(uint32, tag = "4")]
+    pub index: u32,
 }
 /// The level of commands that all members know.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -3,6 +3,9 @@
 
 use crate::wire::{self, Consistency, Failure, FailureKind, call, condition, operation, within_request};
 
+/// The level of the steps of a pack.
+pub const PACK_LEVEL: u32 = 5;
+
 impl call::Kind {
     /// Whether the call goes through the log of the cluster.
     pub fn is_write(&self) -> bool {
@@ -57,9 +60,8 @@ impl From<wire::Write> for call::Kind {
 }
 
 impl wire::Write {
-    /// The *level* of this write: the highest level among its conditions and operations. Level 0 is the first
-    /// protocol, and level 1 has the later additions. The leader accepts a write only if every member of the
-    /// cluster knows its level.
+    /// The highest level among the conditions and operations of this write. Level 0 is the first protocol.
+    /// The leader accepts a write only if every member of the cluster knows its level.
     pub fn level(&self) -> u32 {
         let expectations = self.conditions.iter().filter_map(|condition| condition.expect.as_ref());
         let condition_levels = expectations.map(condition_level);
@@ -88,6 +90,7 @@ fn condition_level(expect: &condition::Expect) -> u32 {
 fn operation_level(kind: &operation::Kind) -> u32 {
     use operation::Kind;
     match kind {
+        Kind::Stage(wire::Stage { step: Some(wire::stage::Step::Pack(_)), .. }) => PACK_LEVEL,
         Kind::Put(_)
         | Kind::Delete(_)
         | Kind::DeleteRange(_)

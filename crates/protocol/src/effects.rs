@@ -184,7 +184,7 @@ fn visit_operations(message: &Write, visitor: Visitor<'_>) {
                     let effect = Effect::new(Action::Write, DEFAULT_KEYSPACE, Target::Part(&encoded));
                     visitor(effect.with_value(part));
                 }
-                Some(Step::Piece(piece)) => visitor(write(Target::Store).with_value(piece)),
+                Some(Step::Piece(piece) | Step::Pack(piece)) => visitor(write(Target::Store).with_value(piece)),
                 Some(Step::Discard(_)) | None => visitor(write(Target::Store)),
             },
             Kind::StagedWrite(_) => visitor(write(Target::StagedParts)),

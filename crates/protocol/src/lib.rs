@@ -19,6 +19,7 @@ pub mod keyspace;
 mod limits;
 mod opaque;
 pub mod security;
+mod spool;
 mod staging;
 mod transport;
 pub mod wire;
@@ -34,9 +35,11 @@ pub use wire::{Consistency, Failure, FailureKind};
 // For the other crates of Pentad.
 #[doc(hidden)]
 pub use {
+    call::PACK_LEVEL,
     failure::{failure_of_request, never_left},
     limits::CALL_BYTES_MAX,
     opaque::Opaque,
-    staging::{decode_part, not_alone},
+    spool::Spool,
+    staging::{decode_pack, decode_part, not_alone},
     transport::Transport,
 };

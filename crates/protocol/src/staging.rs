@@ -1,10 +1,10 @@
 //! Stages values and writes that do not fit into one message.
 //!
-//! To *stage* bytes is to send them in advance, as an *upload*. An upload has a random id, and grows by
-//! *steps*. Each step is a small write of its own, which changes no key. It carries a *piece* of a value, or
-//! a *part* of a write.
+//! An upload has a random id, and grows by *steps*. Each step is a small write of its own, which changes no
+//! key. It carries a *piece* of a value, a *part* of a write, or some values of a [`pack`].
 //!
-//! The function `write` sends a write of up to 1 GiB. If the write is too large for one message of 64 MiB:
+//! The function `write` first sends the spooled streams of a write as a pack. The rest may have up to 1 GiB. If
+//! it is too large for one message of 64 MiB:
 //!
 //! 1. Each value of more than 8 MiB becomes an upload of pieces, and the write refers to that upload.
 //! 2. If the write is still too large, it becomes an upload of parts. A part is an encoded `Write` with some
@@ -15,9 +15,13 @@
 //! Invariants: a write that fits is sent as it is. Any other write is still one commit,
 //! and nothing of it is visible before that commit.
 
+mod pack;
+
 use bytes::Bytes;
 use prost::Message;
 
+pub(crate) use self::pack::SpooledPut;
+pub use self::pack::decode_pack;
 use crate::limits::{STAGED_BYTES_MAX, VALUE_BYTES_MAX, check_key};
 use crate::security::random_bytes;
 use crate::transport::Transport;
@@ -56,7 +60,7 @@ impl Staging {
     /// Sends the next step, and waits until the cluster has acknowledged it.
     pub(crate) async fn step(&mut self, transport: &impl Transport, step: Step) -> Result<(), Failure> {
         let length = match &step {
-            Step::Piece(bytes) | Step::Part(bytes) => bytes.len() as u64,
+            Step::Piece(bytes) | Step::Part(bytes) | Step::Pack(bytes) => bytes.len() as u64,
             Step::Discard(_) => 0,
         };
         let stage = wire::Stage { upload: self.id.clone(), offset: self.length, step: Some(step) };
@@ -82,7 +86,7 @@ impl Staging {
     /// The reference by which a write names this upload. It does not set `keep`, so the commit of that write
     /// removes the upload.
     pub(crate) fn reference(&self) -> wire::Staged {
-        wire::Staged { upload: self.id.clone(), length: self.length, keep: false }
+        wire::Staged { upload: self.id.clone(), length: self.length, keep: false, index: 0 }
     }
 }
 
@@ -99,13 +103,17 @@ async fn send(transport: &impl Transport, request: WriteRequest) -> Result<Write
     }
 }
 
-/// Executes a write of any permitted size.
-pub(crate) async fn write(transport: &impl Transport, request: WriteRequest) -> Result<WriteResult, Failure> {
-    if request.write.as_ref().is_none_or(fits_one_message) {
+/// Executes a write of any permitted size. The puts in `spooled` have no values in `request` yet.
+pub(crate) async fn write(
+    transport: &impl Transport,
+    request: WriteRequest,
+    spooled: &[SpooledPut],
+) -> Result<WriteResult, Failure> {
+    if spooled.is_empty() && request.write.as_ref().is_none_or(fits_one_message) {
         return send(transport, request).await;
     }
     // Boxed, because the future of every write is as large as its largest path.
-    Box::pin(write_staged(transport, request)).await
+    Box::pin(write_staged(transport, request, spooled)).await
 }
 
 /// Whether `write` needs no staging. The first test spares all but the largest writes the full check. So a
@@ -115,17 +123,22 @@ fn fits_one_message(write: &Write) -> bool {
 }
 
 /// Stages a write that is too large for one message, and commits it.
-async fn write_staged(transport: &impl Transport, request: WriteRequest) -> Result<WriteResult, Failure> {
+async fn write_staged(transport: &impl Transport, request: WriteRequest, spooled: &[SpooledPut]) -> Result<WriteResult, Failure> {
     let mut write = request.write.unwrap_or_default();
     check_totals(&write)?;
     let mut uploads = Vec::new();
     // The block catches each `?`, so that the uploads can be discarded after a failure.
     let stage_and_commit = async {
-        stage_values(transport, &mut write, &mut uploads).await?;
+        if !spooled.is_empty() {
+            let upload = uploads.push_mut(Staging::new()?);
+            pack::send(transport, &mut write, spooled, upload).await?;
+        }
         if !fits_one_message(&write) {
-            // A commit under a lock has a *fence*: a condition that never holds, and that the leader removes
-            // if the lock is intact (see `keyspace/turn.rs`). The leader does not read the parts for that. So
-            // the fence stays in the last write, and so does `merges_hashes`, which means nothing in a part.
+            stage_values(transport, &mut write, &mut uploads).await?;
+        }
+        if !fits_one_message(&write) {
+            // The leader does not look for a fence in the parts. So the fence stays in the last write, and so
+            // does `merges_hashes`, which means nothing in a part.
             let conditions = write.take_fences();
             let merges_hashes = std::mem::take(&mut write.merges_hashes);
             let steps = write.into_parts().map(Step::Part);

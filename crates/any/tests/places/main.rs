@@ -55,6 +55,7 @@ mod ports;
 mod program;
 mod rules;
 mod setup;
+mod short_streams;
 mod site;
 mod state;
 mod tokens;

@@ -7,7 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
-use pentad_protocol::Opaque;
+use pentad_protocol::{Opaque, Spool};
 use pentad_protocol::keyspace::lock_waiters::LockWaiters;
 use pentad_protocol::wire::Failure;
 use tokio::sync::Semaphore;
@@ -31,6 +31,8 @@ pub(super) struct Knowledge {
     pub(super) written: AtomicU64,
     /// The watches that are being opened. Later calls wait for them.
     pub(super) watch_starts: WatchStarts,
+    /// The unsent bytes of the streams.
+    pub(super) spool: Arc<Spool>,
 }
 
 /// The connections of a client, and the calls on them.

@@ -202,7 +202,7 @@ impl Keyspace for Remote {
     fn upload(&self) -> Result<Box<dyn Upload>> {
         // This fails on a read-only keyspace. The upload itself always uses the private runtime.
         self.writer()?;
-        write::upload(self.origin.detached()?, self)
+        write::upload(self.origin.detached()?, self.origin.spool(), self)
     }
 
     /// Every commit of a cluster is durable when it returns.

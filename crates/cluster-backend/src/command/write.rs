@@ -32,10 +32,25 @@ type FindKeyspace<'f> = &'f dyn Fn(&str) -> Result<Option<Store>>;
 /// The values of the uploads that a write refers to, by the id of the upload.
 #[derive(Default)]
 pub(crate) struct StagedValues {
-    /// The values that the write stores.
-    pub(crate) streams: BTreeMap<Bytes, StagedStream>,
+    /// The values that the write stores. The number is the index in a pack.
+    pub(crate) streams: BTreeMap<(Bytes, u32), StagedStream>,
     /// The values that its conditions compare with.
     pub(crate) expected: BTreeMap<Bytes, Bytes>,
+}
+
+impl StagedValues {
+    fn stream(&self, staged: Option<&wire::Staged>) -> Result<StagedStream> {
+        let stream = staged.and_then(|staged| self.streams.get(&(staged.upload.clone(), staged.index)));
+        stream.cloned().ok_or_else(no_upload)
+    }
+
+    fn expected(&self, staged: &wire::Staged) -> Result<Bytes> {
+        self.expected.get(&staged.upload).cloned().ok_or_else(no_upload)
+    }
+}
+
+fn no_upload() -> Error {
+    Error::new(ErrorKind::InvalidInput, "a put of a staged value names no upload")
 }
 
 /// Converts `write` to a batch, which depends only on the write, its uploads and the results of
@@ -123,17 +138,11 @@ fn add_condition(
         condition::Expect::Absent(_) => Expect::Absent,
         condition::Expect::Present(_) => Expect::Present,
         condition::Expect::Value(value) => Expect::Value(value.clone()),
-        condition::Expect::StagedValue(value) => Expect::Value(staged_value(&staged.expected, Some(value))?),
+        condition::Expect::StagedValue(value) => Expect::Value(staged.expected(value)?),
         condition::Expect::UnmodifiedSince(sequence) => Expect::Unmodified(Sequence(*sequence)),
     };
     batch.when(&condition.key, expect);
     Ok(())
-}
-
-/// The value of the upload that `staged` names.
-fn staged_value<T: Clone>(values: &BTreeMap<Bytes, T>, staged: Option<&wire::Staged>) -> Result<T> {
-    let value = staged.and_then(|staged| values.get(&staged.upload)).cloned();
-    value.ok_or_else(|| Error::new(ErrorKind::InvalidInput, "a put of a staged value names no upload"))
 }
 
 fn add_operation(
@@ -166,11 +175,11 @@ fn add_operation(
         Kind::DropNamespace(namespace) => batch.drop_namespace(&namespace.name),
         Kind::PutStaged(put) => batch.put_expiring(
             &put.key,
-            staged_value(&staged.streams, put.value.as_ref())?,
+            staged.stream(put.value.as_ref())?,
             expiry_of(put.expiry.as_ref())?,
         ),
         Kind::PutHashed(put) if put.staged.is_some() => {
-            batch.put_hashed(put.hash, staged_value(&staged.streams, put.staged.as_ref())?)
+            batch.put_hashed(put.hash, staged.stream(put.staged.as_ref())?)
         }
         Kind::PutHashed(put) => batch.put_hashed(put.hash, &put.value),
         Kind::DeleteWithHashed(delete) => batch.delete_with_hashed(&delete.key),

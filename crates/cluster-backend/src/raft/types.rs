@@ -96,7 +96,8 @@ impl fmt::Display for Command {
                 Kind::Write(write)
                 | Kind::LargeWrite(write)
                 | Kind::ExtendedWrite(write)
-                | Kind::MergingWrite(write),
+                | Kind::MergingWrite(write)
+ | Kind::PackWrite(write),
             ) => {
                 write!(f, "write of {} operations", write.operations.len())
             }

@@ -12,6 +12,7 @@
 //!
 //! | kind | for a write that |
 //! | --- | --- |
+//! | `PackWrite` | is a step of a pack |
 //! | `MergingWrite` | asks to merge hashes, so that a key and its hash name the same entry |
 //! | `ExtendedWrite` | has an operation or a condition of level 1 |
 //! | `LargeWrite` | may delete more keys by ranges than the replicas allow in a plain `Write` |
@@ -25,6 +26,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use pentad_protocol::PACK_LEVEL;
 use pentad_protocol::wire::{self, command, command_result, operation, reply, stage::Step};
 use prost::Message as _;
 use tokio::sync::oneshot;
@@ -113,7 +115,7 @@ async fn append_staged(
             .await
             .map_err(|error| part_error(&error))?;
     }
-    let staged = wire::Staged { upload, length, keep: false };
+    let staged = wire::Staged { upload, length, ..Default::default() };
     append(group, write_of(operation::Kind::StagedWrite(staged)), request).await
 }
 
@@ -164,7 +166,9 @@ fn finalize_write(group: &Group, kind: &mut command::Kind, level: u32, time_ns: 
     fix_times(write, time_ns);
 
     // The kind tells the replicas which rules apply to the write, and which level the cluster has used.
-    if write.merges_hashes {
+    if level >= PACK_LEVEL {
+        *kind = command::Kind::PackWrite(std::mem::take(write));
+    } else if write.merges_hashes {
         *kind = command::Kind::MergingWrite(std::mem::take(write));
     } else if level > 0 {
         *kind = command::Kind::ExtendedWrite(std::mem::take(write));
@@ -215,7 +219,8 @@ fn needs_space(kind: &command::Kind) -> bool {
         command::Kind::Write(write)
         | command::Kind::LargeWrite(write)
         | command::Kind::ExtendedWrite(write)
-        | command::Kind::MergingWrite(write) => !write.operations.iter().all(stores_nothing),
+        | command::Kind::MergingWrite(write)
+        | command::Kind::PackWrite(write) => !write.operations.iter().all(stores_nothing),
         command::Kind::Clock(_) | command::Kind::PruneBatches(_) | command::Kind::Commands(_) => false,
     }
 }
@@ -225,7 +230,8 @@ fn bytes_of(kind: &command::Kind) -> usize {
         command::Kind::Write(write)
         | command::Kind::LargeWrite(write)
         | command::Kind::ExtendedWrite(write)
-        | command::Kind::MergingWrite(write) => write.encoded_len(),
+        | command::Kind::MergingWrite(write)
+        | command::Kind::PackWrite(write) => write.encoded_len(),
         command::Kind::Clock(_) | command::Kind::PruneBatches(_) | command::Kind::Commands(_) => 0,
     }
 }

@@ -268,7 +268,8 @@ impl Change {
             command::Kind::Write(write)
             | command::Kind::LargeWrite(write)
             | command::Kind::ExtendedWrite(write)
-            | command::Kind::MergingWrite(write) => write,
+            | command::Kind::MergingWrite(write)
+            | command::Kind::PackWrite(write) => write,
             // No client sends these commands, so no node forwards them.
             command::Kind::Clock(_) | command::Kind::Commands(_) => wire::Write::default(),
         };

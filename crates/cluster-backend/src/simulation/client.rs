@@ -143,7 +143,7 @@ impl Client {
             }
             offset += length;
         }
-        Some(wire::Staged { upload, length: offset, keep: chance(100) })
+        Some(wire::Staged { upload, length: offset, keep: chance(100), index: 0 })
     }
 }
 

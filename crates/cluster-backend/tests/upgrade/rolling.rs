@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 use std::thread;
 
-use pentad_keyspace::Expiry;
+use pentad_keyspace::{Batch, Consistency, Expiry, Lookup};
 use pentad_testkit::{Process, free_address, until};
 
 use crate::calls::{burst, commit, connect, pattern};
@@ -248,5 +248,32 @@ fn both_versions_decide_alike_on_a_commit_that_moves_much() {
         });
         let renewed = runtime.block_on(moves).map(|outcome| outcome.renewed);
         assert_eq!(renewed.map_err(|error| error.kind()), Ok(120), "node {leader}");
+    }
+}
+
+/// A node of 0.1.3 knows no packs, so the streams that the client has spooled travel within their write.
+#[test]
+fn streams_beyond_the_memory_of_a_client_reach_a_cluster_of_both_versions() {
+    let programs = ["PENTAD_OLD", "PENTAD_NEW"].map(|name| std::env::var(name).expect(name));
+    let directory = tempfile::tempdir().unwrap();
+    let addresses = [free_address(), free_address()];
+    let _nodes = [0, 1].map(|number| serve(&programs[number], directory.path(), &addresses, number));
+    let client = Client { program: &programs[1], endpoints: &addresses.join(",") };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let keyspace = runtime.block_on(connect(addresses.clone()));
+    let value = pattern(1 << 20);
+
+    for leader in [2, 1] {
+        client.retry(&format!("cluster transfer {leader}"));
+        let mut batch = Batch::new();
+        for number in 0..70 {
+            let mut upload = keyspace.upload().unwrap();
+            upload.write(&value).unwrap();
+            batch.put_content(format!("{leader}:{number}"), upload.finish().unwrap(), Expiry::Never);
+        }
+        runtime.block_on(keyspace.commit(batch)).unwrap();
+        let last_key = format!("{leader}:69");
+        let read = keyspace.get(Lookup::Key(last_key.as_bytes()), Consistency::Linearizable);
+        assert!(runtime.block_on(read).unwrap().unwrap() == value, "node {leader}");
     }
 }

@@ -1,16 +1,16 @@
 //! Uploads to a cluster: values of any length, sent in pieces.
 //!
 //! 1. The user writes bytes to a `Sender`, which collects them in a buffer.
-//! 2. When the buffer holds a whole *piece* and more bytes follow, the sender sends the piece. The cluster
+//! 2. When the buffer holds a whole piece and more bytes follow, the sender sends the piece. The cluster
 //!    stores it invisibly.
 //! 3. With the first piece the sender starts a `Lease`. Its thread keeps the upload from expiring, because
 //!    the leader discards an upload that has had no step for five minutes.
 //! 4. `finish` returns a [`Staged`] value, which holds the lease. A batch then puts that value under a key.
 //! 5. The commit removes the upload, or else the drop of the lease discards it.
 //!
-//! Invariants:
-//! - An upload holds one piece in memory.
-//! - A value that is shorter than a piece stays in memory until its commit.
+//! A value of up to one piece takes only step 1. It stays in its buffer until its commit.
+//!
+//! Invariant: an upload has at most one piece in its buffer, and the [`Spool`] bounds the memory of all buffers.
 
 use std::convert::Infallible;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -20,6 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use pentad_keyspace::{Error, ErrorKind, Keyspace, Result, Staged, Upload, wait};
 
+use crate::spool::{Buffer, Spool, Unsent};
 use crate::staging::{PIECE_BYTES, Staging};
 use crate::transport::Transport;
 use crate::wire::{self, stage::Step};
@@ -30,7 +31,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 const DISCARD_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// [`Keyspace::upload`] of `keyspace`. The futures of `transport` must need no runtime.
-pub fn upload(transport: impl Transport + 'static, keyspace: &dyn Keyspace) -> Result<Box<dyn Upload>> {
+pub fn upload(transport: impl Transport + 'static, spool: &Arc<Spool>, keyspace: &dyn Keyspace) -> Result<Box<dyn Upload>> {
     let transport = Arc::new(transport);
     let staging = Staging::new()?;
     let store_id = keyspace.store_id();
@@ -38,7 +39,7 @@ pub fn upload(transport: impl Transport + 'static, keyspace: &dyn Keyspace) -> R
         transport,
         staging,
         store_id,
-        buffer: Vec::new(),
+        buffer: Buffer::new(spool),
         state: State::Unsent,
         discard_wait: DISCARD_WAIT_MAX,
     }))
@@ -52,7 +53,7 @@ struct Sender<T> {
     /// Identifies the store, so that no other store is given the value.
     store_id: Vec<u8>,
     /// The bytes that were not sent yet.
-    buffer: Vec<u8>,
+    buffer: Buffer,
     state: State,
     /// How long the drop of the lease will wait for the cluster to discard the upload.
     discard_wait: Duration,
@@ -70,7 +71,7 @@ enum State {
 impl<T: Transport + 'static> Sender<T> {
     /// Sends the buffer as the next piece.
     fn send_buffer(&mut self) -> Result<()> {
-        let piece = Bytes::from(std::mem::take(&mut self.buffer));
+        let piece = self.buffer.take().read()?;
         wait(self.staging.step(&*self.transport, Step::Piece(piece)))?;
         if matches!(self.state, State::Unsent) {
             let lease = Lease::start(Arc::clone(&self.transport), self.staging.clone(), self.discard_wait)?;
@@ -90,7 +91,7 @@ impl<T: Transport + 'static> Sender<T> {
             }
             let free_bytes = PIECE_BYTES - self.buffer.len();
             let (fitting, remaining) = bytes.split_at(free_bytes.min(bytes.len()));
-            self.buffer.extend_from_slice(fitting);
+            self.buffer.append(fitting)?;
             bytes = remaining;
         }
         Ok(())
@@ -99,7 +100,8 @@ impl<T: Transport + 'static> Sender<T> {
 
 impl<T: Transport + 'static> Upload for Sender<T> {
     fn stays_in_memory(&self, more_bytes: usize) -> bool {
-        matches!(self.state, State::Unsent) && self.buffer.len() + more_bytes <= PIECE_BYTES
+        let stays_short = matches!(self.state, State::Unsent) && self.buffer.len() + more_bytes <= PIECE_BYTES;
+        stays_short && self.buffer.stays_in_memory(more_bytes)
     }
 
     fn write(&mut self, piece: &[u8]) -> Result<()> {
@@ -115,12 +117,12 @@ impl<T: Transport + 'static> Upload for Sender<T> {
     }
 
     fn finish(mut self: Box<Self>) -> Result<Staged> {
-        if matches!(self.state, State::Sending(_)) && !self.buffer.is_empty() {
+        if matches!(self.state, State::Sending(_)) && self.buffer.len() > 0 {
             self.send_buffer()?;
         }
         let Self { staging, store_id, buffer, state, .. } = *self;
         let (length, value) = match state {
-            State::Unsent => (buffer.len() as u64, Value::Bytes(buffer.into())),
+            State::Unsent => (buffer.len() as u64, Value::Unsent(buffer.finish()?)),
             State::Sending(lease) => {
                 // The staged value may be cloned and put again. The commit of its last clone clears `keep`.
                 let reference = wire::Staged { keep: true, ..staging.reference() };
@@ -141,8 +143,8 @@ struct Receipt {
 /// The value of a finished upload.
 #[derive(Clone)]
 pub(super) enum Value {
-    /// Nothing was sent, so the value travels in an ordinary put.
-    Bytes(Bytes),
+    /// The value travels with its commit.
+    Unsent(Unsent),
     /// The cluster has the value. A put names it by this reference, and the lease keeps it alive.
     Uploaded(wire::Staged, Arc<Lease>),
 }
@@ -161,8 +163,6 @@ impl Value {
 
 /// Keeps an upload from expiring, by a thread of its own. Dropping the lease discards the upload.
 pub(super) struct Lease {
-    /// The id of the upload.
-    pub(super) id: Bytes,
     /// Tells the thread how to end. Only the first message counts.
     ending: mpsc::Sender<Ending>,
     /// A channel without messages, which closes when the thread ends. Unlike a join, a wait for it can time
@@ -189,13 +189,12 @@ impl Lease {
     ) -> Result<Self> {
         let (ending, ending_receiver) = mpsc::channel();
         let (thread_alive, thread_ended) = mpsc::channel();
-        let id = staging.reference().upload;
         std::thread::Builder::new().name("pentad-upload".to_owned()).spawn(move || {
             // The drop of this sender closes `thread_ended`.
             let _thread_alive = thread_alive;
             renew_until_end(&*transport, staging, &ending_receiver);
         })?;
-        Ok(Self { id, ending, thread_ended: Mutex::new(thread_ended), discard_wait })
+        Ok(Self { ending, thread_ended: Mutex::new(thread_ended), discard_wait })
     }
 
     /// Ends the lease after a commit has removed the upload.

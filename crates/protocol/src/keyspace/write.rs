@@ -7,6 +7,7 @@
 //! 2. It sends the write, and converts the result.
 //! 3. If the commit has removed an upload, it ends the [`Lease`] that has kept the upload from expiring.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,7 +16,8 @@ use pentad_keyspace::{Batch, Content, Expect, Expiry, Keyspace, Outcome, Result,
 
 pub use super::upload::upload;
 use super::upload::{Lease, Value};
-use crate::staging;
+use crate::spool::Unsent;
+use crate::staging::{self, SpooledPut};
 use crate::transport::Transport;
 use crate::wire::{self, Write, WriteRequest, WriteResult, condition, expiry::When, operation::Kind};
 
@@ -24,12 +26,12 @@ pub async fn commit(transport: &impl Transport, keyspace: &dyn Keyspace, batch: 
     let is_ensured = batch.is_ensured;
     // A batch that names no turn commits under the turn that this thread holds, if any.
     let turn = batch.turn.or_else(turn_of_thread);
-    let (write, last_used_leases) = convert(batch, keyspace.name(), &|| keyspace.store_id())?;
+    let Converted { write, spooled, leases } = convert(batch, keyspace.name(), &|| keyspace.store_id())?;
     let request = WriteRequest { write: Some(write), turn, ..WriteRequest::default() };
     let WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, .. } =
-        staging::write(transport, request).await?;
+        staging::write(transport, request, &spooled).await?;
     if applied {
-        for lease in &last_used_leases {
+        for lease in &leases {
             lease.end();
         }
     }
@@ -39,16 +41,19 @@ pub async fn commit(transport: &impl Transport, keyspace: &dyn Keyspace, batch: 
 
 /// The message for a batch of the main keyspace that puts no upload.
 pub fn message_of(batch: Batch) -> Result<Write> {
-    let (write, _no_leases) = convert(batch, "", &Vec::new)?;
-    Ok(write)
+    Ok(convert(batch, "", &Vec::new)?.write)
 }
 
-/// Converts a batch that begins in `namespace`. Also returns the leases of the uploads that its commit removes.
-fn convert(
-    batch: Batch,
-    namespace: &str,
-    store_id: &dyn Fn() -> Vec<u8>,
-) -> Result<(Write, Vec<Arc<Lease>>)> {
+/// A batch as a message, and the values that lie outside it.
+struct Converted {
+    write: Write,
+    spooled: Vec<SpooledPut>,
+    /// The leases of the uploads that the commit removes.
+    leases: Vec<Arc<Lease>>,
+}
+
+/// Converts a batch that begins in `namespace`.
+fn convert(batch: Batch, namespace: &str, store_id: &dyn Fn() -> Vec<u8>) -> Result<Converted> {
     let Batch { steps, previous, tail, always, keys_max, merges_hashes, .. } = batch;
     let write = Write {
         operations: Vec::with_capacity(steps.len()),
@@ -58,7 +63,7 @@ fn convert(
         merges_hashes,
         ..Write::default()
     };
-    let mut conversion = Conversion { store_id, write, pending_selection: None, leases: Vec::new() };
+    let mut conversion = Conversion { store_id, write, pending_selection: None, spooled: Vec::new(), leases: BTreeMap::new() };
     if !namespace.is_empty() {
         conversion.select(namespace.to_owned());
     }
@@ -79,8 +84,9 @@ struct Conversion<'k> {
     write: Write,
     /// The namespace that the operations have selected, but the conditions have not yet.
     pending_selection: Option<wire::Namespace>,
-    /// The leases of the uploads that the write puts, each once.
-    leases: Vec<Arc<Lease>>,
+    spooled: Vec<SpooledPut>,
+    /// The leases of the uploads that the write puts, by their ids.
+    leases: BTreeMap<Bytes, Arc<Lease>>,
 }
 
 impl Conversion<'_> {
@@ -146,29 +152,30 @@ impl Conversion<'_> {
         self.write.conditions.push(wire::Condition { key, expect: Some(expect) });
     }
 
-    /// The bytes of a value, or else empty bytes and the reference to its upload. Keeps the lease of an
-    /// upload.
+    /// The value of the next operation: its bytes, or else empty bytes and the reference to its upload. A
+    /// spooled value gets neither yet.
     fn bytes_or_upload(&mut self, content: Content) -> Result<(Bytes, Option<wire::Staged>)> {
-        let value = match content {
-            Content::Bytes(bytes) => Value::Bytes(bytes),
-            Content::Staged(staged) => Value::of(&staged, &(self.store_id)())?,
+        let staged = match content {
+            Content::Bytes(bytes) => return Ok((bytes, None)),
+            Content::Staged(staged) => staged,
         };
-        Ok(match value {
-            Value::Bytes(bytes) => (bytes, None),
+        Ok(match Value::of(&staged, &(self.store_id)())? {
+            Value::Unsent(Unsent::InMemory(bytes)) => (bytes, None),
+            Value::Unsent(Unsent::Spooled(value)) => {
+                self.spooled.push(SpooledPut { position: self.write.operations.len(), value });
+                (Bytes::new(), None)
+            }
             Value::Uploaded(staged, lease) => {
-                if !self.leases.iter().any(|kept| Arc::ptr_eq(kept, &lease)) {
-                    self.leases.push(lease);
-                }
+                self.leases.insert(staged.upload.clone(), lease);
                 (Bytes::new(), Some(staged))
             }
         })
     }
 
-    /// Returns the write, and the leases of the uploads that its commit removes. An upload is removed if the
-    /// user has no clone of its value left, and so cannot put it again.
-    fn finish(mut self) -> (Write, Vec<Arc<Lease>>) {
+    /// Decides which uploads the commit removes: those of whose value the user has no clone left to put again.
+    fn finish(mut self) -> Converted {
         // The steps of the batch are consumed, so any further owner of a lease is a clone outside the batch.
-        self.leases.retain(|lease| Arc::strong_count(lease) == 1);
+        self.leases.retain(|_, lease| Arc::strong_count(lease) == 1);
         if !self.leases.is_empty() {
             for operation in &mut self.write.operations {
                 if let Some(
@@ -176,12 +183,12 @@ impl Conversion<'_> {
                     | Kind::PutHashed(wire::PutHashed { staged: Some(staged), .. }),
                 ) = &mut operation.kind
                 {
-                    let is_last_use = self.leases.iter().any(|lease| lease.id == staged.upload);
+                    let is_last_use = self.leases.contains_key(&staged.upload);
                     staged.keep = !is_last_use;
                 }
             }
         }
-        (self.write, self.leases)
+        Converted { write: self.write, spooled: self.spooled, leases: self.leases.into_values().collect() }
     }
 }
 

@@ -49,6 +49,8 @@ pub(crate) struct Service {
     /// The turns of the transactions that run in this process. A *turn* makes other writers of some keys
     /// wait.
     pub(crate) own_turns: Opaque<OwnTurns>,
+    /// The unsent bytes of the streams that this process writes.
+    pub(crate) spool: Arc<pentad_protocol::Spool>,
     /// The newest commit that the embedding program has written. A replica shows all writes of that program
     /// once it has applied this commit.
     pub(crate) own_sequence: AtomicU64,
@@ -69,6 +71,7 @@ impl Service {
             scan_threads: Opaque::default(),
             watch_threads: Opaque::default(),
             own_turns: Opaque::default(),
+            spool: Arc::default(),
             own_sequence: AtomicU64::new(0),
             pending_namespaces: AtomicU64::new(0),
             pending_upload_bytes: AtomicU64::new(0),

@@ -87,7 +87,7 @@ impl Guest {
         limit: Duration,
     ) -> Result<Option<Reservation<'_>>> {
         let bytes = match &stage.step {
-            Some(Step::Piece(bytes) | Step::Part(bytes)) if !bytes.is_empty() => bytes,
+            Some(Step::Piece(bytes) | Step::Part(bytes) | Step::Pack(bytes)) if !bytes.is_empty() => bytes,
             _ => return Ok(None),
         };
         let backend = &self.service.backend;

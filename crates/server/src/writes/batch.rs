@@ -11,6 +11,8 @@
 
 use std::time::Duration;
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use pentad_keyspace::{Batch, Content, Error, ErrorKind, Expect, Expiry, Result, Step};
 use pentad_protocol::decode_part;
@@ -27,7 +29,7 @@ pub(super) struct Plan {
     /// The namespaces to create before the commit.
     pub(super) new_namespaces: Vec<String>,
     /// The uploads to remove once the batch is applied.
-    pub(super) consumed_uploads: Vec<Bytes>,
+    pub(super) consumed_uploads: HashSet<Bytes>,
     /// The error to report unless an earlier attempt has applied the write; see [`Plan::refused`].
     pub(super) refusal: Option<Error>,
 }
@@ -51,7 +53,7 @@ impl Plan {
         // A staged write has this flag in its own message, and not in its parts.
         plan.batch.merges_hashes = write.merges_hashes;
         if let [wire::Operation { kind: Some(Kind::StagedWrite(staged)) }] = &write.operations[..] {
-            plan.consumed_uploads.push(staged.upload.clone());
+            plan.consumed_uploads.insert(staged.upload.clone());
             let joined = join_parts(uploads.parts(staged)?.iter().map(decode_part))?;
             let mut whole = joined.ok_or_else(missing)?;
             // The message itself can have only fences as conditions. A fence fails unless the store confirms
@@ -87,7 +89,7 @@ impl Plan {
         // it.
         let mut take_upload = |staged: wire::Staged| {
             if !staged.keep {
-                self.consumed_uploads.push(staged.upload.clone());
+                self.consumed_uploads.insert(staged.upload.clone());
             }
             uploads.value(&staged).map(Content::from)
         };

@@ -86,6 +86,7 @@ fn check_stage(stage: &wire::Stage) -> Result<()> {
     }
     match stage.step.as_ref().ok_or_else(|| unknown("step"))? {
         Step::Part(part) => check_write(&decode_part(part)?),
+        Step::Pack(step) => pentad_protocol::decode_pack(step).map(drop),
         Step::Piece(_) | Step::Discard(_) => Ok(()),
     }
 }

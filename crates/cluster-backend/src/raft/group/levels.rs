@@ -23,7 +23,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::raft::replica::{known_level, used_level};
 
 /// The highest level of commands that this program knows.
-pub(crate) const LEVEL: u32 = 4;
+pub(crate) const LEVEL: u32 = 5;
 /// The level of version 0.1.3, the oldest that can share a cluster with this program.
 pub(crate) const LEVEL_MIN: u32 = 4;
 

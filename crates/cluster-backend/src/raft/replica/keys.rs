@@ -217,22 +217,26 @@ pub(super) struct UploadRecord {
     pub(super) kind: UploadKind,
 }
 
-/// The kind of an upload, whose pieces make up a value or a write. Stored as 1 for a write, and as 0 for a value.
+/// What the pieces of an upload make up. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum UploadKind {
-    Value,
-    Write,
+    Value = 0,
+    Write = 1,
+    Pack = 2,
 }
 
 impl UploadRecord {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let kind = u64::from(self.kind == UploadKind::Write);
-        [self.length, self.pieces, self.time_ns, kind].map(u64::to_be_bytes).concat()
+        [self.length, self.pieces, self.time_ns, self.kind as u64].map(u64::to_be_bytes).concat()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let [length, pieces, time_ns, kind] = numbers_of(bytes)?;
-        let kind = if kind == 1 { UploadKind::Write } else { UploadKind::Value };
+        let kind = match kind {
+ 1 => UploadKind::Write,
+ 2 => UploadKind::Pack,
+ _ => UploadKind::Value,
+ };
         Some(Self { length, pieces, time_ns, kind })
     }
 }

@@ -15,6 +15,8 @@
 //! first piece, beyond the 16 drafts, or after an error of the disk. The replica then writes the whole stream
 //! at the last entry, and applies nothing else meanwhile.
 //!
+//! The pieces of a pack each hold several short values. Its draft has a stream for each value.
+//!
 //! A client discards a dropped upload, and renews an idle upload every minute. The leader discards an upload
 //! after five minutes without a step.
 //!
@@ -26,19 +28,21 @@ use std::io::Write as _;
 
 use bytes::Bytes;
 use pentad_engine::{BATCH_BYTES_MAX, Batch, StagedStream, Store, StreamWriter, VALUE_BYTES_MAX};
-use pentad_protocol::decode_part;
 use pentad_protocol::wire::{self, condition::Expect, operation::Kind, stage::Step};
+use pentad_protocol::{decode_pack, decode_part};
 use pentad_server::writes::join_parts;
 
 use super::keys::{self, UploadKind, UploadRecord};
 use crate::command::StagedValues;
 use crate::error::{Error, ErrorKind, Result};
 
-// The next three limits are part of the storage format: with other limits a node would give other results.
+// The next four limits are part of the storage format: with other limits a node would give other results.
 /// The most unfinished uploads.
 const UPLOADS_MAX: u64 = 10_000;
 /// The most pieces of an upload, because one commit has to remove them all.
 const PIECES_MAX: u64 = 1 << 19;
+/// The most values of a pack.
+const PACK_VALUES_MAX: usize = 1 << 20;
 /// The longest staged write: the longest batch, plus space for its framing and its conditions.
 const WRITE_BYTES_MAX: u64 = BATCH_BYTES_MAX + (256 << 20);
 /// The most drafts that grow with their uploads. Each holds a file and 2 MiB of memory.
@@ -54,12 +58,14 @@ pub(super) struct Uploads {
     drafts: BTreeMap<Bytes, Draft>,
 }
 
-/// The pieces of a value, written to a stream of the store.
+/// The pieces of an upload, written to streams of the store.
 enum Draft {
     /// More pieces can be appended.
     Open(Box<StreamWriter>),
     /// A write has asked for the stream. It is kept in case that write fails or keeps the upload.
     Finished(StagedStream),
+    /// The values of a pack so far.
+    Pack(Vec<StagedStream>),
 }
 
 /// The ids and records of the uploads in `store`.
@@ -99,6 +105,7 @@ impl Uploads {
         let (bytes, kind) = match &stage.step {
             Some(Step::Piece(piece)) => (piece, UploadKind::Value),
             Some(Step::Part(part)) => (part, UploadKind::Write),
+            Some(Step::Pack(step)) => (step, UploadKind::Pack),
             Some(Step::Discard(_)) | None => {
                 self.add_removal(&stage.upload, batch);
                 return Ok(None);
@@ -133,11 +140,12 @@ impl Uploads {
     pub(super) fn note_step(&mut self, stage: &wire::Stage, record: Option<UploadRecord>) {
         let Some(record) = record else { return self.forget(&stage.upload) };
         self.records.insert(stage.upload.clone(), record);
-        let Some(Step::Piece(piece)) = &stage.step else { return };
-        if piece.is_empty() {
-            return;
-        }
-        if let Err(error) = self.extend_draft(stage, piece) {
+        let extended = match &stage.step {
+            Some(Step::Piece(piece)) if !piece.is_empty() => self.extend_draft(stage, piece),
+            Some(Step::Pack(step)) => self.extend_pack(stage, step),
+            _ => return,
+        };
+        if let Err(error) = extended {
             tracing::warn!(%error, "cannot write an upload in advance; its commit will copy it");
         }
     }
@@ -149,10 +157,40 @@ impl Uploads {
             // A draft must begin with the first piece.
             None if stage.offset == 0 && self.drafts.len() < DRAFTS_MAX => Box::new(self.store.stream()?),
             // A finished draft cannot grow, and would lack this piece, so it stays removed.
-            Some(Draft::Finished(_)) | None => return Ok(()),
+            Some(Draft::Finished(_) | Draft::Pack(_)) | None => return Ok(()),
         };
         append(&mut writer, piece)?;
         self.drafts.insert(stage.upload.clone(), Draft::Open(writer));
+        Ok(())
+    }
+
+    /// Adds the values of a step to the draft of their pack. After an error the pack has no draft.
+    fn extend_pack(&mut self, stage: &wire::Stage, step: &Bytes) -> Result<()> {
+        let mut streams = match self.drafts.remove(&stage.upload) {
+            Some(Draft::Pack(streams)) => streams,
+            None if stage.offset == 0 && self.drafts.len() < DRAFTS_MAX => Vec::new(),
+            _ => return Ok(()),
+        };
+        // All drafts together keep no more values than one pack may have, which bounds their memory.
+        let value_count = |draft: &Draft| if let Draft::Pack(streams) = draft { streams.len() } else { 0 };
+        let other_values: usize = self.drafts.values().map(value_count).sum();
+        if other_values + streams.len() < PACK_VALUES_MAX {
+            self.unpack(step, &mut streams)?;
+            self.drafts.insert(stage.upload.clone(), Draft::Pack(streams));
+        }
+        Ok(())
+    }
+
+    /// Appends a stream for each value in this step of a pack.
+    fn unpack(&self, step: &Bytes, streams: &mut Vec<StagedStream>) -> Result<()> {
+        let values = decode_pack(step)?;
+        let count = streams.len() + values.len();
+        check_limit("the number of values of the pack", count as u64, PACK_VALUES_MAX as u64)?;
+        for value in values {
+            let mut writer = self.store.stream()?;
+            append(&mut writer, &value)?;
+            streams.push(writer.finish()?);
+        }
         Ok(())
     }
 
@@ -195,7 +233,11 @@ impl Uploads {
             values.expected.insert(staged.upload.clone(), pieces.concat().into());
         }
         for staged in uploads_in_puts(write) {
-            values.streams.insert(staged.upload.clone(), self.finish_draft(staged)?);
+            let stream = match self.records.get(&staged.upload).copied() {
+                Some(record) if record.kind == UploadKind::Pack => self.packed_value(staged, record.length)?,
+                _ => self.finish_draft(staged)?,
+            };
+            values.streams.insert((staged.upload.clone(), staged.index), stream);
         }
         Ok(values)
     }
@@ -209,7 +251,7 @@ impl Uploads {
         let stream = match self.drafts.remove(&staged.upload) {
             Some(Draft::Finished(stream)) => stream,
             Some(Draft::Open(writer)) => writer.finish()?,
-            None => {
+            Some(Draft::Pack(_)) | None => {
                 let mut writer = self.store.stream()?;
                 for piece in pieces {
                     append(&mut writer, &piece?)?;
@@ -219,6 +261,29 @@ impl Uploads {
         };
         self.drafts.insert(staged.upload.clone(), Draft::Finished(stream.clone()));
         Ok(stream)
+    }
+
+    /// The stream with the value that `staged` names in a pack of `pack_length` bytes. Without a draft, this
+    /// writes the streams of all values from the pieces.
+    fn packed_value(&mut self, staged: &wire::Staged, pack_length: u64) -> Result<StagedStream> {
+        let streams = match self.drafts.remove(&staged.upload) {
+            Some(Draft::Pack(streams)) => streams,
+            _ => {
+                let whole_pack = wire::Staged { length: pack_length, ..staged.clone() };
+                let mut streams = Vec::new();
+                for step in self.pieces(&whole_pack, UploadKind::Pack)? {
+                    self.unpack(&step?, &mut streams)?;
+                }
+                streams
+            }
+        };
+        let stream = streams.get(staged.index as usize).filter(|stream| stream.len() == staged.length).cloned();
+        self.drafts.insert(staged.upload.clone(), Draft::Pack(streams));
+        stream.ok_or_else(|| {
+            let wire::Staged { index, length, .. } = staged;
+            let text = format!("the pack has no value {index} of {length} bytes; nothing was written");
+            Error::new(ErrorKind::InvalidInput, text)
+        })
     }
 
     /// The pieces of a complete upload, read as they are taken.

@@ -24,7 +24,7 @@ fn stage(id: u8, offset: u64, step: Step) -> Kind {
 
 /// Refers to the upload `id`, which must have `length` bytes. An applied write removes the upload.
 fn staged(id: u8, length: u64) -> wire::Staged {
-    wire::Staged { upload: vec![id; 16].into(), length, keep: false }
+    wire::Staged { upload: vec![id; 16].into(), length, ..Default::default() }
 }
 
 /// Refers to an upload as `staged` does, but keeps it for another write.
@@ -39,6 +39,14 @@ fn put_staged(key: &'static str, value: wire::Staged) -> Op {
 /// The step that uploads `write` as a part, and the length of that part.
 fn part(write: wire::Write) -> (Step, u64) {
     (Step::Part(write.encode_to_vec().into()), write.encoded_len() as u64)
+}
+
+/// The write that adds `values` to the pack `id`, and the length of that step.
+fn pack(id: u8, offset: u64, values: &[&'static str]) -> (Kind, u64) {
+    let pack = wire::Pack { values: values.iter().map(|value| (*value).into()).collect() };
+    let step = Some(Step::Pack(pack.encode_to_vec().into()));
+    let stage = Op::Stage(wire::Stage { upload: vec![id; 16].into(), offset, step });
+    (Kind::PackWrite(plain(vec![stage])), pack.encoded_len() as u64)
 }
 
 /// A series of commands that use uploads. A command that must be refused comes with a phrase of its error.
@@ -62,6 +70,9 @@ fn script() -> Vec<(Kind, Option<&'static str>)> {
     let (second, second_bytes) = part(plain(vec![put("part", "2", None)]));
     let (with_previous, with_previous_bytes) =
         part(wire::Write { previous: true, ..plain(vec![put("part", "3", None)]) });
+    let (first_values, first_values_bytes) = pack(4, 0, &["zero", "one"]);
+    let (more_values, _) = pack(4, first_values_bytes, &["two"]);
+    let packed = |key, index, length| put_staged(key, wire::Staged { index, ..staged(4, length) });
     vec![
         // Upload 1 is a value in two pieces, with other writes between them. A piece at a wrong offset is
         // refused.
@@ -109,6 +120,12 @@ fn script() -> Vec<(Kind, Option<&'static str>)> {
         ),
         (stage(3, 0, Step::Discard(wire::Nothing {})), None),
         (stage(3, 0, piece("")), Some("does not have the upload")),
+        // Upload 4 is a pack of three values. A put must name one of them, with its length.
+        (first_values, None),
+        (more_values, None),
+        (extended(vec![packed("packed", 3, 3)]), Some("no value 3 of 3 bytes")),
+        (extended(vec![packed("packed", 0, 3)]), Some("no value 0 of 3 bytes")),
+        (extended(vec![packed("packed", 2, 3), packed("packed too", 0, 4)]), None),
         // Two further operations of level 1.
         (extended(vec![Op::DeleteHashed(8), Op::Tail(wire::Nothing {})]), None),
     ]
@@ -136,6 +153,7 @@ fn an_upload_is_committed_whole_or_refused_and_leaves_nothing() {
         |store: &Store, key| store.get(key).unwrap().map(|value| String::from_utf8(value.to_vec()).unwrap());
     let values = ["long", "equal", "part", "failed"].map(|key| value(store, key).unwrap_or_default());
     assert_eq!(values, ["long value", "yes", "2", ""]);
+    assert_eq!(["packed", "packed too"].map(|key| value(store, key).unwrap()), ["two", "zero"]);
     assert_eq!(value(&store.namespace("parts").unwrap(), "part").unwrap(), "1");
     assert_eq!(store.get_hashed(7).unwrap().as_deref(), Some(&b"long value"[..]));
 

@@ -55,7 +55,7 @@ fn upload(machine: &mut Machine, key: &'static str, length: usize) -> operation:
     let step = Some(wire::stage::Step::Piece(vec![7; length].into()));
     let stage = wire::Stage { upload: upload.clone(), offset: 0, step };
     assert!(accepts(machine, vec![operation::Kind::Stage(stage)]));
-    let value = Some(wire::Staged { upload, length: length as u64, keep: false });
+    let value = Some(wire::Staged { upload, length: length as u64, ..Default::default() });
     operation::Kind::PutStaged(wire::PutStaged { key: key.into(), value, expiry: None })
 }
 

@@ -1,0 +1,110 @@
+//! Sends the spooled streams of a write as a *pack*: one upload with many short values.
+//!
+//! The receiver stores each value as a stream, and the write names it by its index. So the values are never in
+//! memory together, and do not count towards the bytes of the commit.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use pentad_keyspace::on_thread;
+use prost::Message as _;
+
+use super::{PIECE_BYTES, Staging};
+use crate::limits::STAGED_BYTES_MAX;
+use crate::spool::Buffer;
+use crate::transport::Transport;
+use crate::wire::{self, Failure, FailureKind, Write, operation::Kind, stage::Step};
+
+/// The most values of a step. The receiver may create a file for each, while other writes wait.
+const STEP_VALUES_MAX: usize = 256;
+/// The longest step that a receiver takes: a piece, and room for the framing of its values.
+const STEP_BYTES_MAX: usize = 3 << 20;
+
+/// A put whose value is still in the spool.
+pub(crate) struct SpooledPut {
+    /// The position of the put among the operations of its write.
+    pub(crate) position: usize,
+    pub(crate) value: Arc<Buffer>,
+}
+
+/// Sends the values of `puts` to `upload`, and makes these puts of `write` name them.
+///
+/// A server of 0.1.3 knows no packs. It gets the values within the write, if they fit into a commit.
+pub(super) async fn send(
+    transport: &impl Transport,
+    write: &mut Write,
+    puts: &[SpooledPut],
+    upload: &mut Staging,
+) -> Result<(), Failure> {
+    let fits_into_commit = puts.iter().map(|put| put.value.len()).sum::<usize>() <= STAGED_BYTES_MAX;
+    let mut unsent = puts;
+    while !unsent.is_empty() {
+        let (step, later) = unsent.split_at(next_step_count(unsent));
+        let pack = wire::Pack { values: read_values(step).await? };
+        match upload.step(transport, Step::Pack(pack.encode_to_vec().into())).await {
+            Err(failure) if failure.kind() == FailureKind::Unsupported && fits_into_commit => {
+                return put_within_write(write, puts).await;
+            }
+            sent => sent?,
+        }
+        unsent = later;
+    }
+    for (put, index) in puts.iter().zip(0..) {
+        let staged = Some(wire::Staged { length: put.value.len() as u64, index, ..upload.reference() });
+        let operation = &mut write.operations[put.position];
+        operation.kind = match operation.kind.take() {
+            Some(Kind::Put(wire::Put { key, expiry, .. })) => {
+                Some(Kind::PutStaged(wire::PutStaged { key, value: staged, expiry }))
+            }
+            Some(Kind::PutHashed(put)) => Some(Kind::PutHashed(wire::PutHashed { staged, ..put })),
+            _ => unreachable!("only a put has a value"),
+        };
+    }
+    Ok(())
+}
+
+/// How many of `puts` the next step carries. No spooled value is longer than a piece, so that is at least one.
+fn next_step_count(puts: &[SpooledPut]) -> usize {
+    let mut step_bytes = 0;
+    let fits = |put: &&SpooledPut| {
+        step_bytes += put.value.len();
+        step_bytes <= PIECE_BYTES
+    };
+    puts.iter().take(STEP_VALUES_MAX).take_while(fits).count()
+}
+
+async fn put_within_write(write: &mut Write, puts: &[SpooledPut]) -> Result<(), Failure> {
+    for (put, bytes) in puts.iter().zip(read_values(puts).await?) {
+        match &mut write.operations[put.position].kind {
+            Some(Kind::Put(wire::Put { value, .. }) | Kind::PutHashed(wire::PutHashed { value, .. })) => {
+                *value = bytes;
+            }
+            _ => unreachable!("only a put has a value"),
+        }
+    }
+    Ok(())
+}
+
+/// Reads on another thread, because a poll must not wait for the disk.
+async fn read_values(puts: &[SpooledPut]) -> Result<Vec<Bytes>, Failure> {
+    let buffers = Vec::from_iter(puts.iter().map(|put| Arc::clone(&put.value)));
+    let read_all = move || buffers.iter().map(|buffer| buffer.read()).collect::<pentad_keyspace::Result<_>>();
+    let values = async { on_thread("pentad-spool", |_| read_all())?.await? };
+    values.await.map_err(|error: pentad_keyspace::Error| Failure::new(FailureKind::Io, error.to_string()))
+}
+
+/// Decodes a step of a pack. The values share the memory of `step`.
+pub fn decode_pack(step: &Bytes) -> Result<Vec<Bytes>, Failure> {
+    if step.len() > STEP_BYTES_MAX {
+        let text = format!("a step of a pack has {} bytes, and {STEP_BYTES_MAX} is the limit", step.len());
+        return Err(Failure::invalid(text));
+    }
+    let wire::Pack { values } = wire::Pack::decode(step.clone())
+        .map_err(|error| Failure::invalid(format!("a step of a pack cannot be decoded: {error}")))?;
+    if values.len() > STEP_VALUES_MAX {
+        let text =
+            format!("a step of a pack has {} values, and {STEP_VALUES_MAX} is the limit", values.len());
+        return Err(Failure::invalid(text));
+    }
+    Ok(values)
+}
