@@ -1,8 +1,7 @@
 //! Lists the [effects](pentad_keyspace::effects) of each call: which keys it uses, and how.
 //!
-//! An *effect* is an action, such as a read or a write, on a target in a namespace. A call passes its effects
-//! to a visitor, one at a time. A server checks them against the client's token, and takes the size and the
-//! written keys of a write from them. For example:
+//! A call passes its effects to a visitor, one at a time. A server checks them against the client's token, and
+//! takes the size and the written keys of a write from them. For example:
 //!
 //! ```text
 //! get "a"                       Read   Key("a")
@@ -87,8 +86,7 @@ impl Effects for WithinRequest {
     }
 }
 
-/// A *turn* holds back the other writers of some keys for a transaction, so it counts as a write of these
-/// keys.
+/// A turn holds back the other writers of its keys, so it counts as a write of these keys.
 impl Effects for TurnRequest {
     fn visit(&self, visitor: Visitor<'_>) {
         visitor(Effect::on_store(Action::Write));
@@ -176,15 +174,17 @@ fn visit_operations(message: &Write, visitor: Visitor<'_>) {
             }
             Kind::MakeNamespace(made) => visitor(Effect::new(Action::Write, &made.name, Target::Namespace)),
             Kind::DropNamespace(dropped) => visitor(Effect::new(Action::Write, &dropped.name, Target::All)),
-            // A step of an upload changes no key yet. The operations in a *part* of a write need their rights
-            // already. A *piece* of a value has no key.
+            // A step of an upload changes no key yet. The operations in a part of a write need their rights
+            // already. A piece of a value and a pack have no keys.
             Kind::Stage(stage) => match &stage.step {
                 Some(Step::Part(part)) => {
                     let encoded = EncodedPart(part);
                     let effect = Effect::new(Action::Write, DEFAULT_KEYSPACE, Target::Part(&encoded));
                     visitor(effect.with_value(part));
                 }
-                Some(Step::Piece(piece) | Step::Pack(piece)) => visitor(write(Target::Store).with_value(piece)),
+                Some(Step::Piece(piece) | Step::Pack(piece)) => {
+                    visitor(write(Target::Store).with_value(piece))
+                }
                 Some(Step::Discard(_)) | None => visitor(write(Target::Store)),
             },
             Kind::StagedWrite(_) => visitor(write(Target::StagedParts)),

@@ -56,7 +56,11 @@ impl Spool {
         let mut slot = self.file();
         let spool = match &mut *slot {
             Some(spool) => spool,
-            None => slot.insert(BlockFile { file: tempfile::tempfile()?, block_count: 0, free_blocks: Vec::new() }),
+            None => slot.insert(BlockFile {
+                file: tempfile::tempfile()?,
+                block_count: 0,
+                free_blocks: Vec::new(),
+            }),
         };
         let block = spool.free_blocks.pop().unwrap_or(spool.block_count);
         spool.block_count = spool.block_count.max(block + 1);
@@ -233,7 +237,8 @@ impl AsRef<[u8]> for Reserved {
 
 fn file_error(error: io::Error) -> Error {
     let folder = std::env::temp_dir();
-    Error::from(error).context(format_args!("cannot keep a stream in a temporary file in {}", folder.display()))
+    Error::from(error)
+        .context(format_args!("cannot keep a stream in a temporary file in {}", folder.display()))
 }
 
 #[cfg(test)]
@@ -252,7 +257,8 @@ mod tests {
         const BUDGET: usize = 100_000;
         let spool = Arc::new(Spool::with_budget(BUDGET));
         let lengths = [0, 1, 700, BLOCK_BYTES, BLOCK_BYTES + 1, 60_000, 60_000, 3 * BLOCK_BYTES, 250_000, 9];
-        let values = lengths.map(|length| Vec::from_iter((length..2 * length).map(|at| at.to_le_bytes()[0] % 251)));
+        let values =
+            lengths.map(|length| Vec::from_iter((length..2 * length).map(|at| at.to_le_bytes()[0] % 251)));
         for piece_bytes in [1_000, BLOCK_BYTES, 70_000] {
             let mut buffers = values.each_ref().map(|_| Buffer::new(&spool));
             for start in (0..250_000).step_by(piece_bytes) {

@@ -123,7 +123,11 @@ fn fits_one_message(write: &Write) -> bool {
 }
 
 /// Stages a write that is too large for one message, and commits it.
-async fn write_staged(transport: &impl Transport, request: WriteRequest, spooled: &[SpooledPut]) -> Result<WriteResult, Failure> {
+async fn write_staged(
+    transport: &impl Transport,
+    request: WriteRequest,
+    spooled: &[SpooledPut],
+) -> Result<WriteResult, Failure> {
     let mut write = request.write.unwrap_or_default();
     check_totals(&write)?;
     let mut uploads = Vec::new();

@@ -204,7 +204,7 @@ async fn call_extended(
             let hashed = Kind::PutHashed(wire::PutHashed { hash: 7, value: value.clone(), staged: None });
             if is_staged {
                 let staged = wire::Staged {
- index: 0,
+                    index: 0,
                     upload: u128::from(new).to_be_bytes().to_vec().into(),
                     length: value.len() as u64,
                     keep: false,

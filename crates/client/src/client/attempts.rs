@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use pentad_protocol::wire::{Failure, FailureKind, reply};
+use pentad_protocol::wire::{Failure, FailureKind, call, reply};
 use pentad_traits::ErrorCode;
 
 use super::backoff::Backoff;
@@ -38,8 +38,8 @@ pub(super) struct Attempts {
 
 impl Attempts {
     /// The state of a call before its first attempt.
-    pub(super) fn new(is_write: bool) -> Self {
-        Self { is_write, ..Self::default() }
+    pub(super) fn new(call: &call::Kind) -> Self {
+        Self { is_write: call.is_write(), ..Self::default() }
     }
 
     /// The timeout of the next attempt. It begins as `first`, and doubles with the second timeout and with
@@ -161,8 +161,13 @@ pub(super) fn is_retryable(failure: &Failure) -> bool {
 mod tests {
     use super::*;
 
-    const WRITE: bool = true;
-    const READ: bool = false;
+    fn write() -> call::Kind {
+        call::Kind::Write(Default::default())
+    }
+
+    fn read() -> call::Kind {
+        call::Kind::Get(Default::default())
+    }
 
     /// An attempt that a node has refused.
     fn failed(kind: FailureKind) -> Result<reply::Kind, Unanswered> {
@@ -176,7 +181,7 @@ mod tests {
 
     #[test]
     fn f19_a_write_that_may_have_arrived_is_never_reported_as_not_applied() {
-        let mut attempts = Attempts::new(WRITE);
+        let mut attempts = Attempts::new(&write());
         assert!(attempts.judge(lost()).is_none());
         assert!(attempts.judge(failed(FailureKind::NotLeader)).is_none());
         let failure = attempts.give_up(Duration::from_secs(1));
@@ -185,7 +190,7 @@ mod tests {
 
     #[test]
     fn f19_a_write_that_never_left_is_reported_as_not_applied() {
-        let mut attempts = Attempts::new(WRITE);
+        let mut attempts = Attempts::new(&write());
         let not_sent = Unanswered::NotSent(Failure::new(FailureKind::Unavailable, "refused"));
         assert!(attempts.judge(Err(not_sent)).is_none());
         assert!(attempts.judge(failed(FailureKind::NotLeader)).is_none());
@@ -196,7 +201,7 @@ mod tests {
     #[test]
     fn f19_a_request_that_was_forgotten_after_it_may_have_arrived_is_unknown() {
         for (first, is_unknown) in [(lost(), true), (failed(FailureKind::NotLeader), false)] {
-            let mut attempts = Attempts::new(WRITE);
+            let mut attempts = Attempts::new(&write());
             assert!(attempts.judge(first).is_none());
             let answer = attempts.judge(failed(FailureKind::RequestForgotten)).expect("it is final");
             assert_eq!(answer.unwrap_err().outcome_unknown, is_unknown);
@@ -210,7 +215,7 @@ mod tests {
         let all_kinds = (0..).map_while(|number| FailureKind::try_from(number).ok());
         let mut final_kinds = 0;
         for kind in all_kinds {
-            let mut attempts = Attempts::new(WRITE);
+            let mut attempts = Attempts::new(&write());
             assert!(attempts.judge(lost()).is_none());
             // A retryable kind does not end the call, so it has no outcome to check.
             let Some(answer) = attempts.judge(failed(kind)) else { continue };
@@ -229,9 +234,9 @@ mod tests {
     /// A newer node may have applied the write although its reply is unknown here.
     #[test]
     fn f19_a_write_whose_answer_is_not_understood_is_of_unknown_outcome() {
-        for is_write in [true, false] {
+        for (call, is_write) in [(write(), true), (read(), false)] {
             let answer = Err(Unanswered::NotUnderstood(Failure::malformed("")));
-            let failure = Attempts::new(is_write).judge(answer).expect("it is final").unwrap_err();
+            let failure = Attempts::new(&call).judge(answer).expect("it is final").unwrap_err();
             assert_eq!(failure.outcome_unknown, is_write);
         }
     }
@@ -240,7 +245,7 @@ mod tests {
     /// would have accepted them.
     #[test]
     fn f19_a_node_of_no_cluster_is_passed_over_and_nothing_is_in_doubt() {
-        let mut attempts = Attempts::new(WRITE);
+        let mut attempts = Attempts::new(&write());
         let elsewhere = Failure::new(FailureKind::Mismatch, "it belongs to another cluster");
         assert!(attempts.judge(Err(Unanswered::NotOurs(elsewhere))).is_none());
         let failure = attempts.give_up(Duration::from_secs(1));
@@ -250,7 +255,7 @@ mod tests {
     /// Regression: a long batch went to a starved leader every three seconds, and never got its answer.
     #[test]
     fn f35_only_timeouts_make_the_next_attempts_longer() {
-        let mut attempts = Attempts::new(WRITE);
+        let mut attempts = Attempts::new(&write());
         // Each round has one lost connection, which does not count, and then one timeout.
         for seconds in [3, 3, 6, 12, 24] {
             assert!(attempts.judge(lost()).is_none());
@@ -262,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_read_that_is_not_answered_is_timed_out() {
-        let mut attempts = Attempts::new(READ);
+        let mut attempts = Attempts::new(&read());
         assert!(attempts.judge(lost()).is_none());
         let failure = attempts.give_up(Duration::from_secs(1));
         assert!(!failure.outcome_unknown && failure.kind() == FailureKind::TimedOut);

@@ -1,10 +1,10 @@
 //! `BackupStream`: a backup of one replica, streamed from its node.
 //!
-//! A backup consists of *parts*, which are byte ranges of segment files, and of a *record*, which lists them.
+//! A backup consists of *parts*, which are byte ranges of segment files, and of a manifest, which lists them.
 //! The transfer uses one bidirectional stream:
 //!
-//! 1. `open` sends the first request. The node takes a backup, and sends its record in pieces.
-//! 2. The caller reads the record, and requests the parts that it lacks with [`BackupStream::ask`].
+//! 1. `open` sends the first request. The node takes a backup, and sends its manifest in pieces.
+//! 2. The caller reads the manifest, and requests the parts that it lacks with [`BackupStream::ask`].
 //! 3. [`BackupStream::next`] returns the bytes of those parts, piece by piece.
 //!
 //! Invariant: bytes are returned only after their checksum was verified.
@@ -25,18 +25,18 @@ pub struct BackupStream {
     requests: Option<mpsc::UnboundedSender<BackupRequest>>,
     /// The responses of the node, or the failure that has ended the transfer.
     responses: Result<Streaming<BackupResponse>, Failure>,
-    record: Bytes,
+    manifest: Bytes,
     cluster_id: Bytes,
 }
 
 impl fmt::Debug for BackupStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BackupStream").field("record_bytes", &self.record.len()).finish_non_exhaustive()
+        f.debug_struct("BackupStream").field("manifest_bytes", &self.manifest.len()).finish_non_exhaustive()
     }
 }
 
 impl BackupStream {
-    /// Makes the node of `link` take a backup, and receives the record of that backup.
+    /// Makes the node of `link` take a backup, and receives the manifest of that backup.
     pub(super) async fn open(link: &Link, first_request: BackupRequest) -> Result<Self, Failure> {
         let (requests, receiver) = mpsc::unbounded_channel();
         // This cannot fail, because the receiver is still here.
@@ -45,20 +45,20 @@ impl BackupStream {
         let mut stream = Self {
             requests: Some(requests),
             responses: Ok(responses),
-            record: Bytes::new(),
+            manifest: Bytes::new(),
             cluster_id: Bytes::new(),
         };
-        let mut record = BytesMut::new();
+        let mut manifest = BytesMut::new();
         loop {
             match stream.receive_piece().await? {
-                Some(Piece::Record(bytes)) => record.extend_from_slice(&bytes),
-                Some(Piece::RecordEnd(end)) if end.checksum == crc32fast::hash(&record) => {
-                    stream.record = record.freeze();
+                Some(Piece::Record(bytes)) => manifest.extend_from_slice(&bytes),
+                Some(Piece::RecordEnd(end)) if end.checksum == crc32fast::hash(&manifest) => {
+                    stream.manifest = manifest.freeze();
                     stream.cluster_id = end.cluster_id;
                     return Ok(stream);
                 }
-                // The checksum is wrong, or the stream has ended or moved on before the end of the record.
-                _ => return Err(Failure::malformed("the record of the backup is incomplete")),
+                // The checksum is wrong, or the stream has ended or moved on before the end of the manifest.
+                _ => return Err(Failure::malformed("the manifest of the backup is incomplete")),
             }
         }
     }
@@ -73,9 +73,9 @@ impl BackupStream {
         }
     }
 
-    /// The record of the backup: the list of its parts, as a directory of backups stores it.
+    /// The manifest of the backup: the list of its parts, as a directory of backups stores it.
     pub fn record(&self) -> &Bytes {
-        &self.record
+        &self.manifest
     }
 
     /// The id of the cluster that the backup belongs to.
@@ -108,7 +108,7 @@ impl BackupStream {
             Ok(Some(_)) => Err(Failure::malformed("a piece of the backup fails its checksum")),
             Err(failure) => Err(failure),
         };
-        // A failure closes both directions of the stream, so that no later call continues behind a gap.
+        // A failure closes both directions of the stream, so that no later call continues after missing bytes.
         if let Err(failure) = &result {
             self.requests = None;
             self.responses = Err(failure.clone());

@@ -14,9 +14,9 @@
 //! A call in flight takes one of the `IN_FLIGHT_MAX` *slots* of the stream. It also keeps the *permit* that
 //! it came with: its share of the client's limit on the bytes in flight.
 //!
-//! A *turn* is a short lease that a transaction holds on some keys. A node holds back other writes to those
-//! keys until the turn ends. If such writes filled all slots of the stream, the holder of the turn could not
-//! send its commit. So they may fill only half of the slots, and further ones are *parked* in the client.
+//! A node holds back the writes to the keys of a turn. If such writes filled all slots of the stream, the holder
+//! of the turn could not send its commit. So they may fill only half of the slots, and further ones are *parked*
+//! in the client.
 //!
 //! Invariants:
 //! - When the transport has capacity, all queued calls go out in one message of up to 1 MiB, without waiting

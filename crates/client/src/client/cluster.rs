@@ -86,7 +86,7 @@ impl<'c> Cluster<'c> {
     /// directory that was made under any of these ids still accepts backups of this cluster.
     pub async fn former_ids(self) -> Vec<[u8; 16]> {
         let links = self.client.inner.known_nodes.links();
-        // A node of an older version reports no former ids, so the result is the union over all nodes.
+        // A node may be down or may lag, so the result is the union over all nodes.
         let answers = join_all(links.into_iter().map(status_with_link)).await;
         let statuses = answers.into_iter().filter_map(|(_, status)| status.ok());
         let ids = statuses.flat_map(|status| status.former_cluster_ids);

@@ -1,7 +1,6 @@
 //! `Hold`: an id under which nodes hold a view for this client.
 //!
-//! A *view* is the state of the store at one commit. A node keeps a snapshot of it between calls, under an id
-//! that the client chooses. A snapshot view owns a `Hold`, and so does each read that may take several pages.
+//! The client chooses the id. A snapshot view owns a `Hold`, and so does each read that may take several pages.
 //!
 //! 1. Before the retry loop sends a call with the id, it records the node: `record_request`.
 //! 2. The node that answers becomes the *holder*: `record_answer`. Later calls go to the holder first.

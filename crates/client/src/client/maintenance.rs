@@ -30,8 +30,7 @@ impl Cluster<'_> {
     ///
     /// # Errors
     ///
-    /// If the node fails or does not respond, or the token lacks the scope admin;
-    /// [`FailureKind::Unsupported`] if the node is too old.
+    /// If the node fails or does not respond, or the token lacks the scope admin.
     pub async fn compact(
         self,
         address: &str,

@@ -8,12 +8,10 @@
 //!    eventual get that may have missed a write of this client is repeated as a linearizable get. And some
 //!    reads of a commit that the node lacks ask the other nodes for it.
 //! 3. Otherwise the call pauses, unless the failure names a new leader. A write that an exclusive transaction
-//!    has *turned away* waits in `lock_waiters` instead, where one write tries on behalf of all that wait for
+//!    has turned away waits in `lock_waiters` instead, where one write tries on behalf of all that wait for
 //!    the same namespaces. The call gives up if too little time is left.
 //!
-//! A *hold* is an id under which a node keeps a snapshot for this client. A *turn* is the right of a
-//! transaction to write some keys; the leader holds back other writes of these keys meanwhile. In this file
-//! `self.deadline` is the time that a call may take, and `until` is the instant at which that time ends.
+//! In this file `self.deadline` is the time that a call may take, and `until` is the instant at which it ends.
 //!
 //! A failed attempt is repeated only before the instant `last_start`, which depends on the failure:
 //!
@@ -56,7 +54,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(1);
 /// The longest part of a deadline that is reserved for the reply to travel back.
 const REPLY_MARGIN_MAX: Duration = Duration::from_millis(250);
 /// A write with more time left than this tells the leader that it can wait for a turn. The client then still
-/// has time to repeat the write after an older node has held it back for 10 seconds.
+/// has time to repeat the write after a turn has held it back for 10 seconds.
 const CAN_WAIT_TIME_MIN: Duration = Duration::from_secs(15);
 /// A call on a view counts against the limit of bytes in flight only if its request is longer than this.
 const SHORT_READ_BYTES_MAX: usize = 4 << 10;
@@ -84,11 +82,10 @@ impl Client {
         let until = Instant::now() + self.deadline;
         // A watch that the user has started earlier must be active first, or it could miss this write.
         self.wait_for_watches(until).await?;
-        let is_write = matches!(kind, call::Kind::Write(_) | call::Kind::PruneBatches(_));
         let open_number = self.number_write(&mut kind);
         let bytes = checked_length(&kind)?;
         let last_own_write = self.last_write();
-        let mut attempts = Attempts::new(is_write);
+        let mut attempts = Attempts::new(&kind);
         let mut lock_waiter = None;
         loop {
             if let Err(failure) = self.inner.known_nodes.runtime.check() {
@@ -144,7 +141,7 @@ impl Client {
             let pause = self.prepare_retry(&mut attempts, &link);
             // An overloaded node could admit a late write and not finish it, which would leave its outcome
             // unknown. So such a write makes no attempt in the last quarter of its time.
-            let last_start = if is_write && attempts.was_overloaded() {
+            let last_start = if kind.is_write() && attempts.was_overloaded() {
                 until - self.deadline / 4
             } else {
                 self.reply_due(until)

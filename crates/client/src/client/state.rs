@@ -7,9 +7,9 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
-use pentad_protocol::{Opaque, Spool};
 use pentad_protocol::keyspace::lock_waiters::LockWaiters;
 use pentad_protocol::wire::Failure;
+use pentad_protocol::{Opaque, Spool};
 use tokio::sync::Semaphore;
 
 use super::background::Background;

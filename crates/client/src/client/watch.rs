@@ -87,7 +87,7 @@ pub struct WatchFrom {
     /// behind, so the most recent acknowledged writes may be missing.
     pub until_now: bool,
     /// Includes commits that changed no key. Valid only with `until_now`, for all keys and without
-    /// `previous`. An older node omits these commits.
+    /// `previous`.
     pub whole_log: bool,
 }
 
@@ -197,7 +197,7 @@ pub(super) struct WatchReader {
     request: WatchRequest,
     /// The messages of the present node, and the place of that stream on a pooled connection.
     stream: Option<(Streaming<WatchResponse>, Slot)>,
-    /// The addresses of the *full* nodes, which have refused the watch because they are at their limit of
+    /// The addresses of the nodes that have refused the watch because they are at their limit of
     /// watches. The list is in the order of the refusals, and any other outcome of an attempt to open the
     /// watch empties it.
     full_nodes: Vec<String>,

@@ -9,8 +9,7 @@
 //!    waited for a moment *hedges*: it opens the same watch again, on its own runtime and at the leader.
 //! 4. The first attempt that ends supplies the events, and the other attempts are dropped.
 //!
-//! Calls run on one of two runtimes: the caller's, or a private one. A client on the caller's runtime has a
-//! *twin* on a private runtime for its blocking calls, and the two share their list of watches.
+//! A client and its twin share their list of watches.
 //!
 //! Invariant: a call is sent only after each earlier watch for new commits is active, has failed or was
 //! dropped. A watch from a given commit holds no call back.

@@ -1,8 +1,7 @@
 //! `PagedRead`: one read on a view, page by page. `Remote` and `SnapshotView` read through it.
 //!
-//! A *view* is the state of the store at one commit and one time. A *page* is one reply of a node. A page has
-//! some complete entries, and may end with a *piece* of a value that is too long for it. The read has three
-//! layers:
+//! A *page* is one reply of a node. It has some complete entries, and may end with a piece of a value that is too
+//! long for it. The read has three layers:
 //!
 //! 1. `fetch` sends the request and receives a page. It then changes the request to ask only for what
 //!    remains.
@@ -12,8 +11,7 @@
 //! Some kinds of read, such as a count, have no entries. Their callers use only `fetch`, and find the result
 //! in the page.
 //!
-//! Between two pages, the node keeps the view under an id that the client has chosen: a *hold*. Three things
-//! bear that name:
+//! Between two pages, the node keeps the view under a [`Hold`]. Three things bear that name:
 //!
 //! - `hold` is the id of this read. The node frees it after the last page.
 //! - `request.hold` is a flag that asks the node to keep that id after the last page too.

@@ -3,7 +3,7 @@
 //!
 //! The view lives as follows:
 //!
-//! 1. `open` asks a node to keep a snapshot under an id that the client chooses: the *hold*.
+//! 1. `open` asks a node to keep a snapshot under a [`Hold`].
 //! 2. Each read is a `PagedRead` that names the commit, the time and the hold. It goes to that node first.
 //! 3. When the view and all its reads are dropped, the hold releases the snapshot.
 //!

@@ -1,7 +1,6 @@
 //! `Keyspace::watch` and `Keyspace::commits` of a client, built on the client's own [watch](crate::Watch).
 //!
-//! Both read the *batch log*: the recent commits, which nodes retain in the order of their sequences. Both
-//! begin by asking the cluster for the two ends of that log.
+//! Both read the batch log, and begin by asking the cluster for its two ends.
 //!
 //! - `RemoteWatch` follows the log without an end, and converts the events to those of the keyspace.
 //! - `commits` reads the log up to the commit that was the newest when it was called.

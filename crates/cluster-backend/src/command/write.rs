@@ -173,11 +173,9 @@ fn add_operation(
         // the result.
         Kind::MakeNamespace(_) | Kind::Tail(_) => batch,
         Kind::DropNamespace(namespace) => batch.drop_namespace(&namespace.name),
-        Kind::PutStaged(put) => batch.put_expiring(
-            &put.key,
-            staged.stream(put.value.as_ref())?,
-            expiry_of(put.expiry.as_ref())?,
-        ),
+        Kind::PutStaged(put) => {
+            batch.put_expiring(&put.key, staged.stream(put.value.as_ref())?, expiry_of(put.expiry.as_ref())?)
+        }
         Kind::PutHashed(put) if put.staged.is_some() => {
             batch.put_hashed(put.hash, staged.stream(put.staged.as_ref())?)
         }

@@ -1,7 +1,7 @@
 //! Converts a [`Failure`], the error of a call, to the errors of `ClientApi`, `KvBackend` and a keyspace.
 //!
-//! A failure has a *kind*, which selects the error of `KvBackend` and of a keyspace. It also has a numeric
-//! *code*, whose thousands select the variant of `ClientApiError`:
+//! The kind of a failure selects the error of `KvBackend` and of a keyspace. The thousands of its code select the
+//! variant of `ClientApiError`:
 //!
 //! | code | variant |
 //! | --- | --- |

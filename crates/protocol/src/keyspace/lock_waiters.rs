@@ -1,6 +1,6 @@
 //! `LockWaiters`: paces the retries of writes that an exclusive transaction has turned away.
 //!
-//! An *exclusive transaction* locks namespaces. If it lasts long, other writes to them are *turned away*:
+//! If an exclusive transaction lasts long, other writes to its namespaces are *turned away*:
 //! they fail at once, and wait in the client or in the server's waiting room. Nothing announces the end of
 //! the lock, so one write tries on behalf of the others:
 //!

@@ -31,7 +31,11 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 const DISCARD_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// [`Keyspace::upload`] of `keyspace`. The futures of `transport` must need no runtime.
-pub fn upload(transport: impl Transport + 'static, spool: &Arc<Spool>, keyspace: &dyn Keyspace) -> Result<Box<dyn Upload>> {
+pub fn upload(
+    transport: impl Transport + 'static,
+    spool: &Arc<Spool>,
+    keyspace: &dyn Keyspace,
+) -> Result<Box<dyn Upload>> {
     let transport = Arc::new(transport);
     let staging = Staging::new()?;
     let store_id = keyspace.store_id();
@@ -100,7 +104,8 @@ impl<T: Transport + 'static> Sender<T> {
 
 impl<T: Transport + 'static> Upload for Sender<T> {
     fn stays_in_memory(&self, more_bytes: usize) -> bool {
-        let stays_short = matches!(self.state, State::Unsent) && self.buffer.len() + more_bytes <= PIECE_BYTES;
+        let stays_short =
+            matches!(self.state, State::Unsent) && self.buffer.len() + more_bytes <= PIECE_BYTES;
         stays_short && self.buffer.stays_in_memory(more_bytes)
     }
 

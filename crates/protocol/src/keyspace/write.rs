@@ -63,7 +63,8 @@ fn convert(batch: Batch, namespace: &str, store_id: &dyn Fn() -> Vec<u8>) -> Res
         merges_hashes,
         ..Write::default()
     };
-    let mut conversion = Conversion { store_id, write, pending_selection: None, spooled: Vec::new(), leases: BTreeMap::new() };
+    let mut conversion =
+        Conversion { store_id, write, pending_selection: None, spooled: Vec::new(), leases: BTreeMap::new() };
     if !namespace.is_empty() {
         conversion.select(namespace.to_owned());
     }

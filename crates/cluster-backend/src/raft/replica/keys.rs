@@ -233,10 +233,10 @@ impl UploadRecord {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let [length, pieces, time_ns, kind] = numbers_of(bytes)?;
         let kind = match kind {
- 1 => UploadKind::Write,
- 2 => UploadKind::Pack,
- _ => UploadKind::Value,
- };
+            1 => UploadKind::Write,
+            2 => UploadKind::Pack,
+            _ => UploadKind::Value,
+        };
         Some(Self { length, pieces, time_ns, kind })
     }
 }

@@ -201,7 +201,7 @@ impl Machine {
                 | Kind::LargeWrite(write)
                 | Kind::ExtendedWrite(write)
                 | Kind::MergingWrite(write)
- | Kind::PackWrite(write),
+                | Kind::PackWrite(write),
             ) => self.apply_write(entry, command, request, write),
             Some(Kind::Clock(_)) => {
                 // A clock command advances the time of the store, and may record the level that the members

@@ -234,7 +234,9 @@ impl Uploads {
         }
         for staged in uploads_in_puts(write) {
             let stream = match self.records.get(&staged.upload).copied() {
-                Some(record) if record.kind == UploadKind::Pack => self.packed_value(staged, record.length)?,
+                Some(record) if record.kind == UploadKind::Pack => {
+                    self.packed_value(staged, record.length)?
+                }
                 _ => self.finish_draft(staged)?,
             };
             values.streams.insert((staged.upload.clone(), staged.index), stream);
@@ -277,7 +279,8 @@ impl Uploads {
                 streams
             }
         };
-        let stream = streams.get(staged.index as usize).filter(|stream| stream.len() == staged.length).cloned();
+        let stream =
+            streams.get(staged.index as usize).filter(|stream| stream.len() == staged.length).cloned();
         self.drafts.insert(staged.upload.clone(), Draft::Pack(streams));
         stream.ok_or_else(|| {
             let wire::Staged { index, length, .. } = staged;
