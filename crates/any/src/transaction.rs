@@ -72,7 +72,7 @@ use crate::{AsyncRange, AsyncStore, Range, Store};
 /// | a server grants no turn within the deadline | `transact` fails with `Unavailable`, and writes nothing. |
 /// | a program repeats `store.transaction()` on its own | It gets no turns. |
 /// | the holder of a lock writes through a second `open`, or through a lower crate | The write waits like that of a stranger, without `Locked`. |
-/// | a server is too old for `begin_write`, or grants no lock in time | `Unavailable` |
+/// | a server grants `begin_write` no lock in time | `Unavailable` |
 /// | the server restarts | Reads and the commit may fail with `NotRetained`. |
 /// | `set_expiry` in `begin_write`, on a key that expires or is evicted meanwhile | A conflict if the value exceeds 1 MiB. A shorter one is put again, which `Outcome::renewed` does not count. |
 /// | a plain `commit` of `pentad-engine` without `shared` | An expiry is not a conflict, so two commits can both take an expiring row. Use `transact`. |

@@ -14,9 +14,8 @@
 //! An exclusive transaction takes its view once it has its lock, and each call renews its lease. The lock is
 //! *honoured* if the store has confirmed that it keeps the lock while the transaction is active.
 //!
-//! Most reads begin with `begin_call`, which fails if the transaction has ended or has lost its lock. The
-//! guard `_call` makes an exclusive transaction count as active while the read runs. Reads pass their result
-//! through `checked`, which remembers an error for the commit.
+//! Most reads begin with `begin_call`, which fails if the transaction has ended or has lost its lock. They
+//! wait for the view in `read`, and pass other results through `checked`. Both remember an error for the commit.
 //!
 //! A view is *direct* if its store is in this process and validates reads itself, so a get only notes its
 //! key. For any other view, a get also keeps the key's metadata in the part's `infos`, from which the commit
@@ -309,7 +308,7 @@ impl Transaction {
     /// For `pentad-any`: [`Transaction::get`] through a shared reference.
     #[doc(hidden)]
     pub async fn get_shared(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        let _call = self.begin_call().await?;
+        self.begin_call().await?;
         let key = clip_key(key.as_ref());
         let part = self.part();
         {
@@ -327,9 +326,9 @@ impl Transaction {
         // Elsewhere the commit needs the version of the key for a condition. So the first read of a key also
         // fetches its metadata, which `infos` keeps.
         if part.infos().contains_key(key) {
-            return self.checked(self.view().get(Lookup::Key(key)).await);
+            return self.read(self.view().get(Lookup::Key(key))).await;
         }
-        let (value, info) = self.checked(self.view().entry(Lookup::Key(key)).await)?.unzip();
+        let (value, info) = self.read(self.view().entry(Lookup::Key(key))).await?.unzip();
         self.part().add_read(Bytes::copy_from_slice(key), info);
         Ok(value)
     }
@@ -352,7 +351,7 @@ impl Transaction {
         &self,
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<Option<Bytes>>> {
-        let _call = self.begin_call().await?;
+        self.begin_call().await?;
         let keys = Vec::from_iter(keys.into_iter().map(|key| Bytes::copy_from_slice(clip_key(key.as_ref()))));
         // One item for each key: its value if a write of the transaction decides it, and otherwise `None`.
         let own_values = Vec::from_iter(keys.iter().map(|key| own_value(&mut self.part().lock(), key)));
@@ -360,8 +359,7 @@ impl Transaction {
         let unwritten =
             keys.into_iter().zip(&own_values).filter_map(|(key, own)| own.is_none().then_some(key));
         let unwritten_keys = Vec::from_iter(unwritten);
-        let read = self.part().read_values(unwritten_keys).await;
-        let mut stored_values = self.checked(read)?.into_iter();
+        let mut stored_values = self.read(self.part().read_values(unwritten_keys)).await?.into_iter();
         // The stored values fill the empty slots of `own_values`, in order.
         let values = own_values.into_iter().map(|own| match own {
             Some(value) => value,
@@ -376,11 +374,11 @@ impl Transaction {
     ///
     /// As [`View::get`].
     pub async fn peek(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        let _call = self.begin_call().await?;
+        self.begin_call().await?;
         let own = own_value(&mut self.part().lock(), key.as_ref());
         match own {
             Some(value) => self.checked(value),
-            None => self.checked(self.view().get(Lookup::Key(key.as_ref())).await),
+            None => self.read(self.view().get(Lookup::Key(key.as_ref()))).await,
         }
     }
 
@@ -396,7 +394,7 @@ impl Transaction {
     /// For `pentad-any`: [`Transaction::info`] through a shared reference.
     #[doc(hidden)]
     pub async fn info_shared(&self, key: impl AsRef<[u8]>) -> Result<Option<Pending>> {
-        let _call = self.begin_call().await?;
+        self.begin_call().await?;
         let key = clip_key(key.as_ref());
         // A put or a delete decides the answer. A renewal only replaces the expiry of the stored entry.
         let new_expiry = match self.part().lock().writes.get(key) {
@@ -412,7 +410,7 @@ impl Transaction {
             None => None,
         };
         if !self.part().infos().contains_key(key) {
-            let info = self.checked(self.view().info(Lookup::Key(key)).await)?;
+            let info = self.read(self.view().info(Lookup::Key(key))).await?;
             self.part().add_read(Bytes::copy_from_slice(key), info);
         }
         let pending = |info: Info| Pending {
@@ -427,7 +425,7 @@ impl Transaction {
     /// expires.
     #[doc(hidden)]
     pub async fn expiry(&mut self, key: &[u8]) -> Result<Expiry> {
-        let _call = self.begin_call().await?;
+        self.begin_call().await?;
         let part = self.part_mut();
         // A store in this process can look up the deadline without the rest of the metadata.
         if part.draft().writes.get(key).is_none()
@@ -447,14 +445,13 @@ impl Transaction {
     ///
     /// As [`View::info`].
     pub async fn prefetch_info(&mut self, keys: &[Bytes]) -> Result<()> {
-        let _call = self.begin_call().await?;
+        self.begin_call().await?;
         let part = self.part();
         let unread = keys
             .iter()
             .filter(|key| !part.infos().contains_key(*key) && part.lock().writes.get(key).is_none());
         let unread_keys = Vec::from_iter(unread.map(|key| Bytes::copy_from_slice(clip_key(key))));
-        let read = part.read_infos(unread_keys).await;
-        self.checked(read)
+        self.read(part.read_infos(unread_keys)).await
     }
 
     /// The rows of the view, merged with the transaction's own writes. The commit depends on the whole range,
@@ -472,9 +469,8 @@ impl Transaction {
     /// For `pentad-any`: the number of rows in `range`. The commit depends on the whole range.
     #[doc(hidden)]
     pub async fn count(&self, range: KeyRange) -> Result<u64> {
-        let _call = self.begin_call().await?;
-        let count = self.part().count(range).await;
-        self.checked(count)
+        self.begin_call().await?;
+        self.read(self.part().count(range)).await
     }
 
     /// [`Transaction::rows`] as a stream.
@@ -557,8 +553,10 @@ impl Transaction {
     /// range.
     #[doc(hidden)]
     pub async fn pop_of_prefix(&mut self, prefix: &[u8], end: End) -> Result<Option<Row>> {
-        let _call = self.begin_call().await?;
-        let row = poll_fn(|context| self.part_mut().poll_pop(prefix, end, context)).await;
+        self.begin_call().await?;
+        let lease = self.lease().cloned();
+        let pop = poll_fn(|context| self.part_mut().poll_pop(prefix, end, context));
+        let row = turn::as_call(lease.as_ref(), pop).await;
         self.checked(row.transpose())
     }
 }

@@ -47,7 +47,7 @@ impl Store {
     ///
     /// - [`Locked`](crate::ErrorKind::Locked) if this thread or task already holds the lock, and that
     ///   transaction has been idle for 30 s.
-    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if a server is too old, or grants no lock in time.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if a server grants no lock in time.
     /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied) if the token may not write the whole
     ///   namespace.
     /// - [`ReadOnly`](crate::ErrorKind::ReadOnly) if the store is open only for reading.
@@ -72,7 +72,7 @@ impl AsyncStore {
     /// Begins a transaction that cannot conflict; see [`Store::begin_write`].
     ///
     /// While this future is not polled, as in `buffer_unordered`, others get the lock first. The transaction
-    /// that it returns keeps the lock, polled or not.
+    /// that it returns counts as idle while it is not polled.
     ///
     /// # Errors
     ///

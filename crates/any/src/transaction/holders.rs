@@ -212,7 +212,7 @@ impl Holders {
         let idle_time_max = state.idle_time_max.unwrap_or(IDLE_TIME_MAX);
         if idle_time.is_some_and(|time| time >= idle_time_max) {
             let text = "this thread or task has an open `begin_write`; write through that transaction, or \
-                        end it first";
+                        end it first. If it belongs to a future that is not being polled, spawn that future";
             return Poll::Ready(Err(Error::new(ErrorKind::Locked, text)));
         }
         self.wake_later(&mut state, context)?;

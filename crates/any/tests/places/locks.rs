@@ -386,3 +386,33 @@ fn f39_a_write_does_not_wait_for_a_commit_that_nobody_polls() {
         is_unfinished
     });
 }
+
+/// A read that had its answer but got no poll counted as activity. So its lock stopped all writers, and the writes
+/// of its own task, for ten minutes.
+#[test]
+fn f39_a_transaction_that_nobody_polls_is_idle() {
+    thread::scope(|scope| {
+        for place in [Place::ServedDirectory, Place::Client] {
+            scope.spawn(move || check_unpolled_read(place));
+        }
+    });
+}
+
+fn check_unpolled_read(place: Place) {
+    let site = Site::without_elections(place);
+    let rival = Store::open_with(site.address(), &patient_options()).unwrap();
+    let mut transaction = wait(site.database().to_async().begin_write()).unwrap();
+    transaction.put("k", "lost");
+    let mut number = 0;
+    let read = loop {
+        number += 1;
+        let mut read = Box::pin(transaction.get(number.to_string()));
+        if read.as_mut().now_or_never().is_none() {
+            break read;
+        }
+    };
+    thread::scope(|scope| scope.spawn(|| rival.put("k", "rival").unwrap()).join().unwrap());
+    drop(read);
+    assert_eq!(wait(transaction.commit()).unwrap_err().kind(), ErrorKind::Conflict);
+    assert_eq!(rival.get("k").unwrap().unwrap(), "rival");
+}

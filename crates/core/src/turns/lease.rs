@@ -26,17 +26,19 @@
 //!
 //! Invariant: a lease only informs. The fence in the holder's commit decides whether the lock has held.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use crate::turns::queue::lock;
 use crate::turns::thread::thread_number;
 
-/// A running call counts as activity for at most this long, because its future may never be polled again.
+/// A running call counts as activity for at most this long, because its event may never come.
 const CALL_TIME_MAX: Duration = Duration::from_secs(600);
 /// The task number of a caller that runs outside of any task.
 const NO_TASK: u64 = 0;
@@ -128,6 +130,28 @@ impl Lease {
         Call(Arc::clone(self))
     }
 
+    /// Runs `work` as a call of the holder. The holder counts as active while `work` is being polled, and while
+    /// it waits for an event. It is idle from that event until the next poll, which may never come: a task
+    /// does not poll the futures of `buffer_unordered` while it handles one result.
+    pub async fn run_call<T>(self: &Arc<Self>, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        // Most calls in a directory end here, without an allocation.
+        let first_poll = self.begin_call();
+        if let Poll::Ready(output) = poll_fn(|context| Poll::Ready(work.as_mut().poll(context))).await {
+            return output;
+        }
+        drop(first_poll);
+
+        let wait = EndsWait(Arc::default());
+        let waker = Waker::from(Arc::clone(&wait.0));
+        poll_fn(|context| {
+            let _polled = self.begin_call();
+            *lock(&wait.0.0) = Some((self.begin_call(), context.waker().clone()));
+            work.as_mut().poll(&mut Context::from_waker(&waker))
+        })
+        .await
+    }
+
     /// Records the caller of each call from now on. `current_task` returns 0 outside of a task.
     pub fn track_callers(&self, current_task: fn() -> u64) {
         self.current_task.get_or_init(|| current_task);
@@ -202,7 +226,7 @@ impl Lease {
 
     /// Whether the holder may go on. After a long pause, this waits for a renewal; see [`Lease::poll_held`].
     pub async fn is_held(&self) -> bool {
-        std::future::poll_fn(|context| self.poll_held(context)).await
+        poll_fn(|context| self.poll_held(context)).await
     }
 
     /// Lets the holder go on until this time, and wakes the calls that wait for a renewal. The first call
@@ -225,6 +249,28 @@ impl Drop for Call {
     fn drop(&mut self) {
         self.0.touch();
         self.0.running_calls.fetch_sub(1, Relaxed);
+    }
+}
+
+/// The waker of a call that waits for an event. A wake ends the [`Call`], and goes on to the task.
+#[derive(Default)]
+struct EventWait(Mutex<Option<(Call, Waker)>>);
+
+impl Wake for EventWait {
+    fn wake(self: Arc<Self>) {
+        let waiting = lock(&self.0).take();
+        if let Some((_call, task)) = waiting {
+            task.wake();
+        }
+    }
+}
+
+/// Ends the wait with its future, because clones of the waker may outlive that future.
+struct EndsWait(Arc<EventWait>);
+
+impl Drop for EndsWait {
+    fn drop(&mut self) {
+        lock(&self.0.0).take();
     }
 }
 
@@ -325,5 +371,38 @@ impl Drop for Renewals {
             // This wakes the calls that wait for a renewal.
             self.observer.lease.confirm(until);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn f39_a_call_is_no_activity_from_its_wake_to_its_next_poll() {
+        let lease = Lease::new(String::new());
+        let mut now = Instant::now();
+        let mut observer = Observer::new(&lease, now);
+        let mut is_idle_for_a_second = || {
+            observer.idle_time(now);
+            now += Duration::from_secs(1);
+            !observer.idle_time(now).is_zero()
+        };
+        let event = Mutex::new(None);
+        let work = poll_fn(|context| {
+            *lock(&event) = Some(context.waker().clone());
+            Poll::<()>::Pending
+        });
+        let mut call = Box::pin(lease.run_call(work));
+        let mut context = Context::from_waker(Waker::noop());
+
+        assert!(call.as_mut().poll(&mut context).is_pending());
+        assert!(!is_idle_for_a_second(), "the call waits for its event");
+        lock(&event).take().unwrap().wake();
+        assert!(is_idle_for_a_second(), "nobody polls the call");
+        assert!(call.as_mut().poll(&mut context).is_pending());
+        assert!(!is_idle_for_a_second(), "the call waits again");
+        drop(call);
+        assert!(is_idle_for_a_second(), "only the waker is left of the call");
     }
 }

@@ -22,10 +22,10 @@
 //!
 //! Invariant: the turn leaves the transaction when its commit begins, so a dropped commit ends the turn.
 
-use pentad_core::turns::Claim;
+use pentad_core::turns::{Claim, Lease};
 
 use super::part::Part;
-use super::turn::{GrantedTurn, lock_lost};
+use super::turn::{GrantedTurn, Holder, as_call, lock_lost};
 use super::{Stage, Transaction};
 use crate::batch::{Batch, Durability, Outcome, Step};
 use crate::direct::{DirectKeyspace, Drafts};
@@ -69,10 +69,10 @@ impl Transaction {
 
     /// Commits the transaction, with the steps of `more` if there are any.
     async fn commit_and(&mut self, more: Option<Batch>) -> Result<Outcome> {
-        let _call = self.begin_call().await?;
+        self.begin_call().await?;
         // As locals, the turn and the lease of an exclusive transaction end with this future.
         let turn = self.turn.take();
-        let _holder = self.holder.take();
+        let holder = self.holder.take();
         let has_operations = self.begin_commit(more.as_ref())?;
         if !has_operations {
             drop(turn);
@@ -90,7 +90,7 @@ impl Transaction {
             let batch = Box::pin(self.build_batch(more.unwrap_or_default(), turn.as_ref())).await?;
             self.keyspace.commit(batch).await
         };
-        let outcome = committing.await;
+        let outcome = as_call(holder.as_ref().map(Holder::lease), committing).await;
         self.finish_commit(outcome)
     }
 
@@ -102,7 +102,10 @@ impl Transaction {
     pub fn commit_blocking(&mut self) -> Result<Outcome> {
         self.check_running()?;
         // Only an exclusive transaction has a lease, and must check that it still has its lock.
-        let _call = if self.lease().is_some() { crate::wait(self.begin_call())? } else { None };
+        let call = self.lease().map(Lease::begin_call);
+        if call.is_some() {
+            crate::wait(self.begin_call())?;
+        }
         let turn = self.turn.take();
         let _holder = self.holder.take();
         let has_operations = self.begin_commit(None)?;

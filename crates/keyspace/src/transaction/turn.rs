@@ -11,11 +11,12 @@
 //! A turn that is a *lock* allows a *fence* in the commit. A fence is a condition that holds while the lock
 //! is intact. It replaces the conditions on keys that may expire, so an expiry is no conflict.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pentad_core::draft::Dependency;
-use pentad_core::turns::{Call, Claim, Lease, Watchdog};
+use pentad_core::turns::{Claim, Lease, Watchdog};
 
 use super::Transaction;
 use crate::error::{Error, ErrorKind, Result};
@@ -41,6 +42,12 @@ pub(super) struct GrantedTurn {
 #[derive(Debug)]
 pub(super) struct Holder(Arc<Lease>);
 
+impl Holder {
+    pub(super) fn lease(&self) -> &Arc<Lease> {
+        &self.0
+    }
+}
+
 impl Drop for Holder {
     fn drop(&mut self) {
         self.0.end();
@@ -63,6 +70,16 @@ impl LockedView {
             Some(lease) => lease.is_held().await,
             None => true,
         }
+    }
+}
+
+/// Awaits `work`. An exclusive transaction, which has a `lease`, counts as active meanwhile, unless its future
+/// is left without a poll.
+pub(super) async fn as_call<T>(lease: Option<&Arc<Lease>>, work: impl Future<Output = T>) -> T {
+    let work = pin!(work);
+    match lease {
+        Some(lease) => lease.run_call(work).await,
+        None => work.await,
     }
 }
 
@@ -109,7 +126,7 @@ impl Transaction {
     #[doc(hidden)]
     #[inline]
     pub fn lease(&self) -> Option<&Arc<Lease>> {
-        self.holder.as_ref().map(|holder| &holder.0)
+        self.holder.as_ref().map(Holder::lease)
     }
 
     /// Renews the lock of an exclusive transaction without checking it. Calls that cannot fail use this.
@@ -120,19 +137,23 @@ impl Transaction {
         }
     }
 
-    /// Begins a call that can fail. Fails if the transaction has ended or has lost its lock. An exclusive
-    /// transaction gets a guard, and counts as active until that guard is dropped.
+    /// Begins a call that can fail. Fails if the transaction has ended or has lost its lock.
     #[inline]
-    pub(super) async fn begin_call(&self) -> Result<Option<Call>> {
+    pub(super) async fn begin_call(&self) -> Result<()> {
         self.check_running()?;
-        let Some(lease) = self.lease() else { return Ok(None) };
-        let call = lease.begin_call();
+        let Some(lease) = self.lease() else { return Ok(()) };
+        lease.touch();
         if lease.is_held().await {
-            Ok(Some(call))
+            Ok(())
         } else {
             // `checked` records the error, so that the commit fails too.
             self.checked(Err(lock_lost()))
         }
+    }
+
+    /// Awaits a read of the view, and records its error for the commit.
+    pub(super) async fn read<T>(&self, read: impl Future<Output = Result<T>>) -> Result<T> {
+        self.checked(as_call(self.lease(), read).await)
     }
 
     pub(super) fn exclusive_claim(&self) -> Option<&Claim> {
