@@ -12,7 +12,7 @@ use cap::Cap;
 use pentad_any::keyspace::{Interfaces, Step, wait};
 use pentad_any::{
     AsyncDataStoreReader, AsyncDataStoreWriter, Batch, Bytes, Client, ClientApi, Codec, ErrorKind, Expect,
-    KvBackend, KvError, Store, StoreEngine, TableDefinition, client, engine,
+    KvBackend, KvError, Store, StoreEngine, TableDefinition, engine,
 };
 use pentad_local_backend::LocalBackend;
 use pentad_server::Server;

@@ -59,7 +59,10 @@ fn check_streams_beyond_the_budget(place: Place) {
     let files = site.database().open_namespace("files").unwrap();
     check_values(&files, COUNT);
     for number in 0..COUNT {
-        assert!(files.info(number.to_string()).unwrap().unwrap().deadline.is_some(), "deadline {number}");
+        assert!(
+            files.entry_info(number.to_string()).unwrap().unwrap().deadline.is_some(),
+            "deadline {number}"
+        );
     }
 }
 

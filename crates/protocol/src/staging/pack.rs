@@ -89,7 +89,7 @@ async fn put_within_write(write: &mut Write, puts: &[SpooledPut]) -> Result<(), 
 async fn read_values(puts: &[SpooledPut]) -> Result<Vec<Bytes>, Failure> {
     let buffers = Vec::from_iter(puts.iter().map(|put| Arc::clone(&put.value)));
     let read_all = move || buffers.iter().map(|buffer| buffer.read()).collect::<pentad_keyspace::Result<_>>();
-    let values = async { on_thread("pentad-spool", |_| read_all())?.await? };
+    let values = async { on_thread("pentad-spool", move |_| read_all())?.await? };
     values.await.map_err(|error: pentad_keyspace::Error| Failure::new(FailureKind::Io, error.to_string()))
 }
 

@@ -280,7 +280,7 @@ impl Uploads {
             }
         };
         let stream =
-            streams.get(staged.index as usize).filter(|stream| stream.len() == staged.length).cloned();
+            streams.get(staged.index as usize).filter(|stream| stream.length() == staged.length).cloned();
         self.drafts.insert(staged.upload.clone(), Draft::Pack(streams));
         stream.ok_or_else(|| {
             let wire::Staged { index, length, .. } = staged;

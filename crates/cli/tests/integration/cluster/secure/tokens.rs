@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use pentad_any::{AsyncStore, Batch, Bytes, Consistency, ErrorKind, Expect, TableDefinition};
+use pentad_any::{AsyncStore, Batch, Bytes, ErrorKind, Expect, TableDefinition};
 use pentad_client::Transport as _;
 use pentad_client::wire::cluster_client::ClusterClient;
 use pentad_client::wire::{self, Bounds, StatusRequest, WithinRequest, call, within_request::Kind as Read};
@@ -11,6 +11,7 @@ use pentad_etcd::wire::kv_client::KvClient;
 use pentad_etcd::wire::lease_client::LeaseClient;
 use pentad_etcd::wire::maintenance_client::MaintenanceClient;
 use pentad_etcd::wire::request_op::Request as Op;
+use pentad_keyspace::Consistency;
 
 use super::certs::{done, errors, refused};
 use super::protocols::{Served, field, with_header};
