@@ -3,6 +3,7 @@
 use std::ops::RangeBounds as _;
 use std::sync::Arc;
 
+use pentad_keyspace::draft::End;
 use pentad_keyspace::{KeyRange, Scan, Values};
 use pyo3::exceptions::{PyKeyError, PyTypeError};
 use pyo3::prelude::*;
@@ -38,8 +39,8 @@ impl Range {
         Scan { reverse, values, ..Scan::new(self.range.clone()) }
     }
 
-    pub(crate) fn rows(&self, py: Python<'_>, reverse: bool) -> PyResult<RowIterator> {
-        let rows = py.detach(|| self.source.rows(self.scan(reverse)))?;
+    pub(crate) fn rows(&self, py: Python<'_>, end: End) -> PyResult<RowIterator> {
+        let rows = py.detach(|| self.source.rows(self.scan(end == End::Back)))?;
         Ok(RowIterator::new(rows, Arc::clone(&self.source.handle), self.part))
     }
 }
@@ -47,11 +48,11 @@ impl Range {
 #[pymethods]
 impl Range {
     fn __iter__(&self, py: Python<'_>) -> PyResult<RowIterator> {
-        self.rows(py, false)
+        self.rows(py, End::Front)
     }
 
     fn __reversed__(&self, py: Python<'_>) -> PyResult<RowIterator> {
-        self.rows(py, true)
+        self.rows(py, End::Back)
     }
 
     /// `dict` takes every object with `keys` for a mapping, and looks each key up.
@@ -118,7 +119,7 @@ impl Range {
         shape: Option<&Bound<'py, PyAny>>,
     ) -> PyResult<Bound<'py, PyTuple>> {
         let form = array::Form::new(dtype, shape)?;
-        let mut rows = self.only(Part::Items).rows(py, false)?;
+        let mut rows = self.only(Part::Items).rows(py, End::Front)?;
         let (mut keys, mut lengths, mut values) = (Vec::new(), Vec::new(), Vec::new());
         while let Some((key, value)) = rows.next_row(py)? {
             keys.push(PyBytes::new(py, key));

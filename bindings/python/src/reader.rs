@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pentad_keyspace::KeyRange;
+use pentad_keyspace::draft::End;
 use pyo3::exceptions::PyKeyError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyMemoryView, PySlice, PyType};
@@ -62,11 +63,11 @@ impl Reader {
     }
 
     fn __iter__(&self, py: Python<'_>) -> PyResult<RowIterator> {
-        Range::new(&self.source, KeyRange::ALL, Part::Keys).rows(py, false)
+        Range::new(&self.source, KeyRange::ALL, Part::Keys).rows(py, End::Front)
     }
 
     fn __reversed__(&self, py: Python<'_>) -> PyResult<RowIterator> {
-        Range::new(&self.source, KeyRange::ALL, Part::Keys).rows(py, true)
+        Range::new(&self.source, KeyRange::ALL, Part::Keys).rows(py, End::Back)
     }
 
     /// Whether `pentad.aio` may read these values on the thread of the loop.

@@ -20,7 +20,7 @@ use pentad_keyspace::expiries::Snapshots;
 use pentad_keyspace::{Capabilities, Interfaces, Keyspace};
 
 pub use self::maintenance::Stats;
-#[cfg(feature = "cluster")]
+#[cfg(all(feature = "cluster", feature = "directory"))]
 pub(crate) use self::maintenance::address_of;
 use crate::Database;
 use crate::backup::Origin;

@@ -13,5 +13,5 @@ mod output;
 
 pub use codec::Codec;
 pub use definition::TableDefinition;
-pub use key::TableKey;
+pub use key::{INNER_PART, LAST_PART, TableKey};
 pub use key_type::KeyType;

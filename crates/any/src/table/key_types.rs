@@ -23,9 +23,7 @@
 //! The second type agrees with both others, because an array shows any number as it is stored. The first and
 //! the third type do not agree, because each would read the bytes as other numbers than were written.
 
-use pentad_core::tables::TableKey;
-
-use super::layout::{INNER_PART, LAST_PART};
+use pentad_core::tables::{INNER_PART, LAST_PART, TableKey};
 
 /// The name of a type that does not state its encoding.
 pub(super) const UNKNOWN: &str = "?";

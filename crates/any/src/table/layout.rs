@@ -23,7 +23,7 @@ use std::task::{Context, Poll};
 use std::thread::LocalKey;
 
 use pentad_core::draft::End;
-use pentad_core::tables::{TableDefinition, TableKey};
+use pentad_core::tables::{INNER_PART, LAST_PART, TableDefinition, TableKey};
 use pentad_keyspace::limits::VALUE_BYTES_MAX;
 use pentad_keyspace::tables::TableId;
 use pentad_keyspace::{Bytes, Error, ErrorKind, KeyRange, Result, escape_key};
@@ -33,10 +33,6 @@ use serde::de::DeserializeOwned;
 use super::key_types::UNKNOWN;
 use crate::AsyncRange;
 
-/// For `TableKey::write` and `read`: no further part follows, so the encoding need not mark its end.
-pub(super) const LAST_PART: bool = true;
-/// For `TableKey::write`: further parts follow, so the encoding must mark its end.
-pub(super) const INNER_PART: bool = false;
 /// A thread keeps no spare buffer with a greater capacity.
 const SPARE_BYTES_MAX: usize = 4096;
 

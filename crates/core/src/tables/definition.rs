@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec::{Codec, Decoder, RAW, decode, encode};
-use super::key::{PART_BYTES_MAX, TableKey};
+use super::key::{LAST_PART, PART_BYTES_MAX, TableKey};
 use super::key_text::describe_row;
 use super::output::too_long;
 use crate::error::{Error, ErrorKind, Result, escape_key};
@@ -28,9 +28,6 @@ use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The room that a new stored key has after the name of its table: enough for the NUL and a short key.
 const KEY_CAPACITY_BYTES: usize = 16;
-
-/// The `is_last` argument of [`TableKey`] for a whole key: no further part follows it.
-const IS_LAST: bool = true;
 
 /// The name of a table and the types of its keys and values; usually a constant.
 ///
@@ -156,7 +153,7 @@ impl<K: TableKey, V> TableDefinition<K, V> {
     /// The key of a row in the store.
     pub fn key(self, key: &K::Given<'_>) -> Vec<u8> {
         let mut bytes = self.start();
-        K::write(key, IS_LAST, &mut bytes);
+        K::write(key, LAST_PART, &mut bytes);
         bytes
     }
 
@@ -315,7 +312,7 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
     pub fn read_key(self, key: &[u8]) -> Result<K::Read> {
         // Skip the name of the table and its NUL. `K::read` must consume all bytes after them.
         let mut unread = key.get(self.name.len() + 1..).unwrap_or_default();
-        if let Some(decoded) = K::read(&mut unread, IS_LAST)
+        if let Some(decoded) = K::read(&mut unread, LAST_PART)
             && unread.is_empty()
         {
             return Ok(decoded);

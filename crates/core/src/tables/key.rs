@@ -22,6 +22,11 @@ use uuid::Uuid;
 
 use super::key_type::KeyType;
 
+/// For `TableKey::write` and `read`: no further part follows, so the encoding need not mark its end.
+pub const LAST_PART: bool = true;
+/// For `TableKey::write`: further parts follow, so the encoding must mark its end.
+pub const INNER_PART: bool = false;
+
 /// A type that can be the key of a table: numbers, `bool`, `char`, text, bytes, byte arrays, and tuples of
 /// two to four of these. The feature `uuid` adds `Uuid`.
 ///
@@ -95,7 +100,7 @@ macro_rules! table_key {
             }
 
             fn write_head($key: &Self::Head<'_>, out: &mut ::std::vec::Vec<u8>) {
-                <$field as $crate::tables::TableKey>::write($inner, true, out);
+                <$field as $crate::tables::TableKey>::write($inner, $crate::tables::LAST_PART, out);
             }
 
             fn read(bytes: &mut &[u8], is_last: bool) -> ::std::option::Option<Self> {
@@ -175,7 +180,7 @@ macro_rules! fixed {
             }
 
             fn write_head(prefix: &Self, out: &mut Vec<u8>) {
-                Self::write(prefix, true, out);
+                Self::write(prefix, LAST_PART, out);
             }
 
             fn read(bytes: &mut &[u8], _is_last: bool) -> Option<Self> {
@@ -272,7 +277,7 @@ macro_rules! by_reference {
 
             fn write_head($key: &&$given, out: &mut Vec<u8>) {
                 // The prefix is written without an end, so the prefix "a" also finds the key "ab".
-                write_bytes($write, true, out);
+                write_bytes($write, LAST_PART, out);
             }
 
             fn read(bytes: &mut &[u8], is_last: bool) -> Option<$read> {
@@ -291,7 +296,7 @@ by_reference! {
 }
 
 /// Implements `TableKey` for tuples. `A B => C` stands for `(A, B, C)`. Every part before the arrow has a
-/// successor, so it is written with `is_last` false. The last part inherits `is_last` from the tuple, because
+/// successor, so it is written as an inner part. The last part inherits `is_last` from the tuple, because
 /// the tuple may be a part of another tuple.
 macro_rules! tuples {
     ($($first:ident $($middle:ident)* => $last:ident;)+) => {$(
@@ -304,18 +309,22 @@ macro_rules! tuples {
 
             #[expect(non_snake_case, reason = "each part is called like its type")]
             fn write(($first, $($middle,)* $last): &Self::Given<'_>, is_last: bool, out: &mut Vec<u8>) {
-                $first::write($first, false, out);
-                $($middle::write($middle, false, out);)*
+                $first::write($first, INNER_PART, out);
+                $($middle::write($middle, INNER_PART, out);)*
                 $last::write($last, is_last, out);
             }
 
             fn write_head(prefix: &Self::Head<'_>, out: &mut Vec<u8>) {
                 // The prefix is written with its end, so the prefix "a" finds `("a", 1)` but not `("ab", 1)`.
-                $first::write(prefix, false, out);
+                $first::write(prefix, INNER_PART, out);
             }
 
             fn read(bytes: &mut &[u8], is_last: bool) -> Option<Self::Read> {
-                Some(($first::read(bytes, false)?, $($middle::read(bytes, false)?,)* $last::read(bytes, is_last)?))
+                Some((
+                    $first::read(bytes, INNER_PART)?,
+                    $($middle::read(bytes, INNER_PART)?,)*
+                    $last::read(bytes, is_last)?,
+                ))
             }
         }
     )+};
@@ -331,11 +340,11 @@ tuples! {
 mod tests {
     use std::fmt::Debug;
 
-    use super::TableKey;
+    use super::{LAST_PART, TableKey};
 
     fn bytes_of<K: TableKey>(key: &K::Given<'_>) -> Vec<u8> {
         let mut bytes = Vec::new();
-        K::write(key, true, &mut bytes);
+        K::write(key, LAST_PART, &mut bytes);
         bytes
     }
 
@@ -350,7 +359,7 @@ mod tests {
         assert!(encodings.is_sorted_by(|one, next| one < next), "{keys:?} are written as {encodings:?}");
         for (key, encoding) in keys.iter().zip(&encodings) {
             let mut unread = &encoding[..];
-            let decoded = K::read(&mut unread, true).expect("it was just written");
+            let decoded = K::read(&mut unread, LAST_PART).expect("it was just written");
             // The given and the decoded key may have different types, so their debug texts are compared.
             assert_eq!((format!("{decoded:?}"), unread), (format!("{key:?}"), &b""[..]));
         }
@@ -404,13 +413,13 @@ mod tests {
     #[test]
     fn bytes_that_are_no_key_are_none() {
         assert_eq!(
-            <(&str, u8)>::read(&mut &b"a\0\x02"[..], true),
+            <(&str, u8)>::read(&mut &b"a\0\x02"[..], LAST_PART),
             None,
             "the byte after a NUL is neither an escape nor an end"
         );
-        assert_eq!(<(&str, u8)>::read(&mut &b"a"[..], true), None, "the text has no end");
-        assert_eq!(u32::read(&mut &b"abc"[..], true), None);
-        assert_eq!(bool::read(&mut &b"\x02"[..], true), None);
-        assert_eq!(<&str>::read(&mut &b"\xff"[..], true), None);
+        assert_eq!(<(&str, u8)>::read(&mut &b"a"[..], LAST_PART), None, "the text has no end");
+        assert_eq!(u32::read(&mut &b"abc"[..], LAST_PART), None);
+        assert_eq!(bool::read(&mut &b"\x02"[..], LAST_PART), None);
+        assert_eq!(<&str>::read(&mut &b"\xff"[..], LAST_PART), None);
     }
 }
