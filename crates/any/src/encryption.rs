@@ -19,7 +19,7 @@ impl Options {
     /// rewrites no data. [`ObjectOptions::change_encryption_key`](crate::ObjectOptions::change_encryption_key) has the rules.
     pub fn change_encryption_key(&self, address: impl AsRef<OsStr>, new: &EncryptionKey) -> Result<()> {
         let url = crate::backup::url_of(&Address::resolve(address)?)?;
-        Ok(self.bucket.change_encryption_key(url, new)?)
+        self.bucket.change_encryption_key(url, new)
     }
 
     /// Refuses a key for a store that cannot be encrypted.

@@ -497,7 +497,7 @@ impl Options {
                 let keyspace = match mode {
                     OpenMode::Write => self.bucket_options()?.open(url)?.keyspace(),
                     OpenMode::Read => self.bucket.open_reader(url)?.keyspace(),
-                    OpenMode::ReadOnce | OpenMode::Damaged => self.bucket.open_snapshot(url)?.keyspace(),
+                    OpenMode::ReadOnce | OpenMode::Damaged => self.bucket.open_snapshot(url)?,
                 };
                 let is_only_writer = mode == OpenMode::Write;
                 let mut store = AsyncStore::opened(keyspace, is_only_writer);

@@ -208,9 +208,9 @@ where
 #[cfg(feature = "object")]
 fn check_bucket(long: &Long) {
     let backend = pentad_any::bucket::ObjectBackend::open("memory:///").unwrap();
-    let mut batch = pentad_any::bucket::Batch::new();
+    let mut batch = Batch::new();
     batch.put(&long.key, "v");
-    refused(backend.store().commit(batch), KEY_BYTES);
+    refused(backend.keyspace().commit_blocking(batch), KEY_BYTES);
 }
 
 /// Only finished streams counted towards the 64 MiB, so streams that ended together all stayed in memory.

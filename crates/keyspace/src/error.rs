@@ -70,7 +70,7 @@ struct Inner {
     kind: ErrorKind,
     text: Arc<str>,
     is_outcome_unknown: bool,
-    /// The kind of the failed system call's error. The conversions use it to refine `ErrorKind::Io`.
+    /// The kind of the failed system call's error. The conversions use it to refine `kind`.
     io_kind: Option<io::ErrorKind>,
     /// The backend's own error.
     cause: Option<Arc<dyn std::error::Error + Send + Sync>>,
@@ -106,7 +106,8 @@ impl Error {
         self
     }
 
-    /// For implementations: the kind of the system call's error behind [`ErrorKind::Io`].
+    /// For implementations: the kind of the system call's error behind [`ErrorKind::Io`], or of the
+    /// refusal behind [`ErrorKind::Unavailable`].
     #[must_use]
     pub fn with_io_kind(mut self, kind: Option<io::ErrorKind>) -> Self {
         self.0.io_kind = kind;
@@ -194,7 +195,7 @@ impl From<Error> for io::Error {
             ErrorKind::Closed => Io::NotConnected,
             ErrorKind::DiskFull => Io::StorageFull,
             ErrorKind::LimitExceeded => Io::QuotaExceeded,
-            ErrorKind::Unavailable => Io::TimedOut,
+            ErrorKind::Unavailable => error.0.io_kind.unwrap_or(Io::TimedOut),
             ErrorKind::PermissionDenied => Io::PermissionDenied,
             ErrorKind::Unsupported => Io::Unsupported,
             ErrorKind::Io => error.0.io_kind.unwrap_or(Io::Other),

@@ -59,7 +59,7 @@ impl ObjectBackend {
         ObjectOptions::new()
     }
 
-    /// The store without the traits: conditional batches, snapshots, streams.
+    /// The maintenance of the store: compaction, pruning, and the build of the indexes.
     pub fn store(&self) -> &Store {
         &self.store
     }

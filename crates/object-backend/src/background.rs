@@ -14,7 +14,7 @@ use std::task::{Context, Poll};
 use futures_util::{Stream, StreamExt as _};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Result};
 
 /// The owner of a runtime. Its drop does not wait for the threads. So it can be dropped inside another
 /// runtime, where dropping a `Runtime` would panic.
@@ -30,9 +30,8 @@ impl Threads {
     pub(crate) fn start(name: &str) -> Result<Self> {
         let built =
             Builder::new_multi_thread().worker_threads(2).thread_name("pentad-object").enable_all().build();
-        let runtime = built.map_err(|error| {
-            Error::new(ErrorKind::Internal, format!("cannot start threads for {name}: {error}"))
-        })?;
+        let runtime =
+            built.map_err(|error| error::internal(format!("cannot start threads for {name}: {error}")))?;
         Ok(Self { background: Background(runtime.handle().clone()), runtime: Some(runtime) })
     }
 }

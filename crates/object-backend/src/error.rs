@@ -1,11 +1,7 @@
-//! The error type of this crate, and its conversions.
+//! Makes the keyspace's [`Error`] from the errors of SlateDB and of the object store.
 //!
-//! An [`Error`] is a kind and a message. It is made from an error of SlateDB or of the object store, and
-//! becomes an `io::Error` or an error of the keyspace on its way out.
-//!
-//! SlateDB and the object store keep only the text of some errors that pass through them. So this crate
-//! recognises its own causes by fixed phrases in the message: `UNAUTHENTIC`, `BEHIND_BOUNDARY` and
-//! `NO_SPACE`.
+//! Both keep only the text of some errors that pass through them. So this crate recognises its own causes by
+//! fixed phrases in the message: `UNAUTHENTIC`, `BEHIND_BOUNDARY` and `NO_SPACE`.
 //!
 //! Invariants: a message names the store by its URL and never contains credentials. A write with an unknown
 //! outcome is never reported as refused.
@@ -13,6 +9,7 @@
 use std::fmt::{self, Write as _};
 use std::io;
 
+pub use pentad_keyspace::{Error, ErrorKind, Result};
 use pentad_traits::{ClientApiError, ErrorCode};
 use slatedb::CloseReason;
 
@@ -26,122 +23,133 @@ pub(crate) const BEHIND_BOUNDARY: &str = "are missing, according to";
 /// Marks the message for a write that a local disk had no space for.
 pub(crate) const NO_SPACE: &str = "No space left";
 
-/// A result of this crate.
-pub type Result<T, E = Error> = std::result::Result<T, E>;
-
-/// The kinds of errors. Each calls for a different reaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum ErrorKind {
-    /// An argument is invalid. Nothing was written. Fix the input.
-    InvalidInput,
-    /// The operation needs a key that does not exist. Nothing was written.
-    KeyNotFound,
-    /// There is no store at the URL, and the options do not allow creating one.
-    StoreNotFound,
-    /// The location holds objects that are not a store, or a store that this version cannot read.
-    NotAStore,
-    /// The store was opened for reading only.
-    ReadOnly,
-    /// The store was closed. Open it again.
-    Closed,
-    /// Another writer has opened the store. Open it again to take over.
-    Fenced,
-    /// The object store did not answer, or refused the request. The outcome of a pending write is unknown
-    /// until the store is opened again.
-    Unavailable,
-    /// Stored bytes fail their checksum or are missing.
-    Damaged,
-    /// A limit that an option sets would be exceeded. Nothing was written.
-    LimitExceeded,
-    /// The stored value is not of the form that the operation needs. Nothing was written.
-    WrongType,
-    /// A defect of this crate or of SlateDB.
-    Internal,
+/// The [cause](Error::cause) of an error after another writer has opened the store. The kind of that error is
+/// [`ErrorKind::Closed`]. Open the store again to take over.
+///
+/// ```
+/// use pentad_object_backend::{Error, Fenced};
+///
+/// fn has_lost_the_store(error: &Error) -> bool {
+///     error.cause::<Fenced>().is_some()
+/// }
+/// ```
+#[derive(Debug)]
+pub struct Fenced {
+    text: String,
 }
 
-/// An error of this crate.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Error {
-    kind: ErrorKind,
-    text: Box<str>,
-    is_outcome_unknown: bool,
+impl fmt::Display for Fenced {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
 }
 
-impl Error {
-    pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
-        Self { kind, text: text.into().into_boxed_str(), is_outcome_unknown: false }
-    }
+impl std::error::Error for Fenced {}
 
-    /// Whether the write may have taken place.
-    pub(crate) fn is_outcome_unknown(&self) -> bool {
-        self.is_outcome_unknown
-    }
+pub(crate) fn is_fenced(error: &Error) -> bool {
+    error.cause::<Fenced>().is_some()
+}
 
-    /// Marks the error as that of a write that may have taken place.
-    pub(crate) fn with_unknown_outcome(self) -> Self {
-        Self { is_outcome_unknown: true, ..self }
-    }
+/// Whether this program has closed the store, and no other writer has taken it over.
+pub(crate) fn is_clean_close(error: &Error) -> bool {
+    error.kind() == ErrorKind::Closed && !is_fenced(error)
+}
 
-    /// Converts an error of SlateDB. `doing` is the failed action.
-    pub(crate) fn slate(doing: impl fmt::Display, error: &slatedb::Error) -> Self {
-        let kind = match error.kind() {
-            slatedb::ErrorKind::Closed(CloseReason::Fenced) => {
-                let text = format!(
-                    "{doing}: another writer has opened the store, so this handle can no longer write. \
-                     Open it again to take over"
-                );
-                return Self::new(ErrorKind::Fenced, text);
-            }
-            slatedb::ErrorKind::Closed(CloseReason::Clean) => {
-                return Self::new(ErrorKind::Closed, format!("{doing}: the store is closed"));
-            }
-            slatedb::ErrorKind::Unavailable => ErrorKind::Unavailable,
-            slatedb::ErrorKind::Data => ErrorKind::Damaged,
-            slatedb::ErrorKind::Invalid => ErrorKind::InvalidInput,
-            _ => ErrorKind::Internal,
-        };
-        Self::caused(kind, doing, error)
-    }
+/// Whether a local disk had no space for a write.
+pub(crate) fn is_full_disk(error: &Error) -> bool {
+    error.to_string().contains(NO_SPACE)
+}
 
-    /// Converts an error of the object store. `doing` is the failed action.
-    pub(crate) fn object(doing: impl fmt::Display, error: &object_store::Error) -> Self {
-        Self::caused(ErrorKind::Unavailable, doing, error)
-    }
+/// A defect of this crate or of SlateDB, or a failure of the machine.
+pub(crate) fn internal(text: impl Into<String>) -> Error {
+    with_details(Error::new(ErrorKind::Other, text.into()))
+}
 
-    /// Converts the error of a read of an object that the store needs. A missing object is damage.
-    pub(crate) fn needed(path: impl fmt::Display, error: &object_store::Error) -> Self {
-        match error {
-            object_store::Error::NotFound { .. } => {
-                Self::new(ErrorKind::Damaged, format!("the object {path} is missing"))
-            }
-            _ => Self::object(format!("cannot read the object {path}"), error),
+/// Converts an error of SlateDB. `doing` is the failed action.
+pub(crate) fn of_slate(doing: impl fmt::Display, error: &slatedb::Error) -> Error {
+    let kind = match error.kind() {
+        slatedb::ErrorKind::Closed(CloseReason::Fenced) => {
+            let text = format!(
+                "{doing}: another writer has opened the store, so this handle can no longer write. \
+                 Open it again to take over"
+            );
+            return with_details(Error::wrap(ErrorKind::Closed, Fenced { text }));
         }
-    }
-
-    /// An error of `kind` for the failed action `doing`, with the messages of `cause`. If those messages show
-    /// damage, the kind is `Damaged` instead.
-    pub(crate) fn caused(kind: ErrorKind, doing: impl fmt::Display, cause: &dyn std::error::Error) -> Self {
-        let text = without_xml(with_sources(cause));
-        if let Some((before, _)) = text.split_once(UNAUTHENTIC) {
-            // An encrypted object has failed its authentication. The layers above the encryption wrap that
-            // message in words about an outage, so keep only "the object PATH" and the phrase.
-            let object_start = before.rfind("the object ").unwrap_or(0);
-            let object = &before[object_start..];
-            return Self::new(ErrorKind::Damaged, format!("{doing}: {object}{UNAUTHENTIC}"));
+        slatedb::ErrorKind::Closed(CloseReason::Clean) => {
+            return Error::new(ErrorKind::Closed, format!("{doing}: the store is closed"));
         }
-        let kind = if text.contains(BEHIND_BOUNDARY) { ErrorKind::Damaged } else { kind };
-        Self::new(kind, format!("{doing}: {text}"))
-    }
+        slatedb::ErrorKind::Unavailable => ErrorKind::Unavailable,
+        slatedb::ErrorKind::Data => ErrorKind::Damaged,
+        slatedb::ErrorKind::Invalid => ErrorKind::InvalidInput,
+        _ => ErrorKind::Other,
+    };
+    of_cause(kind, doing, error)
+}
 
-    /// Whether a local disk had no space for a write. The object store keeps only the text of that error.
-    pub(crate) fn is_full_disk(&self) -> bool {
-        self.text.contains(NO_SPACE)
-    }
+/// Converts an error of the object store. `doing` is the failed action.
+pub(crate) fn of_request(doing: impl fmt::Display, error: &object_store::Error) -> Error {
+    of_cause(ErrorKind::Unavailable, doing, error)
+}
 
-    /// The kind of the error.
-    pub fn kind(&self) -> ErrorKind {
-        self.kind
+/// Converts the error of a read of an object that the store needs. A missing object is damage.
+pub(crate) fn of_needed_object(path: impl fmt::Display, error: &object_store::Error) -> Error {
+    match error {
+        object_store::Error::NotFound { .. } => {
+            Error::new(ErrorKind::Damaged, format!("the object {path} is missing"))
+        }
+        _ => of_request(format!("cannot read the object {path}"), error),
+    }
+}
+
+/// An error of `kind` for the failed action `doing`, with the messages of `cause`. If those messages show
+/// damage, the kind is `Damaged` instead.
+pub(crate) fn of_cause(kind: ErrorKind, doing: impl fmt::Display, cause: &dyn std::error::Error) -> Error {
+    let text = without_xml(with_sources(cause));
+    if let Some((before, _)) = text.split_once(UNAUTHENTIC) {
+        // An encrypted object has failed its authentication. The layers above the encryption wrap that
+        // message in words about an outage, so keep only "the object PATH" and the phrase.
+        let object_start = before.rfind("the object ").unwrap_or(0);
+        let object = &before[object_start..];
+        return Error::new(ErrorKind::Damaged, format!("{doing}: {object}{UNAUTHENTIC}"));
+    }
+    let kind = if text.contains(BEHIND_BOUNDARY) { ErrorKind::Damaged } else { kind };
+    with_details(Error::new(kind, format!("{doing}: {text}")))
+}
+
+/// An error like `error` with the message `text`, for a call that has written nothing.
+pub(crate) fn reworded(error: &Error, text: String) -> Error {
+    with_details(of_same_kind(error, text))
+}
+
+/// An error like `error` with the message `text`, for a write that may have taken place.
+pub(crate) fn unknown_outcome(error: &Error, text: String) -> Error {
+    with_details(of_same_kind(error, text).with_unknown_outcome(true))
+}
+
+fn of_same_kind(error: &Error, text: String) -> Error {
+    if is_fenced(error) { Error::wrap(error.kind(), Fenced { text }) } else { Error::new(error.kind(), text) }
+}
+
+/// Adds what the errors of the five traits need to know beyond the kind.
+fn with_details(error: Error) -> Error {
+    let message = error.to_string();
+    match error.kind() {
+        ErrorKind::Unavailable if message.contains("403 Forbidden") => {
+            error.with_io_kind(Some(io::ErrorKind::PermissionDenied))
+        }
+        // `ClientApi` must report an unknown outcome as a timeout, as the keyspace does by itself.
+        _ if error.is_outcome_unknown() => error,
+        // This must not look like a network error. A client would retry, and a retry cannot help a fenced
+        // writer.
+        ErrorKind::Closed if is_fenced(&error) => error.with_client_api_error(ClientApiError::General {
+            code: ErrorCode::General,
+            message,
+            required_action: Some("open the store again".to_owned()),
+        }),
+        ErrorKind::Other => {
+            error.with_client_api_error(ClientApiError::Storage { code: ErrorCode::StorageIoError, message })
+        }
+        _ => error,
     }
 }
 
@@ -178,85 +186,4 @@ fn without_xml(mut text: String) -> String {
 fn xml_field<'d>(document: &'d str, opening_tag: &str) -> Option<&'d str> {
     let (_, after_tag) = document.split_once(opening_tag)?;
     after_tag.split(['<', '\n']).next()
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl fmt::Debug for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Error").field("kind", &self.kind).field("text", &self.text).finish()
-    }
-}
-
-impl std::error::Error for Error {}
-
-impl From<Error> for io::Error {
-    /// Uses the closest [`io::ErrorKind`] and keeps the message.
-    fn from(error: Error) -> Self {
-        let kind = match error.kind() {
-            ErrorKind::InvalidInput | ErrorKind::WrongType => io::ErrorKind::InvalidInput,
-            ErrorKind::KeyNotFound | ErrorKind::StoreNotFound => io::ErrorKind::NotFound,
-            ErrorKind::NotAStore | ErrorKind::Damaged => io::ErrorKind::InvalidData,
-            ErrorKind::ReadOnly => io::ErrorKind::ReadOnlyFilesystem,
-            ErrorKind::Closed | ErrorKind::Fenced => io::ErrorKind::NotConnected,
-            // SlateDB keeps only the text of some errors.
-            ErrorKind::Unavailable if error.text.contains("403 Forbidden") => io::ErrorKind::PermissionDenied,
-            ErrorKind::Unavailable => io::ErrorKind::TimedOut,
-            ErrorKind::LimitExceeded => io::ErrorKind::QuotaExceeded,
-            ErrorKind::Internal => io::ErrorKind::Other,
-        };
-        Self::new(kind, error)
-    }
-}
-
-impl From<Error> for pentad_keyspace::Error {
-    /// Keeps the message, and the error as the [cause](pentad_keyspace::Error::cause).
-    fn from(error: Error) -> Self {
-        use pentad_keyspace::ErrorKind as Kind;
-        let kind = match error.kind {
-            ErrorKind::InvalidInput => Kind::InvalidInput,
-            ErrorKind::KeyNotFound => Kind::KeyNotFound,
-            ErrorKind::StoreNotFound => Kind::StoreNotFound,
-            ErrorKind::NotAStore => Kind::NotAStore,
-            ErrorKind::ReadOnly => Kind::ReadOnly,
-            ErrorKind::Closed | ErrorKind::Fenced => Kind::Closed,
-            ErrorKind::Unavailable => Kind::Unavailable,
-            ErrorKind::Damaged => Kind::Damaged,
-            ErrorKind::LimitExceeded => Kind::LimitExceeded,
-            ErrorKind::WrongType => Kind::WrongType,
-            ErrorKind::Internal => Kind::Other,
-        };
-        let is_unknown = error.is_outcome_unknown;
-        let for_client_api = error.for_client_api();
-        let wrapped = Self::wrap(kind, error).with_unknown_outcome(is_unknown);
-        match for_client_api {
-            Some(error) => wrapped.with_client_api_error(error),
-            None => wrapped,
-        }
-    }
-}
-
-impl Error {
-    /// The error that `ClientApi` reports for this error. `None` leaves the choice to the keyspace, which
-    /// maps the kinds alike for all backends.
-    fn for_client_api(&self) -> Option<ClientApiError> {
-        match self.kind {
-            _ if self.is_outcome_unknown => None,
-            // This must not look like a network error. A client would retry, and a retry cannot help a fenced
-            // writer.
-            ErrorKind::Fenced => Some(ClientApiError::General {
-                code: ErrorCode::General,
-                message: self.to_string(),
-                required_action: Some("open the store again".to_owned()),
-            }),
-            ErrorKind::Internal => {
-                Some(ClientApiError::Storage { code: ErrorCode::StorageIoError, message: self.to_string() })
-            }
-            _ => None,
-        }
-    }
 }

@@ -42,7 +42,7 @@ pub(crate) enum Reads {
     AsRequested,
     /// The store never catches up.
     Eventual,
-    /// The state of a snapshot. The keyspace refuses writes.
+    /// The one state of a snapshot, whose store is a reader.
     Fixed(View),
 }
 
@@ -63,17 +63,13 @@ impl Bucket {
     }
 
     /// A view of the main keyspace.
-    async fn main_view(&self, consistency: Consistency) -> crate::Result<View> {
+    async fn main_view(&self, consistency: Consistency) -> Result<View> {
         self.main_view_for(None, consistency).await
     }
 
     /// A view of the main keyspace. If `only` lists lookups, the store may skip catching up for all other
     /// entries. The set of namespaces still has the requested consistency.
-    async fn main_view_for(
-        &self,
-        only: Option<&[Lookup<'_>]>,
-        consistency: Consistency,
-    ) -> crate::Result<View> {
+    async fn main_view_for(&self, only: Option<&[Lookup<'_>]>, consistency: Consistency) -> Result<View> {
         match (&self.reads, consistency) {
             (Reads::Fixed(view), _) => {
                 self.store.check_open()?;
@@ -137,13 +133,9 @@ impl Bucket {
         matches!(self.reads, Reads::Fixed(_))
     }
 
-    fn is_writer(&self) -> bool {
-        self.store.is_writer() && !self.is_fixed()
-    }
-
     /// The store, for a write. Fails in a reader, and in a snapshot.
     fn writer(&self) -> Result<&Store> {
-        if self.is_writer() { Ok(&self.store) } else { Err(self.store.read_only().into()) }
+        if self.store.is_writer() { Ok(&self.store) } else { Err(self.store.read_only()) }
     }
 }
 
@@ -152,12 +144,7 @@ fn unsupported(store: &Store, lacking: impl std::fmt::Display) -> Error {
 }
 
 /// A commit with its changes in `space`; `None` if the batch log does not have it.
-pub(crate) async fn commit_in(
-    view: &View,
-    log: &mut LogReader,
-    space: Space,
-    sequence: u64,
-) -> crate::Result<Option<Commit>> {
+async fn commit_in(view: &View, log: &mut LogReader, space: Space, sequence: u64) -> Result<Option<Commit>> {
     let Some(logged) = view.commit_from(log, sequence).await? else { return Ok(None) };
     let time = logged.time_ns;
     let changes = view.changes(logged, space, |_key| true).await?;
@@ -226,9 +213,6 @@ impl Keyspace for Bucket {
         if claim.is_exclusive() {
             self.writer()?;
         }
-        if self.is_fixed() {
-            return Ok(None);
-        }
         Ok(self.store.turn(claim).await.map(|turn| (turn, claim.is_lock())))
     }
 
@@ -257,7 +241,7 @@ impl Keyspace for Bucket {
     }
 
     async fn sync(&self) -> Result<()> {
-        if self.is_writer() {
+        if self.store.is_writer() {
             self.store.submit_sync().await?;
         } else {
             // A reader or a snapshot has nothing to sync.
@@ -281,8 +265,7 @@ impl Keyspace for Bucket {
             move |(sequence, view, mut log)| async move {
                 let commit = commit_in(&view, &mut log, space, sequence).await.transpose()?;
                 // After an error the stream tries the same commit again, unless that commit is damaged.
-                let should_retry =
-                    commit.as_ref().is_err_and(|error| error.kind() != crate::ErrorKind::Damaged);
+                let should_retry = commit.as_ref().is_err_and(|error| error.kind() != ErrorKind::Damaged);
                 let next = if should_retry { sequence } else { sequence + 1 };
                 Some((commit, (next, view, log)))
             },
@@ -301,7 +284,7 @@ impl Keyspace for Bucket {
     }
 
     async fn prune(&self, before: u64) -> Result<u64> {
-        Ok(self.writer()?.submit_prune(before).await?)
+        self.writer()?.submit_prune(before).await
     }
 
     async fn status(&self, consistency: Consistency) -> Result<Status> {
@@ -319,7 +302,7 @@ impl Keyspace for Bucket {
     }
 
     async fn stored_bytes(&self) -> Result<u64> {
-        Ok(self.store.around(self.store.object_bytes()).await?)
+        self.store.around(self.store.object_bytes()).await
     }
 
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
@@ -348,7 +331,7 @@ impl Keyspace for Bucket {
 
     async fn members(&self) -> Result<Members> {
         self.store.check_open()?;
-        if self.is_writer() {
+        if self.store.is_writer() {
             return Ok(Members::default());
         }
         // A reader lists only itself, because it does not know whether a writer runs.
@@ -358,6 +341,6 @@ impl Keyspace for Bucket {
     }
 
     fn close(&self) -> Result<()> {
-        Ok(self.store.close()?)
+        self.store.close()
     }
 }

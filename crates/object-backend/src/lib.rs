@@ -34,23 +34,24 @@
 //!
 //! Beyond the traits:
 //!
-//! - [`ObjectBackend::store`] offers conditional batches, snapshots, and entries by age.
-//! - [`ObjectBackend::keyspace`] has the API that all backends share: namespaces, transactions, watches.
+//! - [`ObjectBackend::keyspace`] has the API that all backends share, with the types of `pentad-keyspace`:
+//!   batches, views, streams, namespaces, transactions, watches.
+//! - [`ObjectBackend::store`] compacts the store, prunes its batch log, and builds its indexes.
 //! - [`Archive`] keeps files in a bucket. The command `pentad` stores backups with it.
 //! - [`EncryptionKey`] encrypts both stores and archives.
 //!
 //! # One writer, any number of readers
 //!
-//! A store has one writer: the program that opened it last. Writes of the previous writer fail with
-//! [`ErrorKind::Fenced`]. Readers ([`ObjectBackend::open_reader`]) run on any machine and are about a second
+//! A store has one writer: the program that opened it last. Writes of the previous writer fail with the
+//! cause [`Fenced`]. Readers ([`ObjectBackend::open_reader`]) run on any machine and are about a second
 //! behind. Before a linearizable read of [`ClientApi`] or of the keyspace, a reader catches up with the
 //! object store.
 //!
 //! # Limits
 //!
 //! A durable write takes as long as the object store takes to store an object. Writes that wait at the same
-//! time share one object. The traits return a value as a whole, in memory; [`Snapshot::reader`] reads it
-//! piece by piece.
+//! time share one object. The traits return a value as a whole, in memory; a
+//! [`ValueReader`](pentad_keyspace::ValueReader) reads it piece by piece.
 //!
 //! # Threads
 //!
@@ -73,17 +74,14 @@ mod warning;
 pub use archive::{Archive, ArchiveFile};
 pub use backend::ObjectBackend;
 pub use encryption::EncryptionKey;
-pub use error::{Error, ErrorKind, Result};
+pub use error::{Error, ErrorKind, Fenced, Result};
 pub use options::{Durability, KEY_BYTES_MAX, ObjectOptions, Retention, VALUE_BYTES_MAX};
-pub use store::{
-    Backup, Backups, Batch, Commit, CommitChange, Compacted, EntryInfo, Expect, Expiry, KeyBounds,
-    NewestFirst, Outcome, Row, Rows, Snapshot, Staged, Store, Stream, ValueReader, Verified, key_hash,
-};
+pub use store::{Backup, Backups, Compacted, Store, Verified};
 
 pub use bytes::Bytes;
 /// The crate with the object stores that [`ObjectOptions::open_on`] takes.
 pub use object_store;
-pub use pentad_keyspace::EntryHandleExt;
+pub use pentad_keyspace::{EntryHandleExt, key_hash};
 pub use pentad_traits::{
     AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, ClientApiResult,
     EntryMetadata, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus,

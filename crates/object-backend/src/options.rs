@@ -16,14 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::ObjectStore;
+use pentad_keyspace::Keyspace;
 
 use crate::archive::Archive;
 use crate::backend::ObjectBackend;
 use crate::clock::{self, Source};
 use crate::encryption::EncryptionKey;
 use crate::error::Result;
+use crate::keyspace::{Bucket, Reads};
 use crate::location::Location;
-use crate::store::{Snapshot, Store};
+use crate::store::Store;
 
 /// Longest key in bytes.
 pub const KEY_BYTES_MAX: usize = 65_535;
@@ -308,8 +310,8 @@ impl ObjectOptions {
     /// Opens the store at `url` as its only writer: `s3://bucket/prefix`, `file:///directory` or
     /// `memory:///`.
     ///
-    /// Blocks until the store is open. The next write of a previous writer fails with
-    /// [`Fenced`](crate::ErrorKind::Fenced).
+    /// Blocks until the store is open. The next write of a previous writer fails with the cause
+    /// [`Fenced`](crate::Fenced).
     ///
     /// # Errors
     ///
@@ -354,6 +356,9 @@ impl ObjectOptions {
     /// Opens the store at `url` as of its last durable commit. Writes nothing, so credentials for
     /// reading are enough.
     ///
+    /// The keyspace refuses writes. All its views show that commit at the time of the open, and its watches
+    /// end after that commit.
+    ///
     /// The writer does not know of this snapshot, and removes replaced tables 15 minutes after a
     /// compaction at the earliest. Reads of those tables then fail. [`Store::compact`] and
     /// [`reclaim_after_first_load`](Self::reclaim_after_first_load) remove them at once.
@@ -361,9 +366,11 @@ impl ObjectOptions {
     /// # Errors
     ///
     /// The errors of [`ObjectOptions::open_reader`].
-    pub fn open_snapshot(&self, url: impl AsRef<str>) -> Result<Snapshot> {
+    pub fn open_snapshot(&self, url: impl AsRef<str>) -> Result<Arc<dyn Keyspace>> {
         let options = Self { follows: false, ..self.clone() };
-        Store::open_reader(url.as_ref(), None, &options)?.snapshot()
+        let store = Store::open_reader(url.as_ref(), None, &options)?;
+        let view = store.view()?;
+        Ok(Arc::new(Bucket::new(store, Reads::Fixed(view))))
     }
 
     /// Opens the archive of files at `url`. An empty location is an archive without files.

@@ -15,7 +15,7 @@ use object_store::{ObjectStoreExt as _, PutMode};
 use pentad_keyspace::{Keyspace, Result, SharedBucket};
 
 use crate::background::Threads;
-use crate::error::Error;
+use crate::error;
 use crate::location::Location;
 use crate::options::{Durability, ObjectOptions};
 
@@ -37,7 +37,7 @@ impl ObjectOptions {
     /// # Errors
     ///
     /// The URL is invalid, or there are no credentials for it.
-    pub fn shared(&self, url: impl Into<String>) -> crate::Result<Arc<dyn SharedBucket>> {
+    pub fn shared(&self, url: impl Into<String>) -> Result<Arc<dyn SharedBucket>> {
         let url = url.into();
         let options = Self { durability: Durability::Disk, is_served: true, ..self.clone() };
         let location = Location::of_url(&url, self, self.create)?;
@@ -66,7 +66,7 @@ impl Shared {
         let may_create = false;
         self.threads.background.wait(self.location.unlock(may_create))?;
         let failed =
-            |error| Error::object(format!("cannot use the claims of {}", self.location.name), &error).into();
+            |error| error::of_request(format!("cannot use the claims of {}", self.location.name), &error);
         self.threads.background.wait(requests).map_err(failed)
     }
 }

@@ -10,7 +10,7 @@
 //! | `queue.rs` | the order of the writes, and the turns of transactions |
 //! | `in_flight.rs` | the write that linearizable reads of the writer wait for |
 //! | `stream.rs` | values that are longer than memory |
-//! | `open.rs`, `handle.rs`, `snapshot.rs` | opening, and the public interface |
+//! | `open.rs`, `handle.rs` | opening, and the handle of an open store |
 //! | `block_cache.rs`, `compression.rs` | the cache of blocks, and the limit on their compression |
 //! | `refresher.rs`, `replica.rs`, `probe.rs` | the states of a reader |
 //! | `marker.rs`, `wal.rs`, `boundary.rs`, `builders.rs`, `table_clock.rs`, `watchdog.rs` | the checks for faults that SlateDB does not handle |
@@ -40,7 +40,6 @@ mod reading;
 mod refresher;
 mod replica;
 mod scheduler;
-mod snapshot;
 mod source;
 mod stream;
 mod table_clock;
@@ -54,15 +53,10 @@ mod watchdog;
 mod writer;
 
 pub use backups::{Backup, Backups};
-pub use batch::{Batch, Expect, Expiry, Outcome};
 pub(crate) use handle::ReplacedTables;
 pub use handle::{Compacted, Store};
-pub use layout::key_hash;
 pub(crate) use layout::{Entry, EntryKey, Space};
 pub(crate) use listing::{Newest, Range};
 pub(crate) use log::LogReader;
-pub use snapshot::{Commit, CommitChange, EntryInfo, NewestFirst, Row, Rows, Snapshot, ValueReader};
-pub use stream::{Staged, Stream};
 pub use verify::Verified;
-pub use view::KeyBounds;
 pub(crate) use view::View;

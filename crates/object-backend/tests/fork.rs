@@ -6,7 +6,8 @@
 
 use std::panic::{UnwindSafe, catch_unwind};
 
-use pentad_object_backend::{Batch, ObjectBackend};
+use pentad_keyspace::Batch;
+use pentad_object_backend::ObjectBackend;
 use pentad_testkit::files_below;
 use slatedb_common::DbRand;
 
@@ -31,7 +32,7 @@ fn overwrite_and_compact(url: &str, value: &'static str) {
     let writer = ObjectBackend::open(url).unwrap();
     let mut batch = Batch::new();
     batch.put("key", value);
-    writer.store().commit(batch).unwrap();
+    writer.keyspace().commit_blocking(batch).unwrap();
     writer.store().compact().unwrap();
     writer.close().unwrap();
 }

@@ -44,7 +44,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pentad_engine::env::{Access, Disk, Environment, File, Lock, LockMode, Map, PathKind, RealDisk};
 use pentad_keyspace::{self as keyspace, Address, Error, Result};
-use pentad_object_backend::{self as object, Archive, ArchiveFile};
+use pentad_object_backend::{Archive, ArchiveFile};
 
 use super::target::{Purpose, Target};
 use super::{real_path, url_of};
@@ -76,7 +76,7 @@ impl ArchiveTarget {
         let may_create = matches!(purpose, Purpose::Single | Purpose::Continuous);
         let opened = options.bucket.clone().create(may_create).open_archive(&url);
         let archive = opened.map_err(|error| match error.kind() {
-            object::ErrorKind::StoreNotFound => {
+            keyspace::ErrorKind::StoreNotFound => {
                 let text = format!("there are no backups at {}", root.display());
                 Error::new(keyspace::ErrorKind::StoreNotFound, text)
             }
@@ -193,19 +193,15 @@ impl Target for ArchiveTarget {
     }
 }
 
-/// Converts an error of the object backend. The backend reports a full bucket and a refused request as
-/// `Unavailable`, like an outage. This function gives them their own kinds.
-pub(super) fn classify(error: object::Error) -> Error {
-    let better_kind = match error.kind() {
-        // Another program has published to the archive.
-        object::ErrorKind::Fenced => Some(keyspace::ErrorKind::Locked),
-        object::ErrorKind::Unavailable => kind_in_message(&error.to_string()),
-        _ => None,
-    };
-    match better_kind {
-        Some(kind) => Error::wrap(kind, error),
-        None => error.into(),
+/// Gives a full bucket and a refused request their own kinds. The object backend reports them as
+/// `Unavailable`, like an outage.
+pub(super) fn classify(error: Error) -> Error {
+    if error.kind() == keyspace::ErrorKind::Unavailable
+        && let Some(kind) = kind_in_message(&error.to_string())
+    {
+        return Error::wrap(kind, error);
     }
+    error
 }
 
 /// The kind of failure that the `message` of an `Unavailable` error names; `None` for a real outage. Only the

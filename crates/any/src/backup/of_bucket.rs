@@ -6,7 +6,7 @@
 
 use pentad_keyspace::files::Observer;
 use pentad_keyspace::{Address, ErrorKind, Result};
-use pentad_object_backend::{self as object, Backup, Backups};
+use pentad_object_backend::{Backup, Backups};
 
 use super::mount::classify;
 use super::options::Keep;
@@ -30,7 +30,7 @@ pub(super) fn take(url: &str, to: &Address, options: &BackupOptions) -> Result<B
     let mut removed = 0;
     let taken = match attempt() {
         Err(disk_full) if classify(disk_full.clone()).kind() == ErrorKind::DiskFull => {
-            let Some(newest) = backups.numbers().pop() else { return Err(disk_full.into()) };
+            let Some(newest) = backups.numbers().pop() else { return Err(disk_full) };
             // Older backups may go only if the newest backup can replace them.
             backups.verify(newest).map_err(|error| classify(error).context(disk_full))?;
             removed = remove_old(&backups, options.keep)?;
@@ -72,7 +72,7 @@ fn remove_old(backups: &Backups, keep: Keep) -> Result<usize> {
             backups.list()?.iter().filter(is_young).count() + 1
         }
     };
-    Ok(backups.keep_newest(kept_count)?)
+    backups.keep_newest(kept_count)
 }
 
 /// The backups at `place`, if they are the backups of a store in a bucket. `None` tells the caller to treat
@@ -84,11 +84,7 @@ pub(super) fn find(place: &Address, options: &Options) -> Result<Option<Backups>
         return Ok(None);
     }
     match options.bucket.clone().create(false).open_backups(url_of(place)?) {
-        Err(error)
-            if matches!(error.kind(), object::ErrorKind::StoreNotFound | object::ErrorKind::NotAStore) =>
-        {
-            Ok(None)
-        }
+        Err(error) if matches!(error.kind(), ErrorKind::StoreNotFound | ErrorKind::NotAStore) => Ok(None),
         Ok(backups) if backups.is_empty() && matches!(place, Address::Bucket(_)) => Ok(None),
         opened => Ok(Some(opened?)),
     }
@@ -112,8 +108,8 @@ pub(super) fn verify(
         }
         let damage = match backups.verify(number) {
             Ok(_) => Vec::new(),
-            Err(error) if error.kind() == object::ErrorKind::Damaged => vec![error.to_string()],
-            Err(error) => return Err(error.into()),
+            Err(error) if error.kind() == ErrorKind::Damaged => vec![error.to_string()],
+            Err(error) => return Err(error),
         };
         checks.push(BackupCheck { number, damage });
     }

@@ -96,7 +96,7 @@ impl Backups {
     pub fn remove(&self, numbers: &[u64]) -> Result<()> {
         #[cfg(feature = "object")]
         if let Some(backups) = self.find_bucket_backups()? {
-            return Ok(backups.remove(numbers)?);
+            return backups.remove(numbers);
         }
         let mut target = self.open_target(Purpose::Existing)?;
         target.reload()?;

@@ -4,7 +4,7 @@ use std::env;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_object_backend::{EncryptionKey, Error, ObjectOptions};
+use pentad_object_backend::{EncryptionKey, ObjectOptions};
 
 use crate::args::Global;
 use crate::error::{Failure, Result};
@@ -40,10 +40,4 @@ pub(crate) fn shared(
     create: bool,
 ) -> Result<Arc<dyn pentad_keyspace::SharedBucket>> {
     Ok(options(url, global.encryption_key()?)?.refresh(Duration::from_secs(1)).create(create).shared(url)?)
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self::Store(error.into())
-    }
 }

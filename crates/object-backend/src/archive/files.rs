@@ -199,7 +199,7 @@ impl Archive {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Fenced`] if another program has published since this one opened the archive, and
+    /// [`ErrorKind::Locked`] if another program has published since this one opened the archive, and
     /// [`ErrorKind::Damaged`] if an object of a file is gone. After any error, the archive has all of
     /// the changes or none.
     pub fn publish(&self) -> Result<()> {

@@ -41,7 +41,7 @@ use object_store::{GetOptions, ObjectStoreExt as _, PutMode};
 use super::index::{Chunk, Index};
 use crate::background::Threads;
 use crate::encryption::{Salvage, refuse_ciphertext, refuse_encrypted, refuse_key_object};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
 
 /// The chunk that tests conditional puts. No index has generation 0, so every cleanup removes it.
@@ -396,7 +396,7 @@ impl Objects {
             return Err(self.damaged(&self.chunk_path(&chunk.name), "is missing or truncated"));
         }
         if listing.newest() != self.generation {
-            return Err(self.fenced());
+            return Err(self.lost_race());
         }
         let created = self.create_index(index)?;
         // The put also succeeds if other writers have created this generation and removed it again since the
@@ -428,7 +428,7 @@ impl Objects {
                     }
                     Err(error) => return Err(error),
                 }
-                return Err(self.fenced());
+                return Err(self.lost_race());
             }
             Err(error) => return Err(self.failed("read", &error)),
         }
@@ -463,7 +463,7 @@ impl Objects {
             Ok(_) => {}
             // A repeated request finds its own object if the first answer was lost.
             Err(object_store::Error::AlreadyExists { .. }) if self.get(&path)? == text => {}
-            Err(object_store::Error::AlreadyExists { .. }) => return Err(self.fenced()),
+            Err(object_store::Error::AlreadyExists { .. }) => return Err(self.lost_race()),
             Err(error) => return Err(self.failed("write to", &error)),
         }
         Ok(CreatedIndex { generation, bytes: text.len() as u64 })
@@ -484,9 +484,9 @@ impl Objects {
         Ok(())
     }
 
-    /// Fails as fenced unless a fresh listing has `generation` as its newest index.
+    /// Fails as a lost race unless a fresh listing has `generation` as its newest index.
     fn check_newest(&self, generation: u64) -> Result<()> {
-        if self.list()?.newest() == generation { Ok(()) } else { Err(self.fenced()) }
+        if self.list()?.newest() == generation { Ok(()) } else { Err(self.lost_race()) }
     }
 
     /// Lists the location, and sorts its objects into indexes, chunks and others. Fails with `InvalidInput`
@@ -545,18 +545,18 @@ impl Objects {
     }
 
     fn failed(&self, verb: &str, error: &object_store::Error) -> Error {
-        Error::object(format!("cannot {verb} {}", self.location.name), error)
+        error::of_request(format!("cannot {verb} {}", self.location.name), error)
     }
 
     fn damaged(&self, path: &Path, what: &str) -> Error {
         Error::new(ErrorKind::Damaged, format!("the object {path} of {} {what}", self.location.name))
     }
 
-    fn fenced(&self) -> Error {
+    fn lost_race(&self) -> Error {
         let text = format!(
             "another program has written to {} meanwhile, or removed objects; try again",
             self.location.name
         );
-        Error::new(ErrorKind::Fenced, text)
+        Error::new(ErrorKind::Locked, text)
     }
 }

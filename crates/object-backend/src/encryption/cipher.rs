@@ -23,7 +23,7 @@ use std::ops::Range;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hkdf;
 
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Result};
 
 pub(super) const SEGMENT_BYTES: usize = 4096;
 /// The header has its own length in one byte, the salt, and the prefix of the nonces.
@@ -222,5 +222,5 @@ impl Sealer {
 /// Fills `bytes` from the random source of the operating system.
 pub(crate) fn fill_random(bytes: &mut [u8]) -> Result<()> {
     ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), bytes)
-        .map_err(|_| Error::new(ErrorKind::Internal, "the operating system gives no random bytes"))
+        .map_err(|_| error::internal("the operating system gives no random bytes"))
 }

@@ -36,7 +36,7 @@ use super::cipher::{self, Cipher, OnDamage, SEGMENT_BYTES};
 use super::data_key::{DataKey, FOLDER, KeyObject, Unlocked, name_of};
 use super::key::EncryptionKey;
 use crate::background::Threads;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
 
@@ -491,6 +491,6 @@ impl KeyFolder {
     }
 
     fn failed(&self, verb: &str, error: &object_store::Error) -> Error {
-        Error::object(format!("cannot {verb} {}", self.stored.name), error)
+        error::of_request(format!("cannot {verb} {}", self.stored.name), error)
     }
 }

@@ -134,8 +134,7 @@ impl EncryptedObjects {
     }
 
     fn data_key(&self) -> crate::Result<DataKey> {
-        let locked =
-            || crate::Error::new(crate::ErrorKind::Internal, "the encryption key was not checked yet");
+        let locked = || crate::error::internal("the encryption key was not checked yet");
         self.state().data_key.clone().ok_or_else(locked)
     }
 

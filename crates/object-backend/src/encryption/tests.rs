@@ -19,7 +19,7 @@ use pentad_testkit::Random;
 
 use super::{EncryptionKey, Salvage};
 use crate::location::Location;
-use crate::{Error, ErrorKind, ObjectOptions};
+use crate::{ErrorKind, ObjectOptions};
 
 /// Tiny lengths, the lengths around the ends of the first two segments, and a length of several segments.
 const LENGTHS: [usize; 9] = [0, 1, 4039, 4040, 4041, 8119, 8120, 8121, 30_000];
@@ -40,7 +40,7 @@ fn put(objects: &dyn ObjectStore, name: &str, bytes: &[u8]) {
 /// Reads the object with the name `object`.
 fn read(objects: &dyn ObjectStore, options: GetOptions) -> Result<Bytes, ErrorKind> {
     let bytes = wait(async { objects.get_opts(&"object".into(), options).await?.bytes().await });
-    bytes.map_err(|error| Error::object("read", &error).kind())
+    bytes.map_err(|error| crate::error::of_request("read", &error).kind())
 }
 
 fn whole(objects: &dyn ObjectStore) -> Result<Bytes, ErrorKind> {

@@ -15,6 +15,7 @@ use pentad_keyspace::{
 };
 
 use super::unsupported;
+use crate::error;
 use crate::store::{Entry, EntryKey, Newest, Range, Store, View};
 
 /// A listing ends after this many errors in a row, so a loop that ignores errors ends too.
@@ -29,13 +30,13 @@ pub(super) struct BucketView {
 /// Wraps a stream that reads `store`, so that any executor can poll it.
 fn with_runtime<T: 'static>(
     store: &Store,
-    source: impl Stream<Item = crate::Result<T>> + Send + 'static,
+    source: impl Stream<Item = Result<T>> + Send + 'static,
 ) -> Items<T> {
     let store_handle = store.clone();
     let items = store.around(source.fuse()).map(move |item| {
         // The closure owns a handle, because the threads of the store end with its last handle.
         let _keeps_open = &store_handle;
-        Ok(item?)
+        item
     });
     items.boxed()
 }
@@ -45,7 +46,7 @@ fn with_runtime<T: 'static>(
 pub(super) fn listing<T: Send + 'static>(
     store: &Store,
     limit: usize,
-    source: impl Stream<Item = crate::Result<T>> + Send + 'static,
+    source: impl Stream<Item = Result<T>> + Send + 'static,
 ) -> Items<T> {
     let start = (source.boxed(), Countdown { items_left: limit, errors_in_a_row: 0 });
     let limited = stream::unfold(start, |(mut source, mut countdown)| async move {
@@ -67,7 +68,7 @@ struct Countdown {
 
 impl Countdown {
     /// Counts `item`, and returns it. An error that ends the listing says so in its message.
-    fn count<T>(&mut self, item: crate::Result<T>) -> crate::Result<T> {
+    fn count<T>(&mut self, item: Result<T>) -> Result<T> {
         let Err(error) = &item else {
             self.items_left -= 1;
             self.errors_in_a_row = 0;
@@ -79,7 +80,7 @@ impl Countdown {
         }
         self.items_left = 0;
         let text = format!("{error}; the listing ends here, and is incomplete");
-        Err(crate::Error::new(error.kind(), text))
+        Err(error::reworded(error, text))
     }
 }
 
@@ -106,11 +107,11 @@ impl pentad_keyspace::View for BucketView {
     }
 
     async fn get(&self, lookup: Lookup<'_>) -> Result<Option<Bytes>> {
-        Ok(self.store.around(self.view.get(lookup)).await?)
+        self.store.around(self.view.get(lookup)).await
     }
 
     async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
-        Ok(self.store.around(self.view.get_many(lookups)).await?)
+        self.store.around(self.view.get_many(lookups)).await
     }
 
     async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>> {

@@ -39,7 +39,7 @@ use super::verify::{Verified, verify};
 use crate::archive::{Archive, ArchiveFile};
 use crate::background::Threads;
 use crate::encryption::EncryptionKey;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
 
@@ -248,7 +248,7 @@ impl Backups {
             }
 
             let download = threads.background.wait(async { from.objects.get(&path).await?.bytes().await });
-            let bytes = download.map_err(|error| Error::needed(&path, &error))?;
+            let bytes = download.map_err(|error| error::of_needed_object(&path, &error))?;
             if is_manifest(&object_name) {
                 backup.manifest_checksum = crc32fast::hash(&bytes);
             }
@@ -381,7 +381,7 @@ impl Backups {
         let to = Location::of_url(url.as_ref(), &self.options, create)?;
         let threads = Threads::start(&to.name)?;
         let context = format!("cannot restore to {}", to.name);
-        let failed = |error| Error::object(&context, &error);
+        let failed = |error| error::of_request(&context, &error);
 
         threads.background.wait(to.unlock(create))?;
         let first_object = threads.background.wait(async { to.list().try_next().await });

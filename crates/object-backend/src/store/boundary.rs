@@ -16,7 +16,7 @@ use object_store::ObjectStoreExt as _;
 use object_store::path::Path;
 
 use super::layout::damaged;
-use crate::error::{BEHIND_BOUNDARY, Error, ErrorKind, Result};
+use crate::error::{self, BEHIND_BOUNDARY, Error, ErrorKind, Result};
 use crate::location::Location;
 
 /// Names one of the two folders that have a boundary.
@@ -114,7 +114,7 @@ impl Boundary {
 }
 
 fn read_error(location: &Location, error: &object_store::Error) -> Error {
-    Error::object(format!("cannot read {}", location.name), error)
+    error::of_request(format!("cannot read {}", location.name), error)
 }
 
 /// The number in the name of an object.

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 
 use pentad_keyspace::{self as keyspace, Batch, Content, Outcome, Step};
 use slatedb::{Db, DbTransaction, IsolationLevel};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use super::batch::stored_by;
 use super::in_flight::InFlight;
@@ -42,7 +42,7 @@ use super::stream::Staged;
 use super::writer::{INDEXED_ROWS_MAX, KeyFilter, Purge, STEPS_MAX, Writer};
 use super::{marker, reading};
 use crate::clock::Clock;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::{Durability, Retention};
 use crate::warning::warning;
@@ -125,27 +125,25 @@ impl Committer {
         }
         let transaction = self.begin()?;
         let put = transaction.put([layout::RETENTION], self.retention.to_bytes());
-        put.map_err(|error| Error::slate(self.error_context(), &error))?;
+        put.map_err(|error| error::of_slate(self.error_context(), &error))?;
         self.commit_transaction(transaction, self.state, Durability::Disk).await
     }
 
     /// Serves requests until the store is closed or all handles are gone.
-    pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Job>, mut queue: Queue) {
+    pub(super) async fn run(mut self, mut queue: Queue) {
         let tail_at_open = self.state.tail;
         loop {
             let has_background_work = self.purge.is_due() || self.is_indexing();
-            let may_wait = !has_background_work;
-            let has_handles = queue.receive(&mut requests, may_wait).await;
-            if !has_handles {
-                return;
-            }
+            let job = if has_background_work {
+                queue.try_next()
+            } else {
+                let Some(job) = queue.next().await else { return };
+                Some(job)
+            };
             let mut committed_steps = 0;
-            match queue.pop() {
+            match job {
                 Some(Job::Commit(first)) => {
-                    let mut group = queue.group(first);
-                    // A ticket holds back the transactions that wait for a turn on the keys of its commit.
-                    // The tickets live until the commits are visible, so those transactions read them.
-                    let _tickets = Vec::from_iter(group.iter_mut().map(|commit| commit.ticket.take()));
+                    let group = queue.group(first);
                     committed_steps = group.iter().map(|commit| commit.batch.steps.len()).sum();
                     self.commit_group(group).await;
                 }
@@ -159,8 +157,7 @@ impl Committer {
                 Some(Job::Upgrade(answer)) => reply(answer, self.upgrade().await),
                 Some(Job::Sync(answer)) => reply(answer, self.sync().await),
                 Some(Job::Close(answer)) => {
-                    // Later requests get the error that the store is closed.
-                    requests.close();
+                    queue.close();
                     let committed_bytes = self.state.tail - tail_at_open;
                     reply(answer, self.close(committed_bytes).await);
                     return;
@@ -184,8 +181,12 @@ impl Committer {
 
     /// Writes a group, and answers each of its commits.
     async fn commit_group(&mut self, group: Vec<Submitted>) {
-        let pending = |Submitted { space, batch, answer, .. }| Pending { space, batch, answer, result: None };
-        let mut group: Vec<_> = group.into_iter().map(pending).collect();
+        let split = |Submitted { space, batch, answer, ticket, .. }| {
+            (Pending { space, batch, answer, result: None }, ticket)
+        };
+        // A ticket holds back the transactions that wait for a turn on the keys of its commit. The tickets
+        // live until the commits are visible, so those transactions read them.
+        let (mut group, _tickets): (Vec<_>, Vec<_>) = group.into_iter().map(split).unzip();
         let write_result = self.write_group(&mut group).await;
         // All batches are dropped before the first answer, because callers expect to have their buffers back.
         let answers: Vec<_> = group.into_iter().map(|commit| self.conclude(commit, &write_result)).collect();
@@ -199,7 +200,7 @@ impl Committer {
         let Pending { batch, answer, result, .. } = commit;
         let result = match (write_result, result) {
             (Ok(()), Some(result)) => result,
-            (Ok(()), None) => Err(Error::new(ErrorKind::Internal, "a commit was left out of its group")),
+            (Ok(()), None) => Err(error::internal("a commit was left out of its group")),
             (Err(error), _) => Err(error.clone()),
         };
         let may_be_committed = match &result {
@@ -263,7 +264,7 @@ impl Committer {
         if let Some(error) = &self.fatal_error {
             return Err(error.clone());
         }
-        self.db.begin(IsolationLevel::Snapshot).map_err(|error| Error::slate(self.error_context(), &error))
+        self.db.begin(IsolationLevel::Snapshot).map_err(|error| error::of_slate(self.error_context(), &error))
     }
 
     fn error_context(&self) -> String {
@@ -336,19 +337,19 @@ impl Committer {
     /// reads that would wait for it fail, and do not return a value that the write may have replaced.
     fn fail_write(&mut self, error: &Error) -> Error {
         let text = format!("{error}; reopen the store to find out whether this write was committed");
-        self.fatal_error = Some(Error::new(
-            error.kind(),
+        self.fatal_error = Some(error::reworded(
+            error,
             format!("{error}; the store takes no more writes until it is opened again"),
         ));
         self.published.send_modify(|published| match &mut published.in_flight {
-            Some(write) if error.kind() != ErrorKind::Fenced => {
+            Some(write) if !error::is_fenced(error) => {
                 let text = format!("cannot read after a write with an unknown outcome: {text}");
-                write.failure = Some(Error::new(error.kind(), text));
+                write.failure = Some(error::reworded(error, text));
             }
             // A writer that was fenced off is out of date in any case, so its reads go on.
             in_flight => *in_flight = None,
         });
-        Error::new(error.kind(), text).with_unknown_outcome()
+        error::unknown_outcome(error, text)
     }
 
     /// The namespace `name`, which is created if it is missing.
@@ -503,7 +504,7 @@ impl Committer {
         let error_context = format!("cannot make the last commits to {} durable", self.location.name);
         if let Err(error) = self.maintenance.watchdog.call(&error_context, self.db.flush()).await {
             self.fatal_error = Some(error.clone());
-            return Err(error.with_unknown_outcome());
+            return Err(error::unknown_outcome(&error, error.to_string()));
         }
         self.has_unflushed_rows = false;
         Ok(())

@@ -1,22 +1,12 @@
-//! `Store`: a handle to an open store. It has the public calls that the traits of `pentad-traits` lack, and
-//! the rest of the crate reads and writes through it.
+//! `Store`: a handle to an open store. Its public calls are the maintenance, and the rest of the crate reads
+//! and writes through it.
 //!
-//! One background task owns the store: the *committer* in a writer, and the *refresher* in a reader. After
-//! each change the task *publishes* the visible rows and counters on a watch channel.
+//! After each change, the committer or the refresher *publishes* the visible rows and counters on a watch
+//! channel.
 //!
-//! - A read takes a [`View`] of the published state, and does not involve the task.
-//! - A write is a [`Job`] for the committer, which answers on a oneshot channel.
-//!
-//! A *turn* is a short lease on keys, with which a contended transaction can finish. Each turn and each
-//! commit has a *ticket* in the queue of turns, and a commit waits while another's turn covers its keys.
-//!
-//! A batch reaches the committer in one of two ways, which both end in `submit_in`:
-//!
-//! | | `commit`, through `commit_in` | `submit` |
-//! | --- | --- | --- |
-//! | waits for the turns on its keys | in the caller | in the committer's queue |
-//! | counts against the memory of that queue | yes, and waits for room | no |
-//! | is sent | after these waits | during the call |
+//! - A read takes a [`View`] of the published state, and does not involve that task.
+//! - A write is a [`Job`] for the committer, which answers on a oneshot channel. A commit first waits in its
+//!   caller for the turns on its keys, and for space in the committer's queue.
 //!
 //! Invariant: dropping the last handle closes the store and ends its threads.
 
@@ -26,16 +16,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use pentad_keyspace::turns::{self, Claim, Ticket};
-use pentad_keyspace::{self as keyspace, Lookup, Turn};
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use pentad_keyspace::turns::{self, Claim};
+use pentad_keyspace::{Batch, Lookup, Outcome, Turn};
+use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
 
-use super::batch::{self, Batch, Outcome};
+use super::batch;
 use super::deadlines::ExpiredCounts;
 use super::layout::{Indexes, Space, State};
 use super::queue::{Answer, Job, Submitted, WAITING_BYTES_MAX, ticket_for};
 use super::refresher;
-use super::snapshot::Snapshot;
 use super::source::Published;
 use super::stream::{Stream, StreamContext};
 use super::unindexed::Unindexed;
@@ -43,7 +32,7 @@ use super::view::View;
 use super::writer::searched_hash;
 use crate::background::{Around, Background, Threads};
 use crate::clock::Clock;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::Limits;
 use crate::warning::warning;
@@ -51,9 +40,9 @@ use crate::warning::warning;
 /// How long dropping the last handle waits for the store to close.
 const CLOSING_MAX: Duration = Duration::from_secs(30);
 
-/// An open store. Clones share it.
+/// The maintenance of an open store. Clones share the store. All methods block.
 ///
-/// Its methods block, except for [`Store::submit`].
+/// Reads and writes go through [the keyspace](crate::ObjectBackend::keyspace).
 #[derive(Clone)]
 pub struct Store {
     shared: Arc<Shared>,
@@ -157,8 +146,7 @@ impl Store {
         Self { shared: Arc::new(shared) }
     }
 
-    /// The URL of the store.
-    pub fn url(&self) -> &str {
+    pub(crate) fn url(&self) -> &str {
         &self.shared.location.name
     }
 
@@ -272,7 +260,7 @@ impl Store {
     }
 
     /// Sends a job to the committer immediately. The future returns the answer.
-    fn send_job<T, F: FnOnce(Answer<T>) -> Job>(
+    pub(super) fn send_job<T, F: FnOnce(Answer<T>) -> Job>(
         &self,
         job: F,
     ) -> impl Future<Output = Result<T>> + use<T, F> {
@@ -283,30 +271,12 @@ impl Store {
         async move { sent?.await }
     }
 
-    /// Sends a batch immediately. The future returns the outcome. The store commits the batch even if the
-    /// future is dropped.
-    ///
-    /// The call never waits, so the caller must limit the number of unfinished batches. Submitted batches
-    /// keep their order. So if a transaction has its turn on a key of the first batch, all of them wait.
-    pub fn submit(&self, batch: Batch) -> impl Future<Output = Result<Outcome>> + Send + use<> {
-        let mut batch = batch.inner;
-        // The batch must not wait for a turn that the calling thread holds. It gets its ticket on the
-        // committer's thread, so it has to carry the id of that turn.
-        batch.turn = turns::turn_of_thread();
-        let outcome = self.submit_in(Space::OWN, batch, None);
-        async move { outcome.await.map(Outcome::of) }
-    }
-
     /// Commits a batch that begins in the namespace `space`, whose name is `name`.
     ///
     /// The batch first waits for the turns on its keys, and for capacity in the committer's queue. So callers
     /// that give up on a slow service leave a bounded amount of memory behind.
-    pub(crate) async fn commit_in(
-        &self,
-        space: Space,
-        name: &str,
-        mut batch: keyspace::Batch,
-    ) -> Result<keyspace::Outcome> {
+    pub(crate) async fn commit_in(&self, space: Space, name: &str, mut batch: Batch) -> Result<Outcome> {
+        let turns = self.turns().ok_or_else(|| self.read_only())?;
         // A batch beyond a limit is refused before it waits for anything.
         batch::check(&batch, &self.shared.limits)?;
         // A step that must find the keys with a hash needs the index by hash.
@@ -315,42 +285,19 @@ impl Store {
         }
         // A batch that is larger than the whole queue asks for all of its capacity, and so waits alone.
         let bytes = u32::try_from(batch::weight(&batch)).unwrap_or(u32::MAX).min(WAITING_BYTES_MAX);
-        let ticket = self.turns().map(|turns| ticket_for(turns, name, &mut batch));
-        if let Some(ticket) = &ticket {
-            // An impatient batch fails, rather than wait for a long exclusive transaction.
-            if batch.is_impatient {
-                ticket.make_impatient();
-            }
-            ticket.ready().await;
-            if ticket.is_turned_away() {
-                return Err(Error::new(ErrorKind::Unavailable, turns::TURNED_AWAY));
-            }
+        let ticket = ticket_for(turns, name, &mut batch);
+        // An impatient batch fails, rather than wait for a long exclusive transaction.
+        if batch.is_impatient {
+            ticket.make_impatient();
+        }
+        ticket.ready().await;
+        if ticket.is_turned_away() {
+            return Err(Error::new(ErrorKind::Unavailable, turns::TURNED_AWAY));
         }
         let capacity = Arc::clone(&self.shared.queue_capacity);
         let permit = self.around(capacity.acquire_many_owned(bytes)).await.map_err(|_| self.closed())?;
-        let admission = ticket.map(|ticket| (ticket, permit));
-        self.submit_in(space, batch, admission).await
-    }
-
-    /// Sends a batch that begins in `space` to the committer immediately. The future returns the outcome.
-    ///
-    /// A batch that has waited in `commit_in` brings its ticket and its share of the queue as `admission`.
-    /// Any other batch gets its ticket in the committer's queue.
-    pub(super) fn submit_in(
-        &self,
-        space: Space,
-        batch: keyspace::Batch,
-        admission: Option<(Ticket, OwnedSemaphorePermit)>,
-    ) -> impl Future<Output = Result<keyspace::Outcome>> + Send + use<> {
-        // A reader skips the check, because it refuses every batch as read-only.
-        let checked = if self.is_writer() { batch::check(&batch, &self.shared.limits) } else { Ok(()) };
-        let (ticket, permit) = admission.unzip();
-        let sent = checked.map(|()| {
-            self.send_job(move |answer| {
-                Job::Commit(Submitted { space, batch, answer, _queue_permit: permit, ticket })
-            })
-        });
-        async move { sent?.await }
+        self.send_job(|answer| Job::Commit(Submitted { space, batch, answer, _queue_permit: permit, ticket }))
+            .await
     }
 
     /// The queue of turns; `None` in a reader.
@@ -360,9 +307,6 @@ impl Store {
 
     /// Waits for a turn on the keys of `claim`. `None` in a reader, if the queue of turns grants none, or if
     /// an exclusive turn was lost before this call returns.
-    ///
-    /// An *exclusive* transaction keeps its turn for as long as it is active. Only its claim has a *lease*,
-    /// through which the queue of turns sees that activity.
     pub(crate) async fn turn(&self, claim: &Claim) -> Option<Turn> {
         let ticket = self.turns()?.turn(claim)?;
         ticket.ready().await;
@@ -381,41 +325,12 @@ impl Store {
         self.send_job(|answer| Job::CreateNamespace(name, answer)).await
     }
 
-    /// Commits a batch.
-    ///
-    /// # Errors
-    ///
-    /// The outcome is unknown after an error of the kind [`Unavailable`](ErrorKind::Unavailable), and if
-    /// another writer took over during the commit; the message says so. After other errors nothing was
-    /// written.
-    pub fn commit(&self, batch: Batch) -> Result<Outcome> {
-        let main_keyspace = "";
-        self.wait(self.commit_in(Space::OWN, main_keyspace, batch.inner)).map(Outcome::of)
-    }
-
-    /// A view of the store at this moment.
-    ///
-    /// A snapshot of a reader shows its last [refresh](crate::ObjectOptions::refresh), and stays there. The
-    /// reader keeps up to 32 such states. With a busy writer, reads of a state can fail after 15 minutes.
-    ///
-    /// # Errors
-    ///
-    /// If the store is closed, or if a reader cannot read it.
-    pub fn snapshot(&self) -> Result<Snapshot> {
-        Ok(Snapshot { store: self.clone(), view: self.view()? })
-    }
-
     /// The last visible commit.
-    pub fn sequence(&self) -> u64 {
+    pub(crate) fn sequence(&self) -> u64 {
         self.shared.published.borrow().state.sequence
     }
 
-    /// Begins to write a value of any length.
-    ///
-    /// # Errors
-    ///
-    /// If the store is closed, or was opened for reading only.
-    pub fn stream(&self) -> Result<Stream> {
+    pub(crate) fn stream(&self) -> Result<Stream> {
         match &self.shared.side {
             Side::Writer { streams, .. } => self.check_open().map(|()| Stream::new(streams.clone())),
             Side::Reader { .. } => Err(self.read_only()),
@@ -426,7 +341,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// As [`Store::commit`].
+    /// If this program is not the writer, or if the object store fails.
     pub fn prune(&self, before: u64) -> Result<u64> {
         self.wait(self.submit_prune(before))
     }
@@ -435,15 +350,7 @@ impl Store {
         self.send_job(|answer| Job::Prune(before, answer)).await
     }
 
-    /// Makes all commits with [`Durability::Memory`](crate::Durability::Memory) durable.
-    ///
-    /// # Errors
-    ///
-    /// As [`Store::commit`].
-    pub fn sync(&self) -> Result<()> {
-        self.wait(self.submit_sync())
-    }
-
+    /// Makes all earlier commits durable.
     pub(crate) async fn submit_sync(&self) -> Result<()> {
         self.send_job(Job::Sync).await
     }
@@ -455,10 +362,10 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// As [`Store::commit`]. No error changes an entry.
+    /// As [`Store::prune`]. No error changes an entry.
     pub fn build_indexes(&self) -> Result<()> {
         self.wait(self.await_indexes())?;
-        self.sync()
+        self.wait(self.submit_sync())
     }
 
     /// Drives the build of the indexes, one step for each job, until they are complete.
@@ -477,7 +384,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// As [`Store::commit`], and if a table is damaged. No error changes an entry.
+    /// As [`Store::prune`], and if a table is damaged. No error changes an entry.
     pub fn compact(&self) -> Result<Compacted> {
         self.compact_tables(ReplacedTables::Delete)
     }
@@ -524,7 +431,7 @@ impl Store {
     pub(crate) async fn object_bytes(&self) -> Result<u64> {
         let Location { objects, prefix, name, .. } = &self.shared.location;
         let total = objects.list(Some(prefix)).try_fold(0, async |sum, object| Ok(sum + object.size)).await;
-        total.map_err(|error| Error::object(format!("cannot list the objects of {name}"), &error))
+        total.map_err(|error| error::of_request(format!("cannot list the objects of {name}"), &error))
     }
 
     /// Finishes pending commits, writes everything to the object store, and closes the store.

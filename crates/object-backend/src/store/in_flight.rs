@@ -3,8 +3,7 @@
 //! A reader can find a write in the object store before the writer gets the answer to its put.
 //!
 //! `get`, `get_many` and `info` of the keyspace do not wait for it if the commit names only other keys. If
-//! the outcome of the put stays unknown, the reads that would wait fail. Eventual reads and `Store::snapshot`
-//! never wait.
+//! the outcome of the put stays unknown, the reads that would wait fail. Eventual reads never wait.
 //!
 //! Invariant: a linearizable read of the writer waits for that write, unless it reads only keys that the write leaves
 //! alone. So the writer never returns an older value than a reader has returned.
@@ -12,9 +11,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use pentad_keyspace::{Lookup, Step};
+use pentad_keyspace::{Lookup, Step, key_hash};
 
-use super::layout::key_hash;
 use crate::error::Error;
 
 /// Every read waits for a write of more keys than this.

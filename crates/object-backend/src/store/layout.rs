@@ -34,8 +34,6 @@
 use bytes::{BufMut as _, Bytes};
 
 use super::deadlines::Watermark;
-pub use pentad_keyspace::key_hash;
-
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Retention;
 
@@ -164,7 +162,7 @@ impl EntryKey {
 
     pub(crate) fn key_hash(&self) -> u64 {
         match self {
-            Self::Key(_, key) => key_hash(key),
+            Self::Key(_, key) => pentad_keyspace::key_hash(key),
             Self::Hash(_, hash) => *hash,
         }
     }
@@ -505,7 +503,7 @@ impl Fields {
 }
 
 pub(super) fn damaged(text: impl Into<String>) -> Error {
-    Error::new(ErrorKind::Damaged, text)
+    Error::new(ErrorKind::Damaged, text.into())
 }
 
 #[cfg(test)]
@@ -527,7 +525,7 @@ mod tests {
             indexes: Indexes::Partial,
             swept: Watermark([9; 20]),
         };
-        assert_eq!(State::from_bytes(state.to_bytes().into()), Ok(state));
+        assert_eq!(State::from_bytes(state.to_bytes().into()).unwrap(), state);
         for value in [Stored::Inline(Bytes::from("v")), Stored::Long(Long { id: 3, length: 1 << 40 })] {
             let position = Position { sequence: 9, ordinal: 8 };
             // Only the short value can be referenced.
@@ -542,7 +540,7 @@ mod tests {
                 value,
                 is_referenced,
             };
-            assert_eq!(Entry::from_bytes(entry.to_bytes().into()), Ok(entry));
+            assert_eq!(Entry::from_bytes(entry.to_bytes().into()).unwrap(), entry);
         }
         for space in [Space::OWN, Space(7)] {
             for entry_key in [
@@ -550,7 +548,7 @@ mod tests {
                 EntryKey::Key(space, Bytes::new()),
                 EntryKey::Hash(space, 0x0102),
             ] {
-                assert_eq!(EntryKey::from_bytes(&entry_key.row().into()), Ok(entry_key));
+                assert_eq!(EntryKey::from_bytes(&entry_key.row().into()).unwrap(), entry_key);
             }
         }
     }
@@ -568,9 +566,9 @@ mod tests {
 
     #[test]
     fn hashes_are_those_of_the_contract() {
-        assert_eq!(key_hash(b""), 0x2d06_8005_38d3_94c2);
-        assert_eq!(key_hash(b"a"), 0xe6c6_32b6_1e96_4e1f);
-        assert_eq!(key_hash(b"abc"), 0x78af_5f94_892f_3950);
+        assert_eq!(pentad_keyspace::key_hash(b""), 0x2d06_8005_38d3_94c2);
+        assert_eq!(pentad_keyspace::key_hash(b"a"), 0xe6c6_32b6_1e96_4e1f);
+        assert_eq!(pentad_keyspace::key_hash(b"abc"), 0x78af_5f94_892f_3950);
     }
 
     #[test]

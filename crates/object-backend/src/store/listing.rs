@@ -1,4 +1,4 @@
-//! `Range` and `Newest`: list the live entries of a view, by key and by age. Snapshots and the keyspace build
+//! `Range` and `Newest`: list the live entries of a view, by key and by age. The keyspace builds
 //! their iterators and streams on them.
 //!
 //! Each call of `next` has two steps:
@@ -199,11 +199,6 @@ impl Range {
             }
         }
         self.pending.take(view, values, lookahead).await
-    }
-
-    /// Puts back the entry that `next` has just returned, so that the next call returns it again.
-    pub(super) fn put_back(&mut self, key: Bytes, entry: Entry) {
-        self.pending.entries.push_front((key, entry, None));
     }
 }
 

@@ -309,7 +309,10 @@ mod tests {
         // Two values have each filled a part, so the last change is in a third part.
         let parts: Vec<Bytes> = writer.finish(3, 4).into_iter().map(Bytes::from).collect();
         assert_eq!(parts.len(), 3);
-        assert_eq!(Logged::from_parts(9, &parts), Ok(Logged { sequence: 9, time_ns: 3, end: 4, changes }));
+        assert_eq!(
+            Logged::from_parts(9, &parts).unwrap(),
+            Logged { sequence: 9, time_ns: 3, end: 4, changes }
+        );
 
         // A part that lacks its last byte is refused.
         let cut = parts[0].slice(..parts[0].len() - 1);
@@ -320,8 +323,8 @@ mod tests {
     fn a_commit_without_changes_has_one_row() {
         let parts: Vec<Bytes> = LogWriter::new().finish(1, 2).into_iter().map(Bytes::from).collect();
         assert_eq!(
-            Logged::from_parts(9, &parts),
-            Ok(Logged { sequence: 9, time_ns: 1, end: 2, changes: Vec::new() })
+            Logged::from_parts(9, &parts).unwrap(),
+            Logged { sequence: 9, time_ns: 1, end: 2, changes: Vec::new() }
         );
     }
 }

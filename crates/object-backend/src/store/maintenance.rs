@@ -51,7 +51,7 @@ use super::merge_progress::MergeProgress;
 use super::scheduler::{Merge, Scheduler};
 use super::table_clock::TableClock;
 use super::watchdog::{RETRIES, Watchdog};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
 use crate::warning::warning;
@@ -256,7 +256,7 @@ impl Maintenance {
     /// Logs the failure of background work. A write that this failure blocks gets it from the watchdog.
     fn report(&self, result: Result<()>) {
         if let Err(error) = result
-            && error.kind() != ErrorKind::Closed
+            && !error::is_clean_close(&error)
         {
             warning!("{error}");
             self.watchdog.record(error);
@@ -328,7 +328,7 @@ impl Maintenance {
         let Some(db) = self.db.get() else { return Ok(()) };
         match self.watchdog.call(&self.error_context(), db.refresh_manifest()).await {
             // A closing writer polls for the results itself.
-            Err(error) if error.kind() == ErrorKind::Closed => Ok(()),
+            Err(error) if error::is_clean_close(&error) => Ok(()),
             refreshed => refreshed,
         }
     }
@@ -391,7 +391,7 @@ impl Maintenance {
         let collect = async {
             // The collector returns no errors, so `reveal` reports the requests that failed during its run.
             let collected = self.watchdog.reveal(Box::pin(collector.run_gc_once())).await;
-            collected.map_err(|error| Error::new(error.kind(), format!("{error_context}: {error}")))
+            collected.map_err(|error| error::reworded(&error, format!("{error_context}: {error}")))
         };
         let collect = Boundary::COMPACTIONS.explain(&self.location, collect);
         tokio::select! {

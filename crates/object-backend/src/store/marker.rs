@@ -11,7 +11,7 @@ use object_store::{ObjectStoreExt as _, PutMode};
 
 use super::layout::{FIRST_FORMAT, FORMAT};
 use crate::encryption::refuse_encrypted;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
 
 /// The name of the marker below the store's prefix.
@@ -97,7 +97,7 @@ async fn create(location: &Location, format: u8) -> Result<bool> {
 }
 
 fn open_error(name: &str, error: &object_store::Error) -> Error {
-    Error::object(format!("cannot open {name}"), error)
+    error::of_request(format!("cannot open {name}"), error)
 }
 
 /// Writes the marker with `format`, so that programs refuse the store unless they know that format.
@@ -108,7 +108,8 @@ pub(super) async fn raise(location: &Location, format: u8) -> Result<()> {
     }
     let Location { objects, prefix, name, .. } = location;
     let put = objects.put(&prefix.clone().join(MARKER), marker_text(format).into()).await;
-    put.map(drop).map_err(|error| Error::object(format!("cannot upgrade {name} to format {format}"), &error))
+    put.map(drop)
+        .map_err(|error| error::of_request(format!("cannot upgrade {name} to format {format}"), &error))
 }
 
 fn marker_text(format: u8) -> String {

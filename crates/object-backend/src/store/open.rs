@@ -45,7 +45,7 @@ use super::writer::{KeyFilter, Purge};
 use super::{builders, marker, reading};
 use crate::background::{Background, Threads};
 use crate::clock::Clock;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::{ObjectOptions, Retention};
 
@@ -128,7 +128,7 @@ async fn start_writer(
         }
         opened => opened?,
     };
-    let open_error = |error| Error::slate(&error_context, &error);
+    let open_error = |error| error::of_slate(&error_context, &error);
 
     // The previous writer may have written until the fence, so there can be newer timestamps. Every commit
     // writes the row of the counters.
@@ -183,7 +183,7 @@ async fn start_writer(
 
     let (requests, received) = mpsc::unbounded_channel();
     let turns = pentad_keyspace::turns::Queue::default();
-    background.spawn(committer.run(received, Queue::new(turns.clone())));
+    background.spawn(committer.run(Queue::new(received, turns.clone())));
     let streams = StreamContext { db, maintenance, background: background.clone(), ids };
     Ok(Opened { side: Side::Writer { requests, streams, turns }, published, clock })
 }

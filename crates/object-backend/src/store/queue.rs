@@ -1,20 +1,10 @@
-//! `Queue`: the jobs that wait for the committer, the task that makes all commits of a store.
+//! The jobs that wait for the committer, and the groups that it makes of them.
 //!
-//! A *turn* is a short lease on keys, with which a contended transaction can finish. A commit may run only
-//! when its *ticket* in the queue of turns is ready. Most commits have waited for that before they arrive
-//! here. A batch of `Store::submit` arrives without a ticket, and waits in this queue:
+//! A commit enters the queue only when its ticket is ready, so no turn holds back a job here.
 //!
-//! ```text
-//! channel ─┬─ commit without a ticket, or close ──▶ waiting ── ticket is ready ─┬─▶ runnable ──▶ committer
-//!          └─ any other job ────────────────────────────────────────────────────┘
-//! ```
-//!
-//! Invariant: jobs leave the queue in their order, unless a turn holds back a batch of `Store::submit`. Then
-//! only later batches of `Store::submit` wait behind that batch. A close ends all turns.
+//! Invariant: jobs leave the queue in their order. A close ends all turns when it arrives.
 
 use std::collections::VecDeque;
-use std::future::poll_fn;
-use std::task::{Context, Poll};
 
 use pentad_keyspace::turns::{self, FENCE, Ticket};
 use pentad_keyspace::{Batch, Expect, Outcome, Step};
@@ -62,16 +52,14 @@ pub(super) struct Submitted {
     pub(super) batch: Batch,
     pub(super) answer: Answer<Outcome>,
     /// The commit's share of [`WAITING_BYTES_MAX`], which its drop gives back.
-    pub(super) _queue_permit: Option<OwnedSemaphorePermit>,
-    /// `None` until the batch has entered the queue of turns. Only batches of the main keyspace arrive
-    /// without it.
-    pub(super) ticket: Option<Ticket>,
+    pub(super) _queue_permit: OwnedSemaphorePermit,
+    pub(super) ticket: Ticket,
 }
 
 /// Enters a batch of the keyspace `namespace` into the queue of turns.
 ///
-/// The commit of an exclusive transaction has a *fence*: a condition that never holds. If no other write has
-/// changed a key of the transaction's turn, this function removes the fence, so that the commit can succeed.
+/// If the batch has a fence and its lock is intact, this function removes the fence, so that the commit can
+/// succeed.
 pub(super) fn ticket_for(turns: &turns::Queue, namespace: &str, batch: &mut Batch) -> Ticket {
     let is_fence = |step: &Step| matches!(step, Step::When { expect: Expect::Unmodified(FENCE), .. });
     let has_fence = batch.turn.is_some() && batch.steps.iter().any(is_fence);
@@ -85,81 +73,46 @@ pub(super) fn ticket_for(turns: &turns::Queue, namespace: &str, batch: &mut Batc
 }
 
 pub(super) struct Queue {
+    requests: mpsc::UnboundedReceiver<Job>,
+    /// The jobs that were taken from `requests`.
+    arrived: VecDeque<Job>,
     turns: turns::Queue,
-    /// The jobs that can run.
-    runnable: VecDeque<Job>,
-    /// A commit that waits for a turn, and the commits behind it.
-    waiting: VecDeque<Job>,
 }
 
 impl Queue {
-    pub(super) fn new(turns: turns::Queue) -> Self {
-        Self { turns, runnable: VecDeque::new(), waiting: VecDeque::new() }
+    pub(super) fn new(requests: mpsc::UnboundedReceiver<Job>, turns: turns::Queue) -> Self {
+        Self { requests, arrived: VecDeque::new(), turns }
     }
 
-    /// Takes the jobs that have arrived. If `may_wait` is set, it waits until a job can run. Returns false
-    /// when all handles of the store are gone.
-    pub(super) async fn receive(
-        &mut self,
-        requests: &mut mpsc::UnboundedReceiver<Job>,
-        may_wait: bool,
-    ) -> bool {
-        poll_fn(|context| {
-            self.release(context);
-            // The bound keeps busy senders from holding the committer in this loop.
-            for _ in 0..requests.len() {
-                let Ok(job) = requests.try_recv() else { break };
-                self.push(job, context);
-            }
-            while may_wait && self.runnable.is_empty() {
-                let Some(job) = std::task::ready!(requests.poll_recv(context)) else {
-                    return Poll::Ready(false);
-                };
-                self.push(job, context);
-            }
-            Poll::Ready(true)
-        })
-        .await
-    }
-
-    /// Adds a job that has arrived.
-    fn push(&mut self, job: Job, context: &Context<'_>) {
-        match job {
-            Job::Commit(Submitted { ticket: None, .. }) => self.push_waiting(job, context),
-            Job::Close(_) => {
-                // The end of the turns frees the waiting commits, and the close runs after them.
-                self.turns.close();
-                self.push_waiting(job, context);
-            }
-            _ => self.runnable.push_back(job),
+    /// Waits for the next job; `None` when all handles of the store are gone.
+    pub(super) async fn next(&mut self) -> Option<Job> {
+        if self.arrived.is_empty() {
+            let job = self.requests.recv().await?;
+            self.push(job);
         }
+        self.try_next()
     }
 
-    fn push_waiting(&mut self, job: Job, context: &Context<'_>) {
-        self.waiting.push_back(job);
-        self.release(context);
-    }
-
-    /// Moves jobs from `waiting` to `runnable`, up to the first commit that must wait for a turn. The ticket
-    /// of that commit wakes the task of `context`.
-    fn release(&mut self, context: &Context<'_>) {
-        while let Some(job) = self.waiting.front_mut() {
-            if let Job::Commit(Submitted { batch, ticket, .. }) = job {
-                let main_keyspace = "";
-                let ticket = ticket.get_or_insert_with(|| ticket_for(&self.turns, main_keyspace, batch));
-                if ticket.poll(context).is_pending() {
-                    return;
-                }
-            }
-            if let Some(job) = self.waiting.pop_front() {
-                self.runnable.push_back(job);
-            }
+    /// The next job, if one has arrived.
+    pub(super) fn try_next(&mut self) -> Option<Job> {
+        // The bound keeps busy senders from holding the committer in this loop.
+        for _ in 0..self.requests.len() {
+            let Ok(job) = self.requests.try_recv() else { break };
+            self.push(job);
         }
+        self.arrived.pop_front()
     }
 
-    /// The first job that can run.
-    pub(super) fn pop(&mut self) -> Option<Job> {
-        self.runnable.pop_front()
+    fn push(&mut self, job: Job) {
+        if matches!(job, Job::Close(_)) {
+            self.turns.close();
+        }
+        self.arrived.push_back(job);
+    }
+
+    /// Refuses later jobs. Their senders get the error that the store is closed.
+    pub(super) fn close(&mut self) {
+        self.requests.close();
     }
 
     /// The commit `first`, and the commits behind it that can share its write.
@@ -167,7 +120,7 @@ impl Queue {
         let mut bytes = weight(&first.batch);
         let mut group = vec![first];
         while group.len() < GROUP_COMMITS_MAX && bytes < GROUP_BYTES_MAX {
-            let next_job = self.runnable.pop_front_if(|job| matches!(job, Job::Commit(_)));
+            let next_job = self.arrived.pop_front_if(|job| matches!(job, Job::Commit(_)));
             let Some(Job::Commit(next)) = next_job else { break };
             bytes += weight(&next.batch);
             group.push(next);

@@ -18,7 +18,7 @@ use slatedb::config::ScanOptions;
 use slatedb::{DbIterator, DbReadOps, IterationOrder};
 
 use super::layout::{self, Entry, EntryKey, Fields, Long, Space, State, Stored, damaged};
-use crate::error::{Error, Result};
+use crate::error::{self, Error, Result};
 
 /// How far a scan of many rows reads ahead.
 const READ_AHEAD_BYTES: usize = 1 << 20;
@@ -35,7 +35,7 @@ pub(super) type RowBounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 /// Converts a read error of SlateDB.
 pub(super) fn unread(error: &slatedb::Error) -> Error {
-    Error::slate("cannot read the store", error)
+    error::of_slate("cannot read the store", error)
 }
 
 /// All rows whose key begins with `prefix`.

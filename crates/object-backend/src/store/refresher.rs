@@ -108,7 +108,9 @@ impl Refresher {
     /// counters or the failure have changed.
     fn publish(&self, failure: Option<Error>) {
         self.published.send_if_modified(|published| {
-            let is_modified = published.state != self.visible.state || published.failure != failure;
+            let has_other_failure =
+                published.failure.as_ref().map(Error::to_string) != failure.as_ref().map(Error::to_string);
+            let is_modified = published.state != self.visible.state || has_other_failure;
             *published = Published { failure, ..self.visible.published() };
             is_modified
         });

@@ -35,7 +35,7 @@ use super::table_clock::TableClock;
 use super::wal::Wal;
 use super::watchdog::{RETRIES, Watchdog};
 use super::{builders, reading};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
 
@@ -105,7 +105,7 @@ impl Opener {
             .with_db_cache(self.cache.clone(), CACHE_ID)
             .build()
             .await
-            .map_err(|error| Error::slate(format!("cannot open {name} for reading"), &error))?;
+            .map_err(|error| error::of_slate(format!("cannot open {name} for reading"), &error))?;
         let rows = Arc::new(rows);
         let name = Arc::clone(name);
         let replica =
@@ -167,7 +167,7 @@ impl Replica {
         // The reader has stopped. If an error has stopped it, its close returns that error.
         let error_context = format!("cannot poll for new commits in {}", self.name);
         Err(match self.rows.close().await {
-            Err(error) => Error::slate(error_context, &error),
+            Err(error) => error::of_slate(error_context, &error),
             Ok(()) => Error::new(ErrorKind::Unavailable, format!("{error_context}: the reader has stopped")),
         })
     }
@@ -185,7 +185,10 @@ impl Replica {
 
     /// Closes the replica, and releases the tables that it has marked as used.
     pub(super) async fn close(self) -> Result<()> {
-        self.rows.close().await.map_err(|error| Error::slate(format!("cannot close {}", self.name), &error))
+        self.rows
+            .close()
+            .await
+            .map_err(|error| error::of_slate(format!("cannot close {}", self.name), &error))
     }
 
     /// Closes the replica, and only logs a failure. The checkpoint then expires by itself.

@@ -10,7 +10,6 @@
 //! Invariant: pieces without a commit are removed when their [`Staged`] is dropped, or when a writer next
 //! opens the store and finds the mark.
 
-use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -23,7 +22,7 @@ use super::maintenance::Maintenance;
 use super::reading;
 use super::writer::{INLINE_BYTES_MAX, PIECE_BYTES, piece_row};
 use crate::background::Background;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Error, ErrorKind, Result};
 
 /// How many pieces of an unfinished value one write deletes.
 const DELETES_PER_WRITE: usize = 10_000;
@@ -42,7 +41,7 @@ pub(super) struct StreamContext {
 ///
 /// It sends pieces of 1 MiB, so its memory is bounded. Writes block while the object store is too slow. After
 /// an error every call fails, because the value lacks some bytes.
-pub struct Stream {
+pub(crate) struct Stream {
     context: StreamContext,
     /// The bytes that are not written yet, one piece at most.
     buffer: Vec<u8>,
@@ -53,9 +52,8 @@ pub struct Stream {
     failure: Option<Error>,
 }
 
-/// A complete long value without an entry. [`Batch::put_staged`](crate::Batch::put_staged) stores it under a
-/// key.
-pub struct Staged {
+/// A complete long value without an entry. A batch carries it as the receipt of the keyspace's staged value.
+pub(crate) struct Staged {
     /// The id and the length of the value.
     pub(super) long: Long,
     pub(super) checksum: u32,
@@ -66,41 +64,12 @@ pub struct Staged {
     must_remove_pieces: AtomicBool,
 }
 
-impl std::fmt::Debug for Stream {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Stream").field("length", &self.staged.long.length).finish_non_exhaustive()
-    }
-}
-
-impl std::fmt::Debug for Staged {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Staged").field("long", &self.long).finish_non_exhaustive()
-    }
-}
-
 impl Stream {
     pub(super) fn new(context: StreamContext) -> Self {
         let long = Long { id: context.ids.fetch_add(1, Ordering::Relaxed), length: 0 };
         let must_remove_pieces = AtomicBool::new(false);
         let staged = Staged { long, checksum: 0, short: None, context: context.clone(), must_remove_pieces };
         Self { context, buffer: Vec::new(), checksum: crc32fast::Hasher::new(), staged, failure: None }
-    }
-
-    /// Writes the last piece.
-    ///
-    /// # Errors
-    ///
-    /// If the object store does not accept the piece, or if the store was closed.
-    pub fn finish(mut self) -> Result<Staged> {
-        self.check_not_failed()?;
-        if self.stays_in_memory(0) {
-            self.staged.long.length = self.buffer.len() as u64;
-            self.staged.short = Some(Bytes::copy_from_slice(&self.buffer));
-        } else if !self.buffer.is_empty() {
-            self.write_piece()?;
-        }
-        self.staged.checksum = self.checksum.finalize();
-        Ok(self.staged)
     }
 
     fn check_not_failed(&self) -> Result<()> {
@@ -147,37 +116,29 @@ impl Stream {
     }
 }
 
-impl Write for Stream {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.add(bytes)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(self.check_not_failed()?)
-    }
-}
-
 impl Upload for Stream {
     fn stays_in_memory(&self, more_bytes: usize) -> bool {
         self.staged.long.length == 0 && self.buffer.len() + more_bytes <= INLINE_BYTES_MAX
     }
 
-    fn write(&mut self, piece: &[u8]) -> pentad_keyspace::Result<()> {
-        Ok(self.add(piece)?)
+    fn write(&mut self, piece: &[u8]) -> Result<()> {
+        self.add(piece)
     }
 
-    fn finish(self: Box<Self>) -> pentad_keyspace::Result<pentad_keyspace::Staged> {
-        Ok(Self::finish(*self)?.into_receipt())
+    fn finish(mut self: Box<Self>) -> Result<pentad_keyspace::Staged> {
+        self.check_not_failed()?;
+        if self.stays_in_memory(0) {
+            self.staged.long.length = self.buffer.len() as u64;
+            self.staged.short = Some(Bytes::copy_from_slice(&self.buffer));
+        } else if !self.buffer.is_empty() {
+            self.write_piece()?;
+        }
+        self.staged.checksum = self.checksum.finalize();
+        Ok(pentad_keyspace::Staged::new(self.staged.long.length, self.staged))
     }
 }
 
 impl Staged {
-    /// Wraps the value as the opaque *receipt* that a batch of the keyspace carries.
-    pub(super) fn into_receipt(self) -> pentad_keyspace::Staged {
-        pentad_keyspace::Staged::new(self.length(), self)
-    }
-
     /// Unwraps a receipt. `ids` is the id counter of the calling writer. Each open has its own counter, so
     /// its address shows whether that writer has staged the value.
     pub(super) fn of_receipt<'s>(staged: &'s pentad_keyspace::Staged, ids: &AtomicU64) -> Result<&'s Self> {
@@ -185,11 +146,6 @@ impl Staged {
             "a staged value can be put only into the store that it was written to, until that is closed";
         let own = staged.receipt::<Self>().ok().filter(|staged| std::ptr::eq(&*staged.context.ids, ids));
         own.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
-    }
-
-    /// How many bytes it has.
-    pub fn length(&self) -> u64 {
-        self.long.length
     }
 
     /// Keeps the pieces, because a commit refers to them, or may refer to them.
@@ -227,7 +183,7 @@ pub(super) async fn recover(db: &Db) -> Result<u64> {
 
 /// Removes the pieces of the unfinished value `id`, and then its mark.
 async fn remove(db: &Db, id: u64) -> Result<()> {
-    let failed = |error| Error::slate("cannot remove an unfinished value", &error);
+    let failed = |error| error::of_slate("cannot remove an unfinished value", &error);
     // The scan needs only the id, so the length can stay unknown.
     let mut pieces = reading::pieces(db, Long { id, length: 0 }).await?;
     let mut batch = WriteBatch::new();

@@ -15,21 +15,24 @@
 mod model;
 
 use std::fmt::Write as _;
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::ops::Bound;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
+use pentad_keyspace::{At, Batch, Blocking, Consistency, Expiry, ValueReader, Values, key_hash};
 use pentad_testkit::until;
 use pentad_traits::conformance::block_on;
 use pentad_traits::{AsyncDataStoreReader as _, AsyncDataStoreWriter as _, StoreEngine as _};
 use slatedb::{IterationOrder, KeyValue};
 
 use super::layout::Indexes;
-use super::{Batch, Expiry, Space, key_hash, reading};
+use super::queue::Job;
+use super::reading;
 use crate::backend::ObjectBackend;
 
 fn all_rows(backend: &ObjectBackend) -> Vec<KeyValue> {
@@ -68,11 +71,12 @@ fn pieces_live_as_long_as_something_refers_to_them() {
     block_on(store.rename(b"a", b"b")).unwrap();
     let mut batch = Batch::new();
     batch.set_expiry("b", Expiry::After(Duration::from_secs(60)));
-    assert_eq!(store.store.commit(batch).unwrap().renewed, 1);
+    assert_eq!(store.keyspace().commit_blocking(batch).unwrap().renewed, 1);
     assert_eq!(store.prune_batch_log(u64::MAX), Ok(3));
     assert_eq!(block_on(store.read(b"b")).unwrap().as_deref(), Some(&value[..]));
     let mut read = Vec::new();
-    store.store.snapshot().unwrap().reader("b").unwrap().unwrap().read_to_end(&mut read).unwrap();
+    let view = block_on(store.keyspace().view(At::NOW)).unwrap();
+    block_on(ValueReader::open(view, b"b")).unwrap().unwrap().read_to_end(&mut read).unwrap();
     assert_eq!(read, value);
 
     // Commit 4 stores a second long value, and commit 5 deletes both entries. The first value goes. The
@@ -89,8 +93,8 @@ fn pieces_live_as_long_as_something_refers_to_them() {
 fn the_next_open_removes_what_an_interrupted_stream_left() {
     let objects = Arc::new(InMemory::new());
     let first = ObjectBackend::options().open_on(objects.clone(), "s").unwrap();
-    let mut stream = first.store.stream().unwrap();
-    stream.write_all(&long(3 << 20)).unwrap();
+    let mut stream = first.keyspace().upload().unwrap();
+    stream.write(&long(3 << 20)).unwrap();
     let staged = stream.finish().unwrap();
     // An empty commit makes the rows of the stream visible to the test.
     first.put_batch(&[]).unwrap();
@@ -113,11 +117,14 @@ fn later_commits_remove_expired_entries() {
     for number in 0..100 {
         batch.put_expiring(number.to_string(), "v", Expiry::After(Duration::from_secs(1)));
     }
-    store.store.commit(batch).unwrap();
+    store.keyspace().commit_blocking(batch).unwrap();
 
-    // Two seconds later all entries have expired, and the next commit removes them.
+    // Two seconds later all entries have expired, and the next commit removes them. An earlier view shares the
+    // count of the expired entries, but still has all entries.
+    let earlier = store.store.view().unwrap();
     now_ns.store(2_000_000_000, Ordering::Relaxed);
-    assert_eq!(store.store.snapshot().unwrap().len(), Ok(0));
+    assert_eq!(block_on(store.keyspace().status(Consistency::Linearizable)).unwrap().entries, 0);
+    assert_eq!(store.store.wait(earlier.len()).unwrap(), 100);
     store.put_batch(&[]).unwrap();
     store.prune_batch_log(u64::MAX).unwrap();
     assert_eq!(row_kinds(&store), "s");
@@ -129,7 +136,7 @@ fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
     let open = || ObjectBackend::options().open_on(objects.clone(), "s").unwrap();
     for restarts in [false, true] {
         let mut store = open();
-        let mut batch = pentad_keyspace::Batch::new();
+        let mut batch = Batch::new();
         // Each namespace gets two long values, and more entries than the 256 that one write removes.
         for name in ["a", "b"] {
             block_on(store.keyspace().namespace(name, true)).unwrap();
@@ -140,7 +147,9 @@ fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
         }
         batch.in_namespace("").drop_namespace("a").drop_namespace("b");
         let keyspace = store.keyspace();
-        let dropped = store.store.submit_in(Space::OWN, batch, None);
+        // The first poll sends the batch.
+        let dropped = keyspace.commit(batch).shared();
+        let _outcome_if_ready = dropped.clone().now_or_never();
         // The close comes right behind the commit, so the next writer has to finish the removal.
         let closed = if restarts { Some(keyspace.close()) } else { None };
         assert_eq!(block_on(dropped).unwrap().deleted, 2);
@@ -178,7 +187,7 @@ fn the_rows_have_the_bytes_of_their_format() {
     // The first round prints format 1. The second creates a namespace, which raises the store to format 2.
     for name in ["", "n"] {
         let namespace = block_on(keyspace.namespace(name, true)).unwrap().unwrap();
-        let mut batch = pentad_keyspace::Batch::new();
+        let mut batch = Batch::new();
         batch.put_expiring("a", "1", Duration::from_nanos(0x20)).put_hashed(7, b"2".to_vec());
         batch.in_namespace("").put("b", "3").delete("b");
         block_on(namespace.commit(batch)).unwrap();
@@ -193,7 +202,7 @@ fn the_rows_have_the_bytes_of_their_format() {
     for _ in 0..14 {
         batch.delete("b");
     }
-    store.store.commit(batch).unwrap();
+    store.keyspace().commit_blocking(batch).unwrap();
     print(&store);
     assert!(text == include_str!("rows.txt"), "the rows are now:\n{text}");
 }
@@ -205,7 +214,7 @@ fn load(store: &ObjectBackend, count: u32) {
     for number in 0..count {
         batch.put(format!("{number:05}"), long(40));
     }
-    store.store.commit(batch).unwrap();
+    store.keyspace().commit_blocking(batch).unwrap();
 }
 
 /// Waits until the indexes are complete, without starting their build.
@@ -240,8 +249,9 @@ fn the_first_use_builds_the_indexes() {
         let store = ObjectBackend::open("memory:///").unwrap();
         load(&store, 3);
         // The batch log answers this listing by age, so the store still has no index rows.
-        assert_eq!(store.store.snapshot().unwrap().newest_first().unwrap().count(), 3);
-        store.store.sync().unwrap();
+        let view = block_on(store.keyspace().view(At::NOW)).unwrap();
+        assert_eq!(Blocking(view.newest_first(Values::All, usize::MAX)).map(Result::unwrap).count(), 3);
+        block_on(store.keyspace().sync()).unwrap();
         assert_eq!(row_kinds(&store), "eeels");
         first_use(&store);
         await_indexes(&store);
@@ -251,9 +261,13 @@ fn the_first_use_builds_the_indexes() {
 #[test]
 fn the_next_writer_finishes_the_indexes_beside_its_commits() {
     let objects = Arc::new(InMemory::new());
-    let open = || ObjectBackend::options().open_on(objects.clone(), "s").unwrap();
+    // The committer reads the clock before each commit, so it waits while the test holds this lock.
+    let now_ns = Arc::new(Mutex::new(1));
+    let clock = Arc::clone(&now_ns);
+    let options = ObjectBackend::options().clock(move || *clock.lock().unwrap());
+    let open = || options.open_on(objects.clone(), "s").unwrap();
     let store = open();
-    let mut batch = pentad_keyspace::Batch::new();
+    let mut batch = Batch::new();
     for name in ["", "a", "b"] {
         block_on(store.keyspace().namespace(name, true)).unwrap();
         for number in 0..400 {
@@ -262,16 +276,18 @@ fn the_next_writer_finishes_the_indexes_beside_its_commits() {
     }
     block_on(store.keyspace().commit(batch)).unwrap();
 
-    // The put by hash starts the build, and the close leaves it unfinished. A turn, a lease on all keys,
-    // holds the commit back until the close is in the committer's queue too.
-    let claim = pentad_keyspace::turns::Claim::of_range("", &pentad_keyspace::KeyRange::ALL);
-    let turn = block_on(store.keyspace().claim(&claim)).unwrap();
-    let mut batch = pentad_keyspace::Batch::new();
+    // The put by hash starts the build, and the close leaves it unfinished. The clock holds the commit back
+    // until the close is in the committer's queue too.
+    let mut batch = Batch::new();
     batch.delete("000").put_hashed(key_hash(b"300"), b"newer".to_vec());
-    let committed = store.store.submit_in(Space::OWN, batch, None);
-    store.close().unwrap();
+    let keyspace = store.keyspace();
+    let held_clock = now_ns.lock().unwrap();
+    let mut committed = keyspace.commit(batch);
+    assert!((&mut committed).now_or_never().is_none());
+    let closed = store.store.send_job(Job::Close);
+    drop(held_clock);
     block_on(committed).unwrap();
-    drop(turn);
+    block_on(closed).unwrap();
 
     // A reader finds the newest entry by hash and by age, although the indexes are partial.
     let reader = ObjectBackend::options().open_reader_on(objects.clone(), "s").unwrap();

@@ -19,10 +19,11 @@ use std::fmt;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use pentad_keyspace::key_hash;
 use slatedb::IterationOrder;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use super::layout::{self, Entry, EntryKey, Position, Space, key_hash};
+use super::layout::{self, Entry, EntryKey, Position, Space};
 use super::log::LogReader;
 use super::queue::Job;
 use super::reading::{self, RowBounds, beginning_with};

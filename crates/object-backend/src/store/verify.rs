@@ -21,7 +21,7 @@ use super::maintenance::Maintenance;
 use super::reading::{self, unread};
 use super::replica::Opener;
 use crate::background::Threads;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
 
@@ -177,7 +177,7 @@ async fn check_filters(location: &Location, rows: &DbReader) -> Result<u64> {
         let start = table.info.filter_offset;
         let end = start.saturating_add(table.info.filter_len);
         let download = location.objects.get_range(&path, start..end).await;
-        let filter = download.map_err(|error| Error::needed(&path, &error))?;
+        let filter = download.map_err(|error| error::of_needed_object(&path, &error))?;
         if !ends_with_checksum(&filter) {
             return Err(damaged(format!("the filter of the table {path} does not match its checksum")));
         }
@@ -198,7 +198,11 @@ async fn authenticate_ends(location: &Location, rows: &DbReader) -> Result<()> {
     for table in manifest.all_sst_views().map(|view| &view.sst) {
         let path = paths.sst_path(&table.id);
         let end = GetOptions::new().with_range(Some(table.info.index_offset..));
-        location.objects.get_opts(&path, end).await.map_err(|error| Error::needed(&path, &error))?;
+        location
+            .objects
+            .get_opts(&path, end)
+            .await
+            .map_err(|error| error::of_needed_object(&path, &error))?;
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! `View`: the asynchronous reads of one namespace, after one commit and at one time. Snapshots, watches and
-//! the keyspace read through it.
+//! `View`: the asynchronous reads of one namespace, after one commit and at one time. The keyspace and its
+//! watches read through it.
 //!
 //! The methods come in this order: namespaces, lookups of entries, counts and deadlines, the batch log, and
 //! values in pieces.
@@ -30,9 +30,6 @@ use crate::error::Result;
 
 /// The most entries that a commit of the batch log looks up at once. Each can keep a block in memory.
 const LOOKUPS_MAX: usize = 1_024;
-
-/// A range of keys.
-pub type KeyBounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 /// A put for which the batch log has no copy of the value, but refers to the entry that the put has written.
 #[derive(Clone, Copy)]
@@ -102,7 +99,7 @@ impl View {
         // reads them all.
         let entry_keys = match lookup {
             Lookup::KeyOrHash(key) if self.may_have_prehashed() => {
-                let entry_keys = [keyed(key), EntryKey::Hash(self.space, layout::key_hash(key))];
+                let entry_keys = [keyed(key), EntryKey::Hash(self.space, pentad_keyspace::key_hash(key))];
                 return self.newest_of(&entry_keys).await;
             }
             Lookup::Key(key) | Lookup::KeyOrHash(key) => vec![keyed(key)],

@@ -47,7 +47,7 @@ use slatedb::{RowEntry, VersionedManifest};
 use super::builders;
 use super::layout::damaged;
 use super::watchdog::Watchdog;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::warning::warning;
 
@@ -135,12 +135,12 @@ impl Wal {
             Err(error) => {
                 let error_context = format!("cannot read the log of {}", self.location.name);
                 Err(match &error {
-                    WalError::DataError(_) => Error::caused(ErrorKind::Damaged, error_context, &error),
+                    WalError::DataError(_) => error::of_cause(ErrorKind::Damaged, error_context, &error),
                     // `WalError` hides its sources, so the message is built from the cause itself.
                     WalError::Unavailable(cause) => {
-                        Error::caused(ErrorKind::Unavailable, error_context, cause)
+                        error::of_cause(ErrorKind::Unavailable, error_context, cause)
                     }
-                    _ => Error::caused(ErrorKind::Unavailable, error_context, &error),
+                    _ => error::of_cause(ErrorKind::Unavailable, error_context, &error),
                 })
             }
         }
@@ -257,7 +257,7 @@ impl Wal {
                 // The previous writer is not fenced off yet, and may have used this id meanwhile.
                 Err(object_store::Error::AlreadyExists { .. }) => {}
                 Err(error) => {
-                    return Err(Error::object(format!("cannot write to the log of {name}"), &error));
+                    return Err(error::of_request(format!("cannot write to the log of {name}"), &error));
                 }
             }
         }
@@ -281,7 +281,7 @@ impl Wal {
     }
 
     fn read_error(&self, error: &object_store::Error) -> Error {
-        Error::object(format!("cannot read the log of {}", self.location.name), error)
+        error::of_request(format!("cannot read the log of {}", self.location.name), error)
     }
 
     fn missing(&self, id: u64) -> Error {

@@ -38,7 +38,7 @@ use tokio::sync::watch;
 use super::boundary::{Boundary, id_of};
 use super::layout::damaged;
 use crate::encryption::UNAUTHENTIC;
-use crate::error::Error;
+use crate::error::{self, Error};
 use crate::location::Location;
 
 /// How often SlateDB repeats a failed request. The crate `object_store` has retries of its own, but those of
@@ -112,7 +112,7 @@ impl Watchdog {
         tokio::select! {
             biased;
             result = work => result,
-            Some(error) = stalled => Err(Error::new(error.kind(), format!("{context}: {error}"))),
+            Some(error) = stalled => Err(error::reworded(&error, format!("{context}: {error}"))),
         }
     }
 
@@ -123,7 +123,7 @@ impl Watchdog {
         call: impl Future<Output = Result<T, slatedb::Error>>,
     ) -> crate::Result<T> {
         let call = Box::pin(call);
-        self.bound(context, async { call.await.map_err(|error| Error::slate(context, &error)) }).await
+        self.bound(context, async { call.await.map_err(|error| error::of_slate(context, &error)) }).await
     }
 
     /// Runs `work`, which reports no errors itself. If any failure was counted meanwhile, returns the last
@@ -213,10 +213,10 @@ impl Watchdog {
     fn observe<T>(&self, result: Result<T>) -> Result<T> {
         match &result {
             Err(error) if should_retry(error) => {
-                self.record(Error::object("requests to the object store fail", error))
+                self.record(error::of_request("requests to the object store fail", error))
             }
             Err(error) if error.to_string().contains(UNAUTHENTIC) => {
-                self.record(Error::object("the store is damaged", error))
+                self.record(error::of_request("the store is damaged", error))
             }
             _ => {}
         }

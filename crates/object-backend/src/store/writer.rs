@@ -277,7 +277,7 @@ impl<'t> Writer<'t> {
             // These deletes also cover the entry under the hash of the key.
             Step::Delete { key } | Step::DeleteWithHashed { key } => {
                 self.delete(commit, commit.entry_key(key)).await?;
-                self.delete(commit, EntryKey::Hash(space, layout::key_hash(key))).await
+                self.delete(commit, EntryKey::Hash(space, pentad_keyspace::key_hash(key))).await
             }
             Step::DeleteHashed { hash } => {
                 debug_assert_eq!(

@@ -1,13 +1,14 @@
 //! Ranges, readers, uploads, watches and stores that a program uses again after an error (F31).
 
 use std::fmt::Debug;
-use std::io::{Read as _, Write as _};
-use std::ops::Bound::Unbounded;
+use std::io::Read as _;
 use std::sync::Arc;
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use pentad_keyspace::{At, Blocking, Event, KeyRange, Lookup, Scan, Values, WatchRequest, wait};
-use pentad_object_backend::{Batch, Durability, ObjectBackend};
+use pentad_keyspace::{
+    At, Batch, Blocking, Durability, Event, KeyRange, Lookup, Scan, ValueReader, Values, WatchRequest, wait,
+};
+use pentad_object_backend::ObjectBackend;
 
 use crate::service::{Service, noise, options, put};
 
@@ -50,10 +51,7 @@ fn f31_ranges_go_on_after_an_error() {
         let rows = through_an_outage(&service, Blocking(rows).map(|row| row.map(|row| row.key)));
         assert_eq!(rows.concat(), keys.as_bytes());
     }
-    let range = || store.store().snapshot().unwrap().range(&(Unbounded, Unbounded), false, true).unwrap();
-    assert_eq!(through_an_outage(&service, range()).len(), 6);
-    let mut rows = range();
-    assert_eq!(through_an_outage(&service, std::iter::from_fn(|| rows.next_reader().transpose())).len(), 6);
+    assert_eq!(through_an_outage(&service, Blocking(view.scan(Scan::new(KeyRange::ALL)))).len(), 6);
 
     store.close().unwrap();
     let errors =
@@ -77,13 +75,22 @@ fn f31_listings_by_age_go_on_after_an_error() {
 #[test]
 fn f31_commits_and_watches_go_on_after_an_error() {
     let service = filled();
-    let store = uncached(&service).store().snapshot().unwrap().keyspace();
+    let store = uncached(&service).keyspace();
     let commits = through_an_outage(&service, Blocking(wait(store.commits(1)).unwrap()));
     assert!(commits.iter().map(|commit| commit.sequence).eq(1..=6));
     let watch = wait(store.watch(WatchRequest { from: Some(1), ..Default::default() })).unwrap();
-    assert!(
-        through_an_outage(&service, Blocking(watch)).into_iter().eq(commits.into_iter().map(Event::Commit))
-    );
+    // The watch itself never ends, so the test stops after the last commit.
+    let mut watch = Blocking(watch);
+    let mut has_ended = false;
+    let events = std::iter::from_fn(|| {
+        if has_ended {
+            return None;
+        }
+        let event = watch.next()?;
+        has_ended = matches!(&event, Ok(Event::Commit(commit)) if commit.sequence == 6);
+        Some(event)
+    });
+    assert!(through_an_outage(&service, events).into_iter().eq(commits.into_iter().map(Event::Commit)));
 }
 
 /// The pieces ended after the error, as if the value were whole.
@@ -91,10 +98,9 @@ fn f31_commits_and_watches_go_on_after_an_error() {
 fn f31_the_reader_of_a_value_fails_again() {
     let service = Service::new();
     put(&service.writer().unwrap(), "k", 12 << 20).unwrap();
-    let snapshot = uncached(&service).store().snapshot().unwrap();
-    let view = wait(snapshot.keyspace().view(At::NOW)).unwrap();
+    let view = wait(uncached(&service).keyspace().view(At::NOW)).unwrap();
     let mut pieces = Blocking(wait(view.pieces(Lookup::Key(b"k"))).unwrap().unwrap());
-    let mut reader = snapshot.reader("k").unwrap().unwrap();
+    let mut reader = wait(ValueReader::open(view, b"k")).unwrap().unwrap();
     service.refuse("get s/compacted");
     for _ in 0..4 {
         assert!(pieces.any(|piece| piece.is_err()) && reader.read_to_end(&mut Vec::new()).is_err());
@@ -107,11 +113,11 @@ fn f31_the_reader_of_a_value_fails_again() {
 fn f31_an_upload_fails_again() {
     let service = Service::new();
     let writer = service.writer().unwrap();
-    let mut stream = writer.store().stream().unwrap();
+    let mut stream = writer.keyspace().upload().unwrap();
     service.refuse("put s/compacted");
-    stream.write_all(&vec![0; 64 << 20]).unwrap_err();
+    stream.write(&vec![0; 64 << 20]).unwrap_err();
     service.recover();
-    assert!(stream.flush().is_err() && stream.write(b"more").is_err() && stream.finish().is_err());
+    assert!(stream.write(b"more").is_err() && stream.finish().is_err());
 }
 
 /// Both calls reported success, although the commit was lost.
@@ -121,9 +127,10 @@ fn f31_a_close_that_loses_a_commit_fails_every_time() {
         let service = Service::new();
         let (writer, mut batch) = (service.writer().unwrap(), Batch::new());
         service.refuse("put");
-        batch.put("k", noise(0, 1)).durability(Durability::Memory);
-        writer.store().commit(batch).unwrap();
-        assert!(!syncs_first || writer.store().sync().is_err());
+        batch.put("k", noise(0, 1));
+        batch.durability = Durability::Deferred;
+        writer.keyspace().commit_blocking(batch).unwrap();
+        assert!(!syncs_first || wait(writer.keyspace().sync()).is_err());
         assert_eq!(
             [writer.close(), writer.close()].map(|closed| closed.is_err()),
             [true; 2],

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use pentad_keyspace::{At, Blocking, Expiry, KeyRange, Keyspace, Scan, Values, WatchRequest, wait};
-use pentad_object_backend::{Batch, ObjectBackend, key_hash};
+use futures_util::FutureExt as _;
+use pentad_keyspace::{At, Batch, Blocking, Expiry, KeyRange, Keyspace, Scan, Values, WatchRequest, wait};
+use pentad_object_backend::key_hash;
 
 use crate::service::{Service, noise, options, put};
-use crate::stores::{commit, get};
+use crate::stores::{commit, get, len};
 
 /// A store in one table. Its keys expire at the time 10.
 fn filled(keys: u32, length: usize) -> Arc<Service> {
@@ -19,10 +20,6 @@ fn filled(keys: u32, length: usize) -> Arc<Service> {
         })
     });
     service
-}
-
-fn len(store: &ObjectBackend) -> u64 {
-    store.store().snapshot().unwrap().len().unwrap()
 }
 
 fn table_reads(service: &Service, call: impl FnOnce()) -> usize {
@@ -57,13 +54,13 @@ fn counts_read_each_deadline_once_and_stay_exact_during_the_sweep() {
     let clock = Arc::clone(&now);
     let writer =
         options().clock(move || clock.load(SeqCst)).cache_bytes(0).open_on(service.clone(), "s").unwrap();
-    let earlier = writer.store().snapshot().unwrap();
+    let earlier = wait(writer.keyspace().view(At::NOW)).unwrap();
     assert_eq!(len(&writer), 300);
     now.store(10, SeqCst);
     assert_eq!(len(&writer), 0);
     now.store(11, SeqCst);
     assert_eq!(table_reads(&service, || assert_eq!(len(&writer), 0)), 0);
-    assert_eq!(earlier.len(), Ok(300));
+    assert_eq!(wait(earlier.count(KeyRange::ALL)).unwrap(), 300);
     for key in 1..=4 {
         put(&writer, key, 1).unwrap();
         assert_eq!(len(&writer), key);
@@ -153,7 +150,8 @@ fn consecutive_commits_share_their_requests() {
     for key in 0..120 {
         let mut batch = Batch::new();
         batch.put("k", noise(key, 4_000));
-        drop(writer.store().submit(batch));
+        // The first poll sends the batch, and the close waits for it.
+        drop(writer.keyspace().commit(batch).now_or_never());
     }
     writer.close().unwrap();
     let calls: [fn(&dyn Keyspace); 3] = [

@@ -13,7 +13,7 @@ fn open(place: &TempDir) -> Archive {
 
 fn append(archive: &Archive, name: &str, text: &str) {
     let mut file = archive.file(name).unwrap_or_else(|| archive.create(name).unwrap());
-    assert_eq!(file.append(text.as_bytes()), Ok(text.len()));
+    assert_eq!(file.append(text.as_bytes()).unwrap(), text.len());
     file.flush().unwrap();
 }
 
@@ -53,7 +53,7 @@ fn the_slower_of_two_writers_is_refused_however_far_behind() {
             fast.remove_unused().unwrap();
         }
         append(&slow, "a", "s");
-        assert_eq!(slow.publish().unwrap_err().kind(), ErrorKind::Fenced);
+        assert_eq!(slow.publish().unwrap_err().kind(), ErrorKind::Locked);
         assert_eq!(read(&open(&place), "a"), "f".repeat(ahead));
     }
 }
@@ -141,7 +141,7 @@ fn f37_a_writer_that_lists_nothing_is_refused_however_far_behind() {
             fast.remove_unused().unwrap();
         }
         append(&slow, "a", "s");
-        assert_eq!(slow.publish_unlisted().unwrap_err().kind(), ErrorKind::Fenced);
+        assert_eq!(slow.publish_unlisted().unwrap_err().kind(), ErrorKind::Locked);
         assert_eq!(read(&open(&place), "a"), "f".repeat(ahead));
     }
 }

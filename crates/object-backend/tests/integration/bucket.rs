@@ -1,6 +1,6 @@
 //! Stores in a bucket of a real server that speaks S3. Skipped where none is installed; see `server.rs`.
 
-use pentad_object_backend::{ErrorKind, ObjectBackend, StoreEngine};
+use pentad_object_backend::{ErrorKind, Fenced, ObjectBackend, StoreEngine};
 use pentad_traits::conformance::{block_on, data_store_writer, kv_backend};
 
 use crate::conformance::{
@@ -51,9 +51,10 @@ fn a_server_that_is_killed_amid_commits_loses_nothing_that_was_acknowledged() {
     // A second writer fences off the first one, also in a bucket.
     let second = open(&server);
     assert_eq!(put(&second, present + 2), Ok(present + 2));
-    let mut batch = pentad_object_backend::Batch::new();
+    let mut batch = pentad_keyspace::Batch::new();
     batch.put("late", "v");
-    assert_eq!(backend.store().commit(batch).unwrap_err().kind(), ErrorKind::Fenced);
+    let error = backend.keyspace().commit_blocking(batch).unwrap_err();
+    assert!(error.cause::<Fenced>().is_some(), "{error}");
     let reader = server.options().open_reader(&url).unwrap();
     assert_eq!(reader.current_sequence(), present + 2);
     assert_eq!(StoreEngine::get(&reader, b"late"), Ok(None));

@@ -28,7 +28,7 @@ fn f30_every_put_is_repeated_after_a_conflict() {
         put(&writer, "k", 1).expect(request);
         writer.store().compact().expect(request);
         assert!(service.has_sent_its_conflicts(), "{request} {at}");
-        assert_eq!(service.fork().writer().unwrap().store().sequence(), 1);
+        assert_eq!(service.fork().writer().unwrap().keyspace().sequence_seen(), 1);
     }
 }
 
@@ -58,7 +58,7 @@ fn f30_a_store_opens_after_an_earlier_version_skipped_an_id() {
         let writer = service.writer().unwrap();
         put(&writer, "b", 1).unwrap();
         assert!(get(&*reader, "b").is_some());
-        assert_eq!(service.fork().writer().unwrap().store().snapshot().unwrap().len(), Ok(2));
+        assert_eq!(crate::stores::len(&service.fork().writer().unwrap()), 2);
     }
 }
 
@@ -92,5 +92,5 @@ fn f30_a_reader_does_not_take_a_collected_log_for_a_skipped_id() {
         other.lose(&commit);
         wait(other.objects.put(&format!("s/wal/{:020}.sst", 3).into(), "".into())).unwrap();
     });
-    assert_eq!(service.reader().unwrap().store().sequence(), 1);
+    assert_eq!(service.reader().unwrap().keyspace().sequence_seen(), 1);
 }

@@ -6,17 +6,18 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt as _, TryStreamExt as _};
-use pentad_keyspace::{At, Bytes, Expect, KeyRange, Scan, wait};
-use pentad_object_backend::{Batch, Expiry, ObjectBackend};
+use pentad_keyspace::{At, Batch, Blocking, Bytes, Expect, Expiry, KeyRange, Scan, Values, wait};
+use pentad_object_backend::ObjectBackend;
 
 use crate::service::{Service, noise, options, put};
+use crate::stores::{info, len, view};
 
 fn put_all(store: &ObjectBackend, keys: impl Iterator<Item = u32>, expiry: Expiry) {
     let mut batch = Batch::new();
     for key in keys {
         batch.put_expiring(format!("{key:05}"), noise(key, 1_000), expiry);
     }
-    store.store().commit(batch).unwrap();
+    store.keyspace().commit_blocking(batch).unwrap();
 }
 
 #[test]
@@ -43,7 +44,7 @@ fn small_commits_reach_tables_before_the_log_is_long() {
         commits += 1;
     }
     let service = service.fork();
-    assert_eq!(service.reader().unwrap().store().snapshot().unwrap().len(), Ok(commits));
+    assert_eq!(len(&service.reader().unwrap()), commits);
     assert!((service.requests().len() as u64) < 2 * commits);
 }
 
@@ -56,8 +57,7 @@ fn a_batch_looks_up_its_keys_concurrently() {
     // Some keys are new, and each key comes twice.
     put_all(&writer, (0..2_400).step_by(4).cycle().take(1_200), Expiry::Never);
     assert!(service.concurrent_gets_max.load(Ordering::SeqCst) >= 8);
-    let snapshot = writer.store().snapshot().unwrap();
-    assert_eq!((snapshot.len(), snapshot.entry_info("00004").unwrap().unwrap().versions), (Ok(2_100), 3));
+    assert_eq!((len(&writer), info(&writer, "00004").versions), (2_100, Some(3)));
 }
 
 /// Conditions in another namespace, or behind the first 1,024, each waited for a request.
@@ -65,7 +65,7 @@ fn a_batch_looks_up_its_keys_concurrently() {
 fn a_batch_checks_its_conditions_concurrently() {
     let service = Service::new();
     put_all(&service.writer().unwrap(), 0..2_000, Expiry::Never);
-    let (writer, mut batch) = (service.writer().unwrap().keyspace(), pentad_keyspace::Batch::new());
+    let (writer, mut batch) = (service.writer().unwrap().keyspace(), Batch::new());
     batch.in_namespace("");
     (0..2_000).for_each(|key| _ = batch.when(format!("{key:05}"), Expect::Present));
     batch.when("00000", Expect::Absent).put("k", "v");
@@ -108,15 +108,15 @@ fn compact_frees_all_space_that_no_reader_holds() {
     put_all(&writer, 500..1_500, Expiry::After(Duration::from_nanos(1)));
     writer.store().prune(u64::MAX).unwrap();
     writer.store().compact().unwrap();
-    assert_eq!(reader.store().snapshot().unwrap().entry_info("00250").unwrap().unwrap().sequence, 1);
+    assert_eq!(info(&reader, "00250").sequence, 1);
     reader.close().unwrap();
     let done = writer.store().compact().unwrap();
     assert!(
         done.tables_after == 2 && done.bytes_after < 750_000 && done.bytes_before > 1_000_000,
         "{done:?}"
     );
-    let snapshot = service.fork().writer().unwrap().store().snapshot().unwrap();
-    assert_eq!((snapshot.len(), snapshot.entry_info("00250").unwrap().unwrap().sequence), (Ok(500), 2));
+    let reopened = service.fork().writer().unwrap();
+    assert_eq!((len(&reopened), info(&reopened, "00250").sequence), (500, 2));
 }
 
 #[test]
@@ -133,8 +133,9 @@ fn commits_and_linearizable_reads_continue_during_compactions() {
         }
         compacting.join().unwrap().unwrap();
     });
-    let snapshot = service.fork().writer().unwrap().store().snapshot().unwrap();
-    assert_eq!(snapshot.newest_first().unwrap().map(Result::unwrap).count(), commits);
+    let reopened = service.fork().writer().unwrap();
+    let entries = view(&reopened).newest_first(Values::All, usize::MAX);
+    assert_eq!(Blocking(entries).map(Result::unwrap).count(), commits);
 }
 
 #[test]
@@ -143,7 +144,7 @@ fn a_load_takes_little_more_space_than_its_data() {
     let writer = service.writer().unwrap();
     let mut batch = Batch::new();
     (0..36_000).for_each(|key| _ = batch.put(format!("{key:010}"), noise(key, 100)));
-    writer.store().commit(batch).unwrap();
+    writer.keyspace().commit_blocking(batch).unwrap();
     writer.close().unwrap();
     let reader = service.reader().unwrap().keyspace();
     let bytes = wait(reader.stored_bytes()).unwrap();
@@ -170,8 +171,8 @@ fn commits_wait_outside_a_full_queue() {
     service.before("put s/wal", move || arrive.send(()).map(|()| released.recv().unwrap()).unwrap());
     // Gives up on a commit, and returns whether the store holds its value.
     let is_queued = |length: usize| {
-        let (value, mut batch) = (Bytes::from(vec![0; length]), pentad_keyspace::Batch::new());
-        batch.when("k", Expect::Absent).put_content("k", value.clone(), pentad_keyspace::Expiry::Never);
+        let (value, mut batch) = (Bytes::from(vec![0; length]), Batch::new());
+        batch.when("k", Expect::Absent).put_content("k", value.clone(), Expiry::Never);
         assert!(keyspace.commit(batch).now_or_never().is_none());
         !value.is_unique()
     };
@@ -179,7 +180,7 @@ fn commits_wait_outside_a_full_queue() {
     arrived.recv().unwrap();
     let are_queued = [50 << 20; 3].map(is_queued);
     // A batch beyond the limit once waited for room too.
-    let mut large = pentad_keyspace::Batch::new();
+    let mut large = Batch::new();
     large.steps = vec![pentad_keyspace::Step::Delete { key: Bytes::new() }; (1 << 20) + 1];
     let refused = keyspace.commit(large).now_or_never();
     release.send(()).unwrap();
@@ -235,7 +236,7 @@ fn f33_a_range_delete_reads_its_entries_once() {
     let mut batch = Batch::new();
     batch.delete_prefix("0");
     service.requests();
-    assert_eq!(writer.store().commit(batch).unwrap().deleted, 3_000);
+    assert_eq!(writer.keyspace().commit_blocking(batch).unwrap().deleted, 3_000);
     let requests = service.requests().len();
     assert!(requests < 100, "{requests}");
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::sync::Arc;
 
-use pentad_keyspace::wait;
+use pentad_keyspace::{Consistency, Lookup, wait};
 use pentad_object_backend::object_store::ObjectStoreExt as _;
 use pentad_object_backend::{EncryptionKey, ErrorKind, ObjectOptions, StoreEngine};
 use pentad_testkit::files_below;
@@ -87,8 +87,9 @@ fn each_harm_to_a_needed_object_is_damage() {
             for open in [ObjectOptions::open_on, ObjectOptions::open_reader_on] {
                 let copy = sound.fork();
                 wait(copy.objects.put(&path, harmed.to_vec().into())).unwrap();
-                let read =
-                    open(&with_key(1), copy, "s").and_then(|it| it.store().snapshot()?.get("in a table"));
+                let read = open(&with_key(1), copy, "s").and_then(|it| {
+                    wait(it.keyspace().get(Lookup::Key(b"in a table"), Consistency::Eventual))
+                });
                 let story = format!("{path} with {} of {} bytes", harmed.len(), bytes.len());
                 let error = read.map(drop).expect_err(&story);
                 assert_eq!(error.kind(), ErrorKind::Damaged, "{story}: {error}");

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use pentad_keyspace::{At, Consistency, Error as KeyspaceError};
+use pentad_keyspace::{At, Batch, Consistency, wait};
 use pentad_object_backend::object_store::memory::InMemory;
 use pentad_object_backend::object_store::path::Path;
 use pentad_object_backend::object_store::throttle::{ThrottleConfig, ThrottledStore};
@@ -23,7 +23,7 @@ use pentad_object_backend::object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
     PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
-use pentad_object_backend::{Batch, ErrorKind, ObjectBackend, StoreEngine};
+use pentad_object_backend::{ErrorKind, ObjectBackend, StoreEngine};
 use pentad_traits::conformance::block_on;
 
 use crate::stores::Stores;
@@ -124,7 +124,7 @@ fn put(backend: &ObjectBackend, number: u64) -> pentad_object_backend::Result<Op
     let mut batch = Batch::new();
     // Two keys show whether a commit is there as a whole.
     batch.put(format!("a{number}"), number.to_string()).put(format!("b{number}"), number.to_string());
-    Ok(backend.store().commit(batch)?.sequence)
+    Ok(backend.keyspace().commit_blocking(batch)?.sequence)
 }
 
 /// Checks that the commits 1 to `acknowledged` are there, and at most one more, each as a whole. Returns their
@@ -173,13 +173,13 @@ fn a_connection_lost_amid_a_commit_loses_nothing_that_was_acknowledged() {
             let error = put(&backend, acknowledged + 1).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
             assert!(error.to_string().contains("reopen the store to find out"), "{error}");
-            assert!(KeyspaceError::from(error).is_outcome_unknown());
+            assert!(error.is_outcome_unknown());
             // The outcome of the commit is unknown, so a later commit could take its sequence twice.
             objects.set(WORKS);
-            assert!(backend.store().sync().is_err(), "a server resigns after this error");
+            assert!(wait(backend.keyspace().sync()).is_err(), "a server resigns after this error");
             let error = put(&backend, acknowledged + 1).unwrap_err();
             assert!(error.to_string().contains("takes no more writes"), "{error}");
-            assert!(!KeyspaceError::from(error).is_outcome_unknown());
+            assert!(!error.is_outcome_unknown());
             assert_eq!(backend.current_sequence(), acknowledged, "readers see only acknowledged commits");
         }
         check(&open(), acknowledged);
@@ -199,7 +199,7 @@ fn a_reader_reports_a_lost_connection_and_goes_on_after_it() {
     writer.close().unwrap();
     objects.set(CUT_OFF);
     for at in [At::NOW, At::Now(Consistency::Eventual)] {
-        assert_eq!(sequence(at), Err(pentad_keyspace::ErrorKind::Unavailable));
+        assert_eq!(sequence(at), Err(ErrorKind::Unavailable));
     }
     objects.set(WORKS);
     assert_eq!(sequence(At::NOW), Ok(2));

@@ -5,15 +5,15 @@
 use std::fs;
 use std::path::Path;
 
-use pentad_keyspace::{Bytes, ErrorKind};
-use pentad_object_backend::{Batch, Expiry, ObjectBackend, key_hash};
+use pentad_keyspace::{Batch, Blocking, Bytes, ErrorKind, Expiry, Values};
+use pentad_object_backend::{ObjectBackend, key_hash};
 use pentad_testkit::copy_tree;
 use pentad_traits::conformance::block_on;
 use pentad_traits::{AsyncDataStoreReader as _, AsyncDataStoreWriter as _, StoreEngine as _};
 use tempfile::TempDir;
 
 use crate::service::options;
-use crate::stores::get;
+use crate::stores::{get, info, view};
 
 const DEADLINE_NS: u64 = 9_000_000_000_000_000_000;
 
@@ -28,14 +28,14 @@ fn fill(url: &str, format: u8) -> ObjectBackend {
     store.put_batch(&[("long".into(), vec![7; 17_000].into())]).unwrap();
     store.close().unwrap();
     let (store, mut batch) = (ObjectBackend::open(url).unwrap(), Batch::new());
-    batch.delete("00").rename("01", "moved").put_expiring("02", "late", Expiry::AtNs(DEADLINE_NS));
-    store.store().commit(batch).unwrap();
+    batch.delete("00").rename("01", "moved").put_expiring("02", "late", Expiry::At(DEADLINE_NS));
+    store.keyspace().commit_blocking(batch).unwrap();
     if format < 3 {
         block_on(store.write_with_key_hash(7, b"no key")).unwrap();
     }
     if format > 1 {
         let namespace = block_on(store.keyspace().namespace("n", true)).unwrap().unwrap();
-        let mut batch = pentad_keyspace::Batch::new();
+        let mut batch = Batch::new();
         batch.put("k", "within");
         block_on(namespace.commit(batch)).unwrap();
     }
@@ -64,7 +64,7 @@ fn marker(directory: &TempDir) -> u8 {
 
 /// Checks the entries and commits of [`fill`].
 fn check(store: &ObjectBackend, format: u8) {
-    let (first, snapshot) = (pairs("first"), store.store().snapshot().unwrap());
+    let first = pairs("first");
     let long = (Bytes::from("long"), Bytes::from(vec![7; 17_000]));
     let third = [("moved".into(), first[1].1.clone()), ("02".into(), "late".into())];
     for (sequence, puts) in (1..).zip([&first[..], std::slice::from_ref(&long), &third]) {
@@ -73,13 +73,18 @@ fn check(store: &ObjectBackend, format: u8) {
     let keyed =
         first[3..].iter().chain([&long]).chain(&third).map(|(key, value)| (Ok(key.clone()), value.clone()));
     let entries: Vec<_> = keyed.chain((format < 3).then(|| (Err(7), "no key".into()))).rev().collect();
-    assert_eq!(Vec::from_iter(snapshot.newest_first().unwrap().map(Result::unwrap)), entries);
+    let listed = Blocking(view(store).newest_first(Values::All, usize::MAX)).map(Result::unwrap);
+    let listed = Vec::from_iter(listed.map(|entry| (entry.key.ok_or(entry.hash), entry.value.unwrap())));
+    assert_eq!(listed, entries);
     for (owner, value) in entries {
         let hash = owner.map_or_else(|hash| hash, |key| key_hash(&key));
         assert_eq!(block_on(store.read_with_key_hash(hash)).unwrap().as_deref(), Some(&value[..]));
     }
-    let info = snapshot.entry_info("02").unwrap().unwrap();
-    assert_eq!((info.created, info.sequence, info.versions, info.deadline_ns), (1, 3, 2, Some(DEADLINE_NS)));
+    let info = info(store, "02");
+    assert_eq!(
+        (info.created, info.sequence, info.versions, info.deadline),
+        (Some(1), 3, Some(2), Some(DEADLINE_NS))
+    );
     let namespace = block_on(store.keyspace().namespace("n", false)).unwrap();
     assert_eq!(namespace.and_then(|namespace| get(&*namespace, "k")), (format > 1).then(|| "within".into()));
 }

@@ -45,7 +45,7 @@ fn an_idle_reader_polls_without_listings() {
 
     put(&writer, "second", 1).unwrap();
     next_requests(&connection, 100);
-    assert_eq!(reader.store().sequence(), 2);
+    assert_eq!(reader.keyspace().sequence_seen(), 2);
 }
 
 #[test]
@@ -63,5 +63,5 @@ fn an_idle_reader_finds_a_commit_that_has_left_the_log() {
     connection.pauses_gets.store(false, SeqCst);
 
     next_requests(&connection, 100);
-    assert_eq!(reader.store().sequence(), 2);
+    assert_eq!(reader.keyspace().sequence_seen(), 2);
 }

@@ -1,14 +1,13 @@
-//! Tests that the five interfaces share one keyspace, and the functions of `Store`: long values, conditions, retention.
+//! Tests that the five interfaces share one keyspace, and batches: conditions, ranges, retention.
 
-use std::ops::Bound;
-
+use pentad_keyspace::{Batch, Expect, KeyRange};
 use pentad_object_backend::{
-    AsyncDataStoreReader, AsyncDataStoreWriter, Batch, ClientApi, ErrorKind, Expect, KvBackend,
-    ObjectBackend, Retention, StoreEngine,
+    AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, ErrorKind, KvBackend, ObjectBackend, Retention,
+    StoreEngine,
 };
 use pentad_traits::conformance::block_on;
 
-use crate::stores::Stores;
+use crate::stores::{Stores, info};
 
 #[test]
 fn a_key_written_through_one_interface_is_read_through_all() {
@@ -35,7 +34,7 @@ fn a_refused_operation_takes_back_those_before_it() {
     store.put_batch(&[("text".into(), "no number".into())]).unwrap();
     let mut batch = Batch::new();
     batch.put("a", "1").delete("text").put("text", "still none").increment("text", 1);
-    let error = store.store().commit(batch).unwrap_err();
+    let error = store.keyspace().commit_blocking(batch).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::WrongType, "{error}");
     assert_eq!(StoreEngine::get(&store, b"a"), Ok(None));
     assert_eq!(StoreEngine::get(&store, b"text").unwrap().as_deref(), Some(&b"no number"[..]));
@@ -48,7 +47,7 @@ fn conditions_decide_over_the_whole_batch() {
     let commit = |key: &str, expect| {
         let mut batch = Batch::new();
         batch.when(key, expect).put("k", "v").put("l", "w");
-        store.store().commit(batch).unwrap().applied
+        store.keyspace().commit_blocking(batch).unwrap().applied
     };
     assert!(!commit("k", Expect::Present));
     assert!(commit("k", Expect::Absent));
@@ -58,8 +57,8 @@ fn conditions_decide_over_the_whole_batch() {
     assert!(!commit("k", Expect::Unmodified(1)));
     assert!(commit("k", Expect::Unmodified(2)));
     assert_eq!(store.current_sequence(), 3);
-    let info = store.store().snapshot().unwrap().entry_info("k").unwrap().unwrap();
-    assert_eq!((info.sequence, info.created, info.versions), (3, 1, 3));
+    let info = info(&store, "k");
+    assert_eq!((info.sequence, info.created, info.versions), (3, Some(1), Some(3)));
 }
 
 #[test]
@@ -87,7 +86,7 @@ fn a_rename_lengthens_the_log_as_much_as_a_put_and_a_delete() {
     let tail_after = |fill: fn(&mut Batch) -> &mut Batch| {
         let mut batch = Batch::new();
         fill(&mut batch);
-        backend.store().commit(batch).unwrap().tail
+        backend.keyspace().commit_blocking(batch).unwrap().tail
     };
     let start = tail_after(|batch| batch.put("one", "value"));
     let after_put_and_delete = tail_after(|batch| batch.put("two", "value").delete("one"));
@@ -119,8 +118,8 @@ fn a_range_is_deleted_in_one_commit() {
     let keys = ["a", "b1", "b2", "b3", "c"].map(|key| (key.into(), "v".into()));
     store.put_batch(&keys).unwrap();
     let mut batch = Batch::new();
-    batch.delete_range((Bound::Included(b"b".to_vec()), Bound::Excluded(b"c".to_vec())));
-    let outcome = store.store().commit(batch).unwrap();
+    batch.delete_range(KeyRange::new("b".."c"));
+    let outcome = store.keyspace().commit_blocking(batch).unwrap();
     assert_eq!((outcome.deleted, outcome.sequence), (3, Some(2)));
     let rows = store.range_scan(b"", b"", 9, true).unwrap();
     assert_eq!(rows, [("a".into(), "v".into()), ("c".into(), "v".into())]);

@@ -3,8 +3,7 @@
 use std::sync::mpsc;
 
 use futures_util::FutureExt as _;
-use pentad_keyspace::{At, Consistency, ErrorKind, Lookup, wait};
-use pentad_object_backend::Batch;
+use pentad_keyspace::{At, Batch, Consistency, ErrorKind, Lookup, wait};
 
 use crate::service::{Service, put};
 use crate::stores::{commit, get};
@@ -16,14 +15,13 @@ fn f30_the_writer_returns_no_older_value_than_a_reader() {
         [|batch| batch.put("k", "new"), |batch| batch.rename("from", "k"), |batch| batch.delete_prefix("k")];
     for (change, names_its_keys) in changes.into_iter().zip([true, true, false]) {
         let service = Service::new();
-        let backend = service.writer().unwrap();
-        let (writer, reader) = (backend.keyspace(), service.reader().unwrap().keyspace());
+        let (writer, reader) = (service.writer().unwrap().keyspace(), service.reader().unwrap().keyspace());
         commit(&*writer, |batch| batch.put("k", "old").put("from", "new"));
         let ((store, stored), (answer, answered)) = (mpsc::channel(), mpsc::channel::<()>());
         service.before("answer s/wal", move || store.send(()).map(|()| _ = answered.recv()).unwrap());
         let mut batch = Batch::new();
         change(&mut batch);
-        drop(backend.store().submit(batch));
+        assert!(writer.commit(batch).now_or_never().is_none());
         stored.recv().unwrap();
         let new = get(&*reader, "k");
         assert_ne!(new, Some("old".into()));
@@ -48,6 +46,6 @@ fn f30_the_writer_gives_no_linearizable_view_after_an_unknown_outcome() {
     service.ignores_conditions.store(true, std::sync::atomic::Ordering::SeqCst);
     service.refuse("answer s/wal");
     put(&writer, "k", 1).unwrap_err();
-    assert_eq!(service.fork().reader().unwrap().store().sequence(), 1);
+    assert_eq!(service.fork().reader().unwrap().keyspace().sequence_seen(), 1);
     assert_eq!(wait(writer.keyspace().view(At::NOW)).unwrap_err().kind(), ErrorKind::Unavailable);
 }

@@ -137,7 +137,7 @@ fn compact_after_a_failed_removal(before_compaction: fn(&dyn Keyspace)) {
     service.before("put s/wal", move || failing.refuse("get s/compacted"));
     commit(&*own, |batch| batch.drop_namespace("full"));
     // The writer attempts the removal before its next job.
-    writer.store().sync().unwrap();
+    wait(writer.keyspace().sync()).unwrap();
     service.recover();
 
     before_compaction(&*own);

@@ -6,7 +6,7 @@ use pentad_keyspace::{At, Batch, Consistency, ErrorKind, Lookup, wait};
 use pentad_object_backend::{ClientApi, ClientApiError, StoreEngine};
 use pentad_traits::NodeRole;
 
-use crate::stores::{Stores, commit, get};
+use crate::stores::{Stores, commit, get, view};
 
 const AN_HOUR: Duration = Duration::from_secs(3_600);
 
@@ -40,7 +40,7 @@ fn views_of_a_reader_stay_at_their_commits_up_to_a_limit() {
     let place = stores.new_place();
     let writer = stores.open(&place).keyspace();
     let backend = stores.open_reader_with(&stores.options().refresh(AN_HOUR), &place);
-    let (reader, empty) = (backend.keyspace(), backend.store().snapshot().unwrap());
+    let (reader, empty) = (backend.keyspace(), view(&backend));
     let unchanged: Vec<_> = (0..40).map(|_| wait(reader.view(At::NOW)).unwrap()).collect();
     let mut views = Vec::new();
     let refused = loop {
@@ -55,7 +55,7 @@ fn views_of_a_reader_stay_at_their_commits_up_to_a_limit() {
         let value = wait(view.get(Lookup::Key(b"k"))).unwrap();
         assert_eq!((view.sequence(), value), (sequence, Some(sequence.to_string().into())));
     }
-    assert_eq!(empty.get("k"), Ok(None));
+    assert_eq!(wait(empty.get(Lookup::Key(b"k"))).unwrap(), None);
     drop((empty, unchanged));
     assert_eq!(get(&*reader, "k"), Some("33".into()));
 }
@@ -66,14 +66,12 @@ fn the_keyspace_of_a_snapshot_has_one_state_and_refuses_writes() {
     let place = stores.new_place();
     let writer = stores.open(&place);
     commit(&*writer.keyspace(), |batch| batch.put("k", "1"));
-    let snapshots = [stores.options().open_snapshot(&place).unwrap(), writer.store().snapshot().unwrap()];
+    let keyspace = stores.options().open_snapshot(&place).unwrap();
     commit(&*writer.keyspace(), |batch| batch.put("k", "2"));
-    for keyspace in snapshots.map(|snapshot| snapshot.keyspace()) {
-        assert_eq!((get(&*keyspace, "k"), keyspace.sequence_seen()), (Some("1".into()), 1));
-        assert_eq!(wait(keyspace.status(Consistency::Linearizable)).unwrap().sequence, 1);
-        assert_eq!(wait(keyspace.commit(Batch::new())).unwrap_err().kind(), ErrorKind::ReadOnly);
-        let at = |sequence| wait(keyspace.view(At::Commit(sequence))).map(|view| view.sequence());
-        let found = [0, 1, 2].map(|sequence| at(sequence).map_err(|error| error.kind()));
-        assert_eq!(found, [Err(ErrorKind::Unsupported), Ok(1), Err(ErrorKind::NotRetained)]);
-    }
+    assert_eq!((get(&*keyspace, "k"), keyspace.sequence_seen()), (Some("1".into()), 1));
+    assert_eq!(wait(keyspace.status(Consistency::Linearizable)).unwrap().sequence, 1);
+    assert_eq!(wait(keyspace.commit(Batch::new())).unwrap_err().kind(), ErrorKind::ReadOnly);
+    let at = |sequence| wait(keyspace.view(At::Commit(sequence))).map(|view| view.sequence());
+    let found = [0, 1, 2].map(|sequence| at(sequence).map_err(|error| error.kind()));
+    assert_eq!(found, [Err(ErrorKind::Unsupported), Ok(1), Err(ErrorKind::NotRetained)]);
 }

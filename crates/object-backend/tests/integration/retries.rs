@@ -7,11 +7,12 @@
 
 use std::thread;
 
-use pentad_keyspace::{At, Lookup, wait};
-use pentad_object_backend::{Archive, Batch, EncryptionKey, ErrorKind, ObjectBackend, ObjectOptions};
+use pentad_keyspace::{At, Batch, Lookup, wait};
+use pentad_object_backend::{Archive, EncryptionKey, ErrorKind, ObjectBackend, ObjectOptions};
 
 use crate::s3_mock::{Fault, S3Mock};
 use crate::service::{noise, put};
+use crate::stores::{get, view};
 
 const STORE: &str = "s3://b/store";
 const BACKUPS: &str = "s3://b/backups";
@@ -44,10 +45,10 @@ fn write(options: &ObjectOptions, key: &str) {
 /// Checks that `store` has these keys, each from exactly one commit.
 #[track_caller]
 fn assert_has(store: &ObjectBackend, keys: &[&str]) {
-    let snapshot = store.store().snapshot().unwrap();
-    assert_eq!(snapshot.sequence(), keys.len() as u64);
+    let view = view(store);
+    assert_eq!(view.sequence(), keys.len() as u64);
     for key in keys {
-        assert_eq!(snapshot.get(key), Ok(Some(noise(0, 100).into())), "{key}");
+        assert_eq!(wait(view.get(Lookup::Key(key.as_bytes()))).unwrap(), Some(noise(0, 100).into()), "{key}");
     }
 }
 
@@ -101,12 +102,12 @@ fn f30_no_single_fault_fails_an_upload_in_parts() {
     with_each_fault("upload", |sound, faulty| {
         let writer = faulty.options().open(STORE).unwrap();
         let mut batch = Batch::new();
-        batch.put("long", value.clone());
-        writer.store().commit(batch).unwrap();
+        batch.put("long", &value);
+        writer.keyspace().commit_blocking(batch).unwrap();
         writer.store().compact().unwrap();
         writer.close().unwrap();
         let reader = sound.options().open_reader(STORE).unwrap();
-        assert!(reader.store().snapshot().unwrap().get("long").unwrap() == Some(value.clone()));
+        assert!(get(&*reader.keyspace(), "long") == Some(value.clone()));
     });
 }
 
@@ -117,7 +118,7 @@ fn f30_no_single_fault_fails_a_backup_or_its_removal() {
         sound.options().open_backups(BACKUPS).unwrap().take(STORE).unwrap();
         let backups = faulty.options().open_backups(BACKUPS).unwrap();
         assert_eq!(backups.take(STORE).unwrap().number, 2);
-        assert_eq!(backups.keep_newest(1), Ok(1));
+        assert_eq!(backups.keep_newest(1).unwrap(), 1);
         assert!(faulty.has_failed("?delete"));
         assert_eq!(sound.options().open_backups(BACKUPS).unwrap().verify(2).unwrap().entries, 1);
     });
@@ -135,7 +136,7 @@ fn f30_no_single_fault_fails_a_restore() {
 
 fn append(archive: &Archive, text: &str) {
     let mut file = archive.file("a").unwrap_or_else(|| archive.create("a").unwrap());
-    assert_eq!(file.append(text.as_bytes()), Ok(text.len()));
+    assert_eq!(file.append(text.as_bytes()).unwrap(), text.len());
     file.flush().unwrap();
 }
 
@@ -152,7 +153,7 @@ fn f30_no_single_fault_fails_an_archive() {
         archive.remove_unused().unwrap();
         let mut file = faulty.options().open_archive(BACKUPS).unwrap().file("a").unwrap();
         let mut end = [0; 3];
-        assert_eq!(file.read_at(&mut end, 3), Ok(3));
+        assert_eq!(file.read_at(&mut end, 3).unwrap(), 3);
         assert_eq!(&end, b"two");
     });
 }
@@ -198,5 +199,5 @@ fn f30_a_repeated_create_does_not_take_the_object_of_another_writer_for_its_own(
         other.publish().unwrap();
     });
     faulty.inject(Fault::ResetBefore, "PUT /b/backups/index/");
-    assert_eq!(archive.publish().unwrap_err().kind(), ErrorKind::Fenced);
+    assert_eq!(archive.publish().unwrap_err().kind(), ErrorKind::Locked);
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use pentad_keyspace::wait;
+use pentad_keyspace::{Batch, Expiry, wait};
 use pentad_object_backend::object_store::memory::InMemory;
 use pentad_object_backend::object_store::path::Path;
 use pentad_object_backend::object_store::{
@@ -17,7 +17,7 @@ use pentad_object_backend::object_store::{
     ObjectStore, ObjectStoreExt as _, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult,
     Result,
 };
-use pentad_object_backend::{self as backend, Batch, ObjectBackend, ObjectOptions, key_hash};
+use pentad_object_backend::{self as backend, ObjectBackend, ObjectOptions, key_hash};
 
 const REFUSAL: &str = "403 Forbidden: <?xml version=\"1.0\"?>\n<Error><Code>AccessDenied</Code>\
                        <Message>Not today</Message><RequestId>7</RequestId></Error>";
@@ -64,8 +64,8 @@ pub(crate) fn noise(seed: u32, length: usize) -> Vec<u8> {
 
 pub(crate) fn put(store: &ObjectBackend, key: impl ToString, length: usize) -> backend::Result<()> {
     let mut batch = Batch::new();
-    batch.put(key.to_string(), noise(0, length));
-    store.store().commit(batch).map(drop)
+    batch.put_content(key.to_string(), noise(0, length), Expiry::Never);
+    store.keyspace().commit_blocking(batch).map(drop)
 }
 
 impl Service {

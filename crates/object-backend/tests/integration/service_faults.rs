@@ -1,6 +1,6 @@
 //! Services that lose objects, refuse requests or ignore conditions; wrong clocks; unfinished creations (F30).
 
-use std::io::{self, Write as _};
+use std::io;
 use std::sync::atomic::Ordering;
 
 use pentad_keyspace::{At, wait};
@@ -9,6 +9,7 @@ use pentad_object_backend::{Error, ErrorKind};
 use pentad_traits::StoreEngine as _;
 
 use crate::service::{Service, options, put};
+use crate::stores::len;
 
 #[track_caller]
 fn assert_names(error: &Error, kind: ErrorKind, cause: &str) {
@@ -33,7 +34,7 @@ fn f30_a_gap_in_the_log_is_damage_for_readers_and_writers() {
     }
     service.lose(&log[3]);
     let error = wait(follower.keyspace().view(At::NOW)).unwrap_err();
-    assert_eq!(error.kind(), pentad_keyspace::ErrorKind::Damaged, "{error}");
+    assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
 }
 
 /// The object passed for the fence of a writer.
@@ -86,7 +87,7 @@ fn f30_writers_continue_after_a_clock_that_was_ahead() {
         put(&writer, "right", 1).unwrap();
         writer.store().compact().unwrap();
         writer.close().unwrap();
-        assert_eq!(service.reader().unwrap().store().snapshot().unwrap().len(), Ok(2));
+        assert_eq!(len(&service.reader().unwrap()), 2);
     }
 }
 
@@ -99,10 +100,10 @@ fn f30_refused_tables_fail_commits_and_streams_in_words() {
     let (acknowledged, error) =
         (0..20).find_map(|key| Some((key, put(&writer, key, 4 << 20).err()?))).unwrap();
     assert_names(&error, ErrorKind::Unavailable, "403 Forbidden: AccessDenied: Not today;");
-    let error = writer.store().stream().unwrap().write_all(&vec![0; 48 << 20]).unwrap_err();
+    let error = io::Error::from(writer.keyspace().upload().unwrap().write(&vec![0; 48 << 20]).unwrap_err());
     assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{error}");
     assert_names(&writer.close().unwrap_err(), ErrorKind::Unavailable, "AccessDenied");
-    assert!(service.fork().writer().unwrap().store().sequence() >= acknowledged);
+    assert!(service.fork().writer().unwrap().keyspace().sequence_seen() >= acknowledged);
 }
 
 #[test]
@@ -145,7 +146,7 @@ fn f30_the_slower_of_two_creators_takes_over() {
         service.before(request, move || put(&other.writer().unwrap(), "faster", 1).unwrap());
         let writer = service.writer().expect(request);
         put(&writer, "slower", 1).unwrap();
-        assert_eq!(writer.store().snapshot().unwrap().len(), Ok(2), "{request}");
+        assert_eq!(len(&writer), 2, "{request}");
     }
 }
 
@@ -158,7 +159,7 @@ fn f30_the_next_writer_finishes_an_interrupted_creation() {
         service.writer().unwrap_err();
         let service = service.fork();
         assert_eq!(
-            service.reader().map(|reader| reader.store().sequence()).map_err(|error| error.kind()),
+            service.reader().map(|reader| reader.keyspace().sequence_seen()).map_err(|error| error.kind()),
             read
         );
         put(&service.writer().unwrap(), "k", 1).unwrap();

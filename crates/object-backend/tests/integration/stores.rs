@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use pentad_keyspace::{Bytes, Consistency, Keyspace, Lookup, Outcome, wait};
+use pentad_keyspace::{At, Batch, Bytes, Consistency, Expiry, Info, Keyspace, Lookup, Outcome, View, wait};
 use pentad_object_backend::object_store::memory::InMemory;
-use pentad_object_backend::{Batch, Expiry, ObjectBackend, ObjectOptions, key_hash};
+use pentad_object_backend::{ObjectBackend, ObjectOptions, key_hash};
 use pentad_traits::conformance::client_api::ClientApiFactory;
 use pentad_traits::conformance::kv_backend::{KvBackendFactory, OptionLimits};
 use pentad_traits::conformance::store_engine::StoreEngineFactory;
@@ -117,10 +117,11 @@ impl Stores {
     }
 
     fn close_and_open(&self, backend: ObjectBackend) -> ObjectBackend {
+        let url = backend.keyspace().place();
         let place = match &self.ground {
             // The name contains the prefix in quotes and the name of the object store.
-            Ground::Memory(_) => backend.store().url().split('"').nth(1).expect("a quoted prefix").to_owned(),
-            _ => backend.store().url().to_owned(),
+            Ground::Memory(_) => url.split('"').nth(1).expect("a quoted prefix").to_owned(),
+            _ => url,
         };
         backend.close().expect("the store closes");
         drop(backend);
@@ -134,11 +135,8 @@ impl Stores {
 }
 
 /// Commits the batch that `fill` fills.
-pub(crate) fn commit(
-    keyspace: &dyn Keyspace,
-    fill: impl FnOnce(&mut pentad_keyspace::Batch) -> &mut pentad_keyspace::Batch,
-) -> Outcome {
-    let mut batch = pentad_keyspace::Batch::new();
+pub(crate) fn commit(keyspace: &dyn Keyspace, fill: impl FnOnce(&mut Batch) -> &mut Batch) -> Outcome {
+    let mut batch = Batch::new();
     fill(&mut batch);
     wait(keyspace.commit(batch)).expect("the batch is accepted")
 }
@@ -148,9 +146,25 @@ pub(crate) fn get(keyspace: &dyn Keyspace, key: &str) -> Option<Bytes> {
     wait(keyspace.get(Lookup::Key(key.as_bytes()), Consistency::Linearizable)).expect("the store is readable")
 }
 
+/// The last visible state, for which a reader does not catch up.
+pub(crate) fn view(store: &ObjectBackend) -> Arc<dyn View> {
+    wait(store.keyspace().view(At::Now(Consistency::Eventual))).expect("the store is readable")
+}
+
+/// The number of live entries in the last visible state.
+pub(crate) fn len(store: &ObjectBackend) -> u64 {
+    wait(store.keyspace().status(Consistency::Eventual)).expect("the store is readable").entries
+}
+
+/// The metadata of a key that exists in the last visible state.
+pub(crate) fn info(store: &ObjectBackend, key: &str) -> Info {
+    let found = wait(view(store).info(Lookup::Key(key.as_bytes())));
+    found.expect("the store is readable").expect("the key exists")
+}
+
 fn expiring(key: &[u8], value: &[u8], ttl: Duration) -> Batch {
     let mut batch = Batch::new();
-    batch.put_expiring(key, value.to_vec(), Expiry::After(ttl));
+    batch.put_expiring(key, value, Expiry::After(ttl));
     batch
 }
 
@@ -180,7 +194,7 @@ impl DataStoreFactory for Stores {
     }
 
     async fn put_expiring(&self, store: &ObjectBackend, key: &[u8], value: &[u8], ttl: Duration) {
-        store.store().submit(expiring(key, value, ttl)).await.expect("the put is accepted");
+        store.keyspace().commit(expiring(key, value, ttl)).await.expect("the put is accepted");
     }
 
     async fn compact(&self, _store: &ObjectBackend) {
@@ -230,7 +244,7 @@ impl StoreEngineFactory for Stores {
     }
 
     fn put_expiring(&self, store: &ObjectBackend, key: &[u8], value: &[u8], ttl: Duration) {
-        store.store().commit(expiring(key, value, ttl)).expect("the put is accepted");
+        store.keyspace().commit_blocking(expiring(key, value, ttl)).expect("the put is accepted");
     }
 
     fn compact(&self, _store: &ObjectBackend) {

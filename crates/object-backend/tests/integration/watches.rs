@@ -76,8 +76,9 @@ fn a_watch_reports_commits_and_expiries_in_their_order() {
 
 #[test]
 fn a_watch_says_that_commits_were_pruned_and_ends_behind_a_snapshot() {
-    let store = Stores::in_memory().new_store();
-    let keyspace = store.keyspace();
+    let stores = Stores::in_a_directory();
+    let place = stores.new_place();
+    let keyspace = stores.open(&place).keyspace();
     let from = |from, skip_lost| WatchRequest { from: Some(from), skip_lost, ..Default::default() };
     let (mut strict, mut skipping) = (watch(&*keyspace, from(1, false)), watch(&*keyspace, from(1, true)));
     for key in ["a", "b", "c"] {
@@ -86,7 +87,7 @@ fn a_watch_says_that_commits_were_pruned_and_ends_behind_a_snapshot() {
     assert_eq!(wait(keyspace.prune(3)).unwrap(), 2);
     assert_eq!([(); 2].map(|()| next(&mut strict)), ["NotRetained", "end"]);
     assert_eq!([(); 2].map(|()| next(&mut skipping)), ["Lost(3)", "3 +c"]);
-    let mut fixed = watch(&*store.store().snapshot().unwrap().keyspace(), from(2, true));
+    let mut fixed = watch(&*stores.options().open_snapshot(&place).unwrap(), from(2, true));
     commit(&*keyspace, |batch| batch.put("d", "v"));
     assert_eq!([(); 3].map(|()| next(&mut fixed)), ["Lost(3)", "3 +c", "end"]);
     let requests = [from(2, false), from(6, true), WatchRequest { previous: true, ..Default::default() }];

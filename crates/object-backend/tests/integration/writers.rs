@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pentad_keyspace::{Batch, wait};
 use pentad_object_backend::object_store::memory::InMemory;
 use pentad_object_backend::{
-    Batch, ClientApi, ClientApiError, Durability, ErrorKind, KvBackend, KvError, ObjectBackend, StoreEngine,
+    ClientApi, ClientApiError, Durability, ErrorKind, Fenced, KvBackend, KvError, ObjectBackend, StoreEngine,
 };
 use pentad_testkit::until;
 use pentad_traits::conformance::block_on;
@@ -33,11 +34,13 @@ fn a_second_writer_fences_off_the_first() {
 
         let mut batch = Batch::new();
         batch.put("k", "late");
-        let error = first.store().commit(batch).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Fenced, "{error}");
+        let error = first.keyspace().commit_blocking(batch).unwrap_err();
+        assert!(error.kind() == ErrorKind::Closed && error.cause::<Fenced>().is_some(), "{error:?}");
         assert!(error.to_string().contains("another writer has opened the store, so"), "{error}");
         let error = block_on(ClientApi::put(&first, "k", "late")).unwrap_err();
         assert!(matches!(error, ClientApiError::General { .. }), "{error:?}");
+        let error = first.store().compact().unwrap_err();
+        assert!(error.cause::<Fenced>().is_some(), "a later error has lost its cause: {error}");
 
         assert_eq!(get(&second, "k").as_deref(), Some("of the second"));
         assert_eq!(put(&second, "k", "again"), Ok(3), "a write that was fenced off took a sequence");
@@ -95,6 +98,8 @@ fn a_closed_store_says_so() {
     backend.close().unwrap();
     backend.close().unwrap();
     assert!(put(&backend, "k", "v").unwrap_err().contains("is closed"));
+    let error = backend.store().prune(1).unwrap_err();
+    assert!(error.kind() == ErrorKind::Closed && error.cause::<Fenced>().is_none(), "{error:?}");
     assert!(
         matches!(block_on(KvBackend::get(&backend, "k")), Err(KvError::Storage(text)) if text.contains("is closed"))
     );
@@ -109,7 +114,7 @@ fn soft_commits_are_seen_at_once_and_durable_after_a_sync() {
         assert_eq!(put(&writer, "k", &number.to_string()), Ok(number));
         assert_eq!(get(&writer, "k"), Some(number.to_string()));
     }
-    writer.store().sync().unwrap();
+    wait(writer.keyspace().sync()).unwrap();
     // The first writer is not closed, so it flushes nothing for the second one.
     assert_eq!(get(&stores.open(&place), "k").as_deref(), Some("100"));
 }
@@ -122,8 +127,8 @@ fn f01_an_empty_durable_commit_makes_soft_commits_durable() {
     let writer = stores.open_with(&stores.options().durability(Durability::Memory), &place);
     put(&writer, "k", "soft").unwrap();
     let mut flush = Batch::new();
-    flush.durability(Durability::Disk);
-    writer.store().commit(flush).unwrap();
+    flush.durability = pentad_keyspace::Durability::Durable;
+    writer.keyspace().commit_blocking(flush).unwrap();
     assert_eq!(get(&stores.open(&place), "k").as_deref(), Some("soft"));
 }
 
@@ -140,5 +145,5 @@ fn a_snapshot_beside_the_writer_stays_at_its_commit() {
         put(&writer, "k", value).unwrap();
         wait_for(&reader, "k", value);
     }
-    assert_eq!((snapshot.sequence(), snapshot.get("k").unwrap()), (1, Some("1".into())));
+    assert_eq!((snapshot.sequence_seen(), crate::stores::get(&*snapshot, "k")), (1, Some("1".into())));
 }

@@ -20,7 +20,7 @@ use object_store::path::Path;
 use super::{Objects, PROBE};
 use crate::archive::index::Index;
 use crate::encryption::stored_length;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{self, ErrorKind, Result};
 
 /// Most file systems allocate space in blocks of this size.
 const BLOCK_BYTES: u64 = 4 << 10;
@@ -71,12 +71,12 @@ impl Objects {
     /// whole.
     pub(in crate::archive) fn publish_removal(&mut self, index: &Index) -> Result<()> {
         let disk_full = match self.publish(index) {
-            Err(error) if self.location.directory.is_some() && error.is_full_disk() => error,
+            Err(error) if self.location.directory.is_some() && error::is_full_disk(&error) => error,
             published => return published,
         };
         let listing = self.list()?;
         if listing.newest() != self.generation {
-            return Err(self.fenced());
+            return Err(self.lost_race());
         }
 
         let needed = BTreeSet::from_iter(index.chunks().map(|chunk| &chunk.name));
@@ -104,7 +104,7 @@ impl Objects {
             let text = format!(
                 "{disk_full}; these backups free too little to record their removal, so remove more at once"
             );
-            return Err(Error::new(disk_full.kind(), text));
+            return Err(error::reworded(&disk_full, text));
         }
         self.delete_own(paths)?;
         self.publish(index)

@@ -11,12 +11,12 @@
 //! | a rename of `a`, or a condition on it | It reads the newer of the two entries. |
 
 use bytes::Bytes;
-use pentad_keyspace::{Content, Step};
+use pentad_keyspace::{Content, Step, key_hash};
 
 use super::values::{ENTRY_AND_LOG, ENTRY_ONLY};
 use super::{Commit, Writer};
 use crate::error::Result;
-use crate::store::layout::{Entry, EntryKey, Indexes, NEVER, Space, key_hash};
+use crate::store::layout::{Entry, EntryKey, Indexes, NEVER, Space};
 use crate::store::reading;
 
 /// The hash that `step` looks up in the index by hash, if any. A store builds that index on demand, and has

@@ -52,8 +52,8 @@ fn named_entry(step: &Step, space: Space) -> Option<EntryKey> {
 fn further_entry(step: &Step, space: Space, merges_hashes: bool) -> Option<EntryKey> {
     match step {
         Step::Rename { to, .. } => Some(EntryKey::Key(space, to.clone())),
-        Step::DeleteWithHashed { key } => Some(EntryKey::Hash(space, layout::key_hash(key))),
-        Step::Put { key, .. } if merges_hashes => Some(EntryKey::Hash(space, layout::key_hash(key))),
+        Step::DeleteWithHashed { key } => Some(EntryKey::Hash(space, pentad_keyspace::key_hash(key))),
+        Step::Put { key, .. } if merges_hashes => Some(EntryKey::Hash(space, pentad_keyspace::key_hash(key))),
         _ => None,
     }
 }
