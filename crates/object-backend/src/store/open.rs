@@ -25,7 +25,7 @@ use std::time::Duration;
 use object_store::ObjectStore;
 use slatedb::Db;
 use slatedb::config::{CompressionCodec, ObjectStoreCacheOptions, Settings};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::block_cache::BlockCache;
 use super::boundary::Boundary;
@@ -184,7 +184,8 @@ async fn start_writer(
     let (requests, received) = mpsc::unbounded_channel();
     let turns = pentad_keyspace::turns::Queue::default();
     background.spawn(committer.run(Queue::new(received, turns.clone())));
-    let streams = StreamContext { db, maintenance, background: background.clone(), ids };
+    let budget = Arc::new(Semaphore::new(stream::BUDGET_BYTES));
+    let streams = StreamContext { db, maintenance, background: background.clone(), ids, budget };
     Ok(Opened { side: Side::Writer { requests, streams, turns }, published, clock })
 }
 

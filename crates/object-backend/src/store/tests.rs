@@ -24,7 +24,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
-use pentad_keyspace::{At, Batch, Blocking, Consistency, Expiry, ValueReader, Values, key_hash};
+use pentad_keyspace::{At, Batch, Blocking, Consistency, Expiry, Upload, ValueReader, Values, key_hash};
 use pentad_testkit::until;
 use pentad_traits::conformance::block_on;
 use pentad_traits::{AsyncDataStoreReader as _, AsyncDataStoreWriter as _, StoreEngine as _};
@@ -33,6 +33,7 @@ use slatedb::{IterationOrder, KeyValue};
 use super::layout::Indexes;
 use super::queue::Job;
 use super::reading;
+use super::stream::BUDGET_BYTES;
 use crate::backend::ObjectBackend;
 
 fn all_rows(backend: &ObjectBackend) -> Vec<KeyValue> {
@@ -105,6 +106,63 @@ fn the_next_open_removes_what_an_interrupted_stream_left() {
     second.put_batch(&[]).unwrap();
     assert_eq!(row_kinds(&second), "lls");
     drop(staged);
+}
+
+/// Streams that hold the whole budget of `store`. Each has a buffer of 1 MiB, and no rows.
+fn spend_the_budget(store: &ObjectBackend) -> Vec<Box<dyn Upload>> {
+    let mut streams = Vec::from_iter((0..BUDGET_BYTES >> 20).map(|_| store.keyspace().upload().unwrap()));
+    for stream in &mut streams {
+        stream.write(&vec![0; 600_000]).unwrap();
+    }
+    streams
+}
+
+#[test]
+fn a_stream_without_a_share_of_the_budget_stores_whole_pieces() {
+    let store = ObjectBackend::open("memory:///").unwrap();
+    let keyspace = store.keyspace();
+    let others = spend_the_budget(&store);
+    let stage = |value: &[u8]| {
+        let mut stream = keyspace.upload().unwrap();
+        value.chunks(7_000).for_each(|chunk| stream.write(chunk).unwrap());
+        stream.finish().unwrap()
+    };
+    let cases =
+        [(0, "els"), (256, "els"), (257, "celsv"), (1 << 20, "celsv"), ((2 << 20) + 30_000, "celsvvv")];
+    for (length, kinds) in cases {
+        let value = long(length);
+        store.prune_batch_log(u64::MAX).unwrap();
+        let mut batch = Batch::new();
+        batch.put_content("k", stage(&value), Expiry::Never);
+        keyspace.commit_blocking(batch).unwrap();
+        assert_eq!(row_kinds(&store), kinds, "{length}");
+        assert!(block_on(store.read(b"k")).unwrap().as_deref() == Some(&value[..]), "{length}");
+    }
+
+    // The drop of the other streams frees the budget, so a short value stays in memory again.
+    drop(others);
+    store.prune_batch_log(u64::MAX).unwrap();
+    let mut batch = Batch::new();
+    batch.put_content("k", stage(&long(16 << 10)), Expiry::Never);
+    keyspace.commit_blocking(batch).unwrap();
+    assert_eq!(row_kinds(&store), "els");
+}
+
+#[test]
+fn the_next_open_removes_the_fragments_of_a_stream() {
+    let objects = Arc::new(InMemory::new());
+    let first = ObjectBackend::options().open_on(objects.clone(), "s").unwrap();
+    let _others = spend_the_budget(&first);
+    let mut stream = first.keyspace().upload().unwrap();
+    for _ in 0..2 {
+        stream.write(&long(20_000)).unwrap();
+    }
+    first.put_batch(&[]).unwrap();
+    assert_eq!(row_kinds(&first), "lsuvv");
+
+    let second = ObjectBackend::options().open_on(objects, "s").unwrap();
+    second.put_batch(&[]).unwrap();
+    assert_eq!(row_kinds(&second), "lls");
 }
 
 #[test]
