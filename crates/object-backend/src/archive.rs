@@ -1,5 +1,10 @@
 //! Files in an object store: they grow at their end, have several names, and change all at once.
 //!
+//! An object cannot grow, so a file is a list of *chunks*, each in an object of its own. An *index* lists the
+//! names and the chunks of all files. Each change is *published* as a new index, whose number is its
+//! *generation*. *Leftovers* are the chunks that a failed attempt has uploaded but not published. A chunk that
+//! is missing or has changed is *lost*, and a *check* lists the objects to find such chunks.
+//!
 //! | object | contents |
 //! | --- | --- |
 //! | `chunks/GENERATION-HASH` | up to 8 MiB of one file |

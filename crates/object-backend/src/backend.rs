@@ -1,8 +1,7 @@
 //! `ObjectBackend`: a store on object storage behind Pentad's five interfaces.
 //!
-//! The *five interfaces* are the traits `AsyncDataStoreReader`, `AsyncDataStoreWriter`, `StoreEngine`,
-//! `KvBackend` and `ClientApi`. `pentad-keyspace` implements them over any keyspace. So the backend holds two
-//! keyspaces of its store, which differ in how fresh their reads are, and each trait forwards to one of them.
+//! `pentad-keyspace` implements the five traits over any keyspace. So the backend holds two keyspaces of its
+//! store, which differ in how fresh their reads are, and each trait forwards to one of them.
 //!
 //! Invariant: no inherent method has the name of a trait method, because it would shadow the trait method.
 

@@ -1,5 +1,10 @@
 //! Encryption: one layer over the object store. `docs/internals/encryption.md` has the format.
 //!
+//! A random *data key* encrypts all objects of a location. A *key object*, `keys/NUMBER`, holds the data key,
+//! *wrapped* (encrypted) with the user's key. An encrypted object is a header and a row of *segments* of 4 KiB,
+//! each of which can be decrypted alone; they are not the engine's segments. *Plain* offsets and lengths count
+//! the caller's bytes, and *stored* ones count the bytes of the object.
+//!
 //! | module | contents |
 //! | --- | --- |
 //! | `key` | the key of the user, and its file |

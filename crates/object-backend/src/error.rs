@@ -16,8 +16,7 @@ use slatedb::CloseReason;
 use crate::encryption::UNAUTHENTIC;
 
 /// Marks the message for a folder of SlateDB that has lost its newest objects. Such a folder has no object
-/// above its *boundary*, the highest id that garbage collection may delete. An error with this phrase is
-/// damage.
+/// above its boundary; see `store/boundary.rs`. An error with this phrase is damage.
 pub(crate) const BEHIND_BOUNDARY: &str = "are missing, according to";
 
 /// Marks the message for a write that a local disk had no space for.

@@ -4,15 +4,13 @@
 //!
 //! 1. The store *catches up*, if the read asks for that consistency: it makes every commit visible that is in
 //!    the object store now. [`Reads`] can turn this off.
-//! 2. The read takes a [`View`] of the main keyspace, which is the store at one moment.
+//! 2. The read takes a [`RowView`] of the main keyspace.
 //! 3. The view *enters* the namespace of this `Bucket`. That fails if the namespace was dropped.
 //!
 //! A program opens the store as its one *writer*, or as a *reader* that follows the writer. To catch up, a
 //! reader fetches the new commits. The writer only waits for its running write, which readers may see
-//! already. Writes fail unless this program is the writer. A bucket keeps no older states. It only keeps its
-//! recent commits, in the *batch log*.
-//!
-//! `View` is the store's own type here. `BucketView` wraps it to implement the trait `View` of all backends.
+//! already. Writes fail unless this program is the writer. A bucket keeps no older states. It only keeps the
+//! batch log.
 //!
 //! Invariant: every future and stream that reaches SlateDB or Tokio is polled through [`Store::around`],
 //! which enters the store's own runtime. So callers need no runtime.
@@ -33,7 +31,7 @@ use pentad_keyspace::{
 use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
 
 use self::view::BucketView;
-use crate::store::{LogReader, ReplacedTables, Space, Store, View};
+use crate::store::{LogReader, ReplacedTables, RowView, Space, Store};
 
 /// The state that the reads of a keyspace see.
 #[derive(Clone, Debug)]
@@ -43,7 +41,7 @@ pub(crate) enum Reads {
     /// The store never catches up.
     Eventual,
     /// The one state of a snapshot, whose store is a reader.
-    Fixed(View),
+    Fixed(RowView),
 }
 
 /// A store on object storage, or one of its namespaces.
@@ -63,13 +61,13 @@ impl Bucket {
     }
 
     /// A view of the main keyspace.
-    async fn main_view(&self, consistency: Consistency) -> Result<View> {
+    async fn main_view(&self, consistency: Consistency) -> Result<RowView> {
         self.main_view_for(None, consistency).await
     }
 
     /// A view of the main keyspace. If `only` lists lookups, the store may skip catching up for all other
     /// entries. The set of namespaces still has the requested consistency.
-    async fn main_view_for(&self, only: Option<&[Lookup<'_>]>, consistency: Consistency) -> Result<View> {
+    async fn main_view_for(&self, only: Option<&[Lookup<'_>]>, consistency: Consistency) -> Result<RowView> {
         match (&self.reads, consistency) {
             (Reads::Fixed(view), _) => {
                 self.store.check_open()?;
@@ -84,13 +82,13 @@ impl Bucket {
     }
 
     /// A view of this keyspace.
-    async fn current_view(&self, consistency: Consistency) -> Result<View> {
+    async fn current_view(&self, consistency: Consistency) -> Result<RowView> {
         self.enter(self.main_view(consistency).await?).await
     }
 
     /// Moves `view` to this keyspace. Fails if the namespace was dropped, even if a new namespace has its
     /// name.
-    async fn enter(&self, view: View) -> Result<View> {
+    async fn enter(&self, view: RowView) -> Result<RowView> {
         let view = self.store.around(view.enter(self.space)).await?;
         if view.is_dropped() {
             let text = format!("the namespace {} was dropped", escape_key(self.name.as_bytes()));
@@ -107,7 +105,7 @@ impl Bucket {
     }
 
     /// A view of the commit `sequence`, at the time of that commit. Fails unless it is the newest commit.
-    async fn view_of_commit(&self, sequence: u64) -> Result<View> {
+    async fn view_of_commit(&self, sequence: u64) -> Result<RowView> {
         let mut view = self.current_view(Consistency::Eventual).await?;
         // Catch up only if the commit is not visible yet.
         if sequence > view.state.sequence {
@@ -144,7 +142,12 @@ fn unsupported(store: &Store, lacking: impl std::fmt::Display) -> Error {
 }
 
 /// A commit with its changes in `space`; `None` if the batch log does not have it.
-async fn commit_in(view: &View, log: &mut LogReader, space: Space, sequence: u64) -> Result<Option<Commit>> {
+async fn commit_in(
+    view: &RowView,
+    log: &mut LogReader,
+    space: Space,
+    sequence: u64,
+) -> Result<Option<Commit>> {
     let Some(logged) = view.commit_from(log, sequence).await? else { return Ok(None) };
     let time = logged.time_ns;
     let changes = view.changes(logged, space, |_key| true).await?;

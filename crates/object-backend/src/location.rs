@@ -38,7 +38,7 @@ use self::conflicts::RetryConflicts;
 use self::directory::DirectoryObjects;
 use crate::encryption::EncryptedObjects;
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::ObjectOptions;
+use crate::options::{IfMissing, ObjectOptions};
 use crate::warning::warning;
 
 /// Each scheme of a cloud service, and the Cargo feature that it needs.
@@ -73,14 +73,14 @@ impl Location {
         Ok(Self { objects, prefix, name, directory: None, encrypted: None }.with_key_of(options))
     }
 
-    /// The location that a URL names. Creates a missing directory if `create` is set.
-    pub(crate) fn of_url(text: &str, options: &ObjectOptions, create: bool) -> Result<Self> {
-        Ok(Self::without_key(text, options, create)?.with_key_of(options))
+    /// The location that a URL names. `if_missing` applies to a local directory.
+    pub(crate) fn of_url(text: &str, options: &ObjectOptions, if_missing: IfMissing) -> Result<Self> {
+        Ok(Self::without_key(text, options, if_missing)?.with_key_of(options))
     }
 
     /// The location of an archive. Messages name a directory by its path, as they do for plain backups.
     pub(crate) fn of_archive(text: &str, options: &ObjectOptions) -> Result<Self> {
-        let mut location = Self::without_key(text, options, options.create)?;
+        let mut location = Self::without_key(text, options, options.if_missing)?;
         if let Some(directory) = &location.directory {
             location.name = directory.root().display().to_string().into();
         }
@@ -89,7 +89,7 @@ impl Location {
 
     /// The location that the URL `text` names, without the encrypting layer.
     #[cfg_attr(not(feature = "cloud"), expect(unused_variables, reason = "only a cloud service has options"))]
-    fn without_key(text: &str, options: &ObjectOptions, create: bool) -> Result<Self> {
+    fn without_key(text: &str, options: &ObjectOptions, if_missing: IfMissing) -> Result<Self> {
         // Do not show the text before it is known to contain no secret.
         let url = Url::parse(text)
             .map_err(|error| invalid(&format!("the location is not a URL ({error}); {URL_FORMS}")))?;
@@ -102,7 +102,7 @@ impl Location {
                 directory: None,
                 encrypted: None,
             },
-            "file" => Self::of_directory(text, &url, create)?,
+            "file" => Self::of_directory(text, &url, if_missing)?,
             #[cfg(feature = "s3")]
             "s3" => cloud::locate(text, &url, options, s3::connect)?,
             #[cfg(feature = "gcs")]
@@ -127,14 +127,14 @@ impl Location {
     }
 
     /// Lets the encrypting layer find the key of its data, unless it has done so before. A plain location
-    /// needs no unlock. With `may_create`, an empty location gets a new key, and a lost key object is put
-    /// back with a warning.
-    pub(crate) async fn unlock(&self, may_create: bool) -> Result<()> {
+    /// needs no unlock. With `IfMissing::Create`, an empty location gets a new key, and a lost key object is
+    /// put back with a warning.
+    pub(crate) async fn unlock(&self, if_missing: IfMissing) -> Result<()> {
         let Some(encrypted) = &self.encrypted else { return Ok(()) };
         if encrypted.is_unlocked() {
             return Ok(());
         }
-        if let Some(loss) = encrypted.unlock(may_create).await? {
+        if let Some(loss) = encrypted.unlock(if_missing).await? {
             warning!("{loss}");
         }
         Ok(())
@@ -154,18 +154,18 @@ impl Location {
             .boxed()
     }
 
-    /// The location of a `file:` URL. Creates a missing directory if `create` is set.
-    fn of_directory(text: &str, url: &Url, create: bool) -> Result<Self> {
+    /// The location of a `file:` URL. `if_missing` applies to a local directory.
+    fn of_directory(text: &str, url: &Url, if_missing: IfMissing) -> Result<Self> {
         let directory = url.to_file_path().map_err(|()| {
             invalid(&format!("{text:?} is not a local directory; use file:/// and an absolute path"))
         })?;
         let failed = |doing: &str, error: &dyn std::fmt::Display| {
             Error::new(ErrorKind::Unavailable, format!("cannot {doing} {}: {error}", directory.display()))
         };
-        if create && directory.is_file() {
+        if if_missing == IfMissing::Create && directory.is_file() {
             return Err(invalid(&format!("cannot use {} as a directory: it is a file", directory.display())));
         }
-        if create {
+        if if_missing == IfMissing::Create {
             fs::create_dir_all(&directory).map_err(|error| failed("make", &error))?;
         } else if !directory.is_dir() {
             return Err(Error::new(ErrorKind::StoreNotFound, format!("there is no store at {text}")));
@@ -201,12 +201,11 @@ fn invalid(text: &str) -> Error {
 mod tests {
     use super::Location;
     use crate::error::ErrorKind;
-    use crate::options::ObjectOptions;
+    use crate::options::IfMissing;
 
     /// The message with which `url` is refused.
     fn refused(url: &str) -> String {
-        let create = false;
-        let error = Location::of_url(url, &ObjectOptions::new(), create).unwrap_err();
+        let error = Location::of_url(url, &ObjectOptions::new(), IfMissing::Fail).unwrap_err();
         assert!(matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::StoreNotFound), "{error:?}");
         error.to_string()
     }

@@ -4,10 +4,6 @@
 //! the writer, or as a snapshot of one commit. The last method opens an *archive*, which is no store, but a
 //! set of files that holds backups.
 //!
-//! The *batch log* is the record of the latest commits, which watches read. The store keeps its data in
-//! *tables*, the immutable sorted objects of SlateDB. A compaction *replaces* tables by new ones, and the old
-//! ones stay for a while, because readers may still use them.
-//!
 //! Invariant: every option has a working default, and no secret is printed.
 
 use std::fmt;
@@ -105,10 +101,17 @@ pub struct ObjectOptions {
     /// Whether a server opens the store. Its close must be quick, because a standby server waits to take
     /// over.
     pub(crate) is_served: bool,
-    pub(crate) create: bool,
+    pub(crate) if_missing: IfMissing,
     pub(crate) reclaim_after_first_load: bool,
     pub(crate) clock: Source,
     pub(crate) limits: Limits,
+}
+
+/// What an open does about a missing directory, store or data key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IfMissing {
+    Create,
+    Fail,
 }
 
 /// The limits of keys and values.
@@ -151,7 +154,7 @@ impl Default for ObjectOptions {
             refresh: Duration::from_secs(1),
             follows: true,
             is_served: false,
-            create: true,
+            if_missing: IfMissing::Create,
             reclaim_after_first_load: false,
             clock: clock::of_the_machine(),
             limits: Limits {
@@ -261,7 +264,7 @@ impl ObjectOptions {
 
     /// Whether to create a missing store. Default: yes.
     pub fn create(mut self, create: bool) -> Self {
-        self.create = create;
+        self.if_missing = if create { IfMissing::Create } else { IfMissing::Fail };
         self
     }
 
@@ -382,6 +385,6 @@ impl ObjectOptions {
     ///
     /// If the location holds other objects, if its index is damaged, or if the object store fails.
     pub fn open_archive(&self, url: impl AsRef<str>) -> Result<Archive> {
-        Archive::open(Location::of_archive(url.as_ref(), self)?, self.create)
+        Archive::open(Location::of_archive(url.as_ref(), self)?, self.if_missing)
     }
 }

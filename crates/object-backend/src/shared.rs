@@ -1,8 +1,9 @@
 //! `SharedBucket` for object storage: the interface through which several servers share one store.
 //!
 //! One server opens the store as its writer, and the others as readers. The servers agree on the writer
-//! through *claims*. A claim is an object `claims/NUMBER` beside the store, and the newest claim names the
-//! writer. This file stores the claims and leaves their contents to the servers.
+//! through *writer claims*, or just claims in this file. Each is an object `claims/NUMBER` beside the store,
+//! and the newest claim names the writer. This file stores the claims and leaves their contents to the
+//! servers.
 //!
 //! Invariants: the numbers of claims begin at 1 and have no gaps. A claim never changes.
 
@@ -17,7 +18,7 @@ use pentad_keyspace::{Keyspace, Result, SharedBucket};
 use crate::background::Threads;
 use crate::error;
 use crate::location::Location;
-use crate::options::{Durability, ObjectOptions};
+use crate::options::{Durability, IfMissing, ObjectOptions};
 
 #[derive(Debug)]
 struct Shared {
@@ -40,7 +41,7 @@ impl ObjectOptions {
     pub fn shared(&self, url: impl Into<String>) -> Result<Arc<dyn SharedBucket>> {
         let url = url.into();
         let options = Self { durability: Durability::Disk, is_served: true, ..self.clone() };
-        let location = Location::of_url(&url, self, self.create)?;
+        let location = Location::of_url(&url, self, self.if_missing)?;
         let threads = Threads::start(&location.name)?;
         Ok(Arc::new(Shared { url, options, location, threads }))
     }
@@ -63,8 +64,7 @@ impl Shared {
 
     /// Checks the encryption key, if there is one, and then blocks until `requests` have ended.
     fn wait<T>(&self, requests: impl Future<Output = object_store::Result<T>>) -> Result<T> {
-        let may_create = false;
-        self.threads.background.wait(self.location.unlock(may_create))?;
+        self.threads.background.wait(self.location.unlock(IfMissing::Fail))?;
         let failed =
             |error| error::of_request(format!("cannot use the claims of {}", self.location.name), &error);
         self.threads.background.wait(requests).map_err(failed)

@@ -1,5 +1,18 @@
 //! A Pentad store in the rows of SlateDB: the layout, the write path and the read path.
 //!
+//! | term | meaning |
+//! | --- | --- |
+//! | row | A key and a value of SlateDB. The first byte of the key is the *kind* of the row. An entry is one row. |
+//! | long value | A value that is not in the row of its entry. It has an id, and rows of its own, its *pieces*. |
+//! | space | The number of a namespace. |
+//! | WAL, table, manifest | SlateDB first stores rows in its write-ahead log, a series of small objects, and later in sorted tables. The manifest lists the tables in use. |
+//! | checkpoint | Here SlateDB's: it keeps the tables of one manifest from being deleted. |
+//! | WAL fence | SlateDB's name for the empty object that each opening writer adds to the WAL. It *fences off* the previous writer, whose writes then fail. |
+//! | marker, format | The marker is the object that identifies a store. It names the format, the version of the layout. |
+//! | committer, refresher | The task that makes all commits of a writer, and the task that keeps a reader up to date. |
+//! | publish | After each change, that task sends the visible rows and counters on a watch channel, for new views. |
+//! | sweep, purge | The sweep removes expired entries, and the purge the rows of dropped namespaces. |
+//!
 //! | file | contents |
 //! | --- | --- |
 //! | `layout.rs`, `log.rs` | the rows: entries, indexes, counters, the batch log |
@@ -59,4 +72,4 @@ pub(crate) use layout::{Entry, EntryKey, Space};
 pub(crate) use listing::{Newest, Range};
 pub(crate) use log::LogReader;
 pub use verify::Verified;
-pub(crate) use view::View;
+pub(crate) use view::RowView;

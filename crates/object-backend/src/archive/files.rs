@@ -1,7 +1,6 @@
 //! `Archive` and `ArchiveFile`: files that are kept in an object store. Backups are stored this way.
 //!
-//! An object cannot grow, so a file is a list of *chunks*, each in an object of its own. The *index* lists
-//! the names and the chunks of all files. A writer works in three steps:
+//! A writer works in three steps:
 //!
 //! 1. [`ArchiveFile::append`] collects bytes in memory, in the *tail* of the file.
 //! 2. [`ArchiveFile::flush`] uploads the tail as a chunk, and adds the chunk to the index in memory.
@@ -10,9 +9,8 @@
 //! A *continuous* archive serves a backup that appends a little at a time. It merges short chunks, and caches
 //! the recent chunks. `Objects` sends all requests to the object store.
 //!
-//! Objects can go missing or change. A *check* lists the objects to find such *lost* chunks. A file with a
-//! known loss seems to end before its first lost chunk: `length` is shorter, and a read of that chunk returns
-//! no bytes instead of an error. A reader that needs the whole file must call `check_whole`.
+//! A file with a known loss seems to end before its first lost chunk: `length` is shorter, and a read of that
+//! chunk returns no bytes instead of an error. A reader that needs the whole file must call `check_whole`.
 //!
 //! A file can have several names, like a file with hard links. Only a file with a name is published.
 //!
@@ -31,6 +29,7 @@ use super::objects::Objects;
 use crate::encryption::stored_length;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
+use crate::options::IfMissing;
 
 /// The greatest length of a chunk.
 const CHUNK_BYTES: usize = 8 << 20;
@@ -135,8 +134,8 @@ pub struct ArchiveFile {
 }
 
 impl Archive {
-    pub(crate) fn open(location: Location, may_create: bool) -> Result<Self> {
-        let (objects, index) = Objects::open(location, may_create)?;
+    pub(crate) fn open(location: Location, if_missing: IfMissing) -> Result<Self> {
+        let (objects, index) = Objects::open(location, if_missing)?;
         Ok(Self(Arc::new(Mutex::new(State { objects, index, cache: None }))))
     }
 
@@ -239,7 +238,7 @@ impl Archive {
 /// After a check, a file seems to end before its first lost chunk, so that its writer copies the rest again.
 /// The index still names all chunks, because an operator may bring the lost chunk back.
 ///
-/// *Leftovers* are chunks that a failed attempt has uploaded but not published. The next attempt reuses a
+/// Leftovers are chunks that a failed attempt has uploaded but not published. The next attempt reuses a
 /// leftover if it needs a chunk with the same bytes.
 #[doc(hidden)]
 impl Archive {

@@ -1,8 +1,8 @@
 //! `Folder`: presents files of an archive as a read-only object store.
 //!
 //! SlateDB can then verify the backup of a store where it lies, without a restore. Each file becomes one
-//! object. An archive keeps a file in *chunks*, each in an object of its own, so a get reads the chunks that
-//! overlap the requested range. Only gets and plain listings are supported.
+//! object. A get reads the chunks that overlap the requested range. Only gets and plain listings are
+//! supported.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,9 +1,5 @@
 //! `Index`: the table of contents of an archive, and its format.
 //!
-//! An archive keeps files in an object store. A file is a list of *chunks*, each in an object of its own, and
-//! may have several names. Each change of the archive is published as a new index, whose number is its
-//! *generation*.
-//!
 //! The index is text, so that a person can reassemble a file without this program:
 //!
 //! ```text
@@ -17,7 +13,7 @@
 use std::collections::BTreeMap;
 
 /// The first line of an index.
-const HEAD: &str = "Pentad archive, format 1\n";
+const FIRST_LINE: &str = "Pentad archive, format 1\n";
 
 /// Precedes the hash in the name of a chunk, and so marks the name as a hash. Older versions of Pentad give
 /// their chunks random digits instead, which cannot be checked.
@@ -95,7 +91,7 @@ impl Index {
     }
 
     pub(super) fn encode(&self) -> String {
-        let mut text = HEAD.to_owned();
+        let mut text = FIRST_LINE.to_owned();
         for (names, chunks) in self.named() {
             text.push_str("file\n");
             text.extend(names.iter().map(|name| format!("name {name}\n")));
@@ -111,7 +107,7 @@ impl Index {
             return None;
         }
         let mut index = Self::default();
-        for line in text.strip_prefix(HEAD)?.lines() {
+        for line in text.strip_prefix(FIRST_LINE)?.lines() {
             if line == "file" {
                 index.files.push(Vec::new());
             } else if let Some(name) = line.strip_prefix("name ") {

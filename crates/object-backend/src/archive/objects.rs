@@ -1,17 +1,14 @@
 //! `Objects`: reads and writes the objects of an archive, for `Archive` and its files.
 //!
-//! An archive has two kinds of objects. `chunks/GENERATION-HASH` holds a part of a file. `index/GENERATION`
-//! lists the chunks of all files, and the index with the highest *generation* is valid. Nobody holds a lock.
 //! A writer makes an *attempt* at the next generation:
 //!
 //! 1. It reads the newest index, whose generation is n.
 //! 2. It uploads new chunks, and names them with n + 1.
 //! 3. It creates the index n + 1 by a conditional put, which fails if that index exists. So only one of
-//!    several writers wins. The others are *fenced*: they fail, and must begin again.
+//!    several writers wins. The others fail with `Locked`, and must begin again.
 //!
-//! A chunk is named by its hash. So a writer can reuse the *leftovers*, the chunks of a failed attempt at the
-//! same generation. The hash also lets a *check* notice a chunk that has changed. A chunk that is missing or
-//! has changed is *lost*.
+//! A chunk is named by its hash. So a writer can reuse the leftovers of the same generation. The hash also
+//! lets a check notice a chunk that has changed.
 //!
 //! The first check switches modes. Before it, a failed read is only an error, and no read compares hashes.
 //! After it, a read also records the loss. The writer may have built on that chunk, so a loss that a read has
@@ -21,9 +18,8 @@
 //! names. `publish` confirms the win by a listing. `publish_unlisted` is cheaper, and confirms it by finding
 //! the previous index still in place.
 //!
-//! In an encrypted archive, one *data key* encrypts all objects, and a *key object* beside them holds that
-//! key. The location encrypts and decrypts, so this file sees plain bytes and lengths. But the key object can
-//! be lost or replaced, so this file checks it before it creates an index.
+//! In an encrypted archive, the location encrypts and decrypts, so this file sees plain bytes and lengths.
+//! But the key object can be lost or replaced, so this file checks it before it creates an index.
 //!
 //! Invariant: the winner removes only unused chunks up to its own generation, and never those of a writer
 //! that can still win.
@@ -43,6 +39,7 @@ use crate::background::Threads;
 use crate::encryption::{Salvage, refuse_ciphertext, refuse_encrypted, refuse_key_object};
 use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
+use crate::options::IfMissing;
 
 /// The chunk that tests conditional puts. No index has generation 0, so every cleanup removes it.
 const PROBE: &str = "000000000000-00000000000000000000000000000000";
@@ -146,9 +143,9 @@ impl Listing {
 
 impl Objects {
     /// Unlocks the location if it is encrypted, and reads the newest index.
-    pub(super) fn open(location: Location, may_create: bool) -> Result<(Self, Index)> {
+    pub(super) fn open(location: Location, if_missing: IfMissing) -> Result<(Self, Index)> {
         let threads = Threads::start(&location.name)?;
-        threads.background.wait(location.unlock(may_create))?;
+        threads.background.wait(location.unlock(if_missing))?;
         let mut objects = Self {
             location,
             threads,
@@ -168,8 +165,7 @@ impl Objects {
     pub(super) fn reload(&mut self, index: &mut Index) -> Result<Vec<Error>> {
         let mut losses = Vec::new();
         if let Some(encrypted) = &self.location.encrypted {
-            let may_write = true;
-            losses.extend(self.threads.background.wait(encrypted.unlock(may_write))?);
+            losses.extend(self.threads.background.wait(encrypted.unlock(IfMissing::Create))?);
         }
         let listing = self.list()?;
         *index = self.load(&listing)?;

@@ -1,8 +1,8 @@
 //! Encrypts and decrypts one object, in Tink's streaming format `AES256_GCM_HKDF_4KB`.
 //!
-//! An object is a row of *segments* of 4,096 bytes; the last segment may be shorter. Each segment has an
-//! encrypted *body* and a tag, so it can be decrypted and authenticated alone. The header takes its space
-//! from the first segment, so segment n always begins at byte 4,096 n:
+//! A segment has 4,096 bytes; the last one may be shorter. Each segment has an encrypted *body* and a tag, so
+//! it can be decrypted and authenticated alone. The header takes its space from the first segment, so segment
+//! n always begins at byte 4,096 n:
 //!
 //! ```text
 //! segment 0   header 40 | body 4,040 | tag 16
@@ -12,8 +12,6 @@
 //! The key of an object is derived from the caller's key, the salt in the header, and the name of the object.
 //! The nonce of a segment has its number, and says whether it is the last segment. So a renamed object,
 //! swapped segments and a cut all fail the authentication. [`Sealer`] encrypts, and [`Cipher`] decrypts.
-//!
-//! *Plain* offsets and lengths count the caller's bytes, and *stored* ones count the bytes of the object.
 //!
 //! Invariant: no key and nonce encrypt twice. Only a [`Sealer`] encrypts. It draws its own salt, counts its
 //! own segments, and cannot be cloned.
@@ -152,6 +150,13 @@ pub(super) struct Sealer {
     next_segment: u64,
 }
 
+/// Whether a part ends its object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Earlier,
+    Last,
+}
+
 impl Sealer {
     pub(super) fn new(key: &[u8], name: &str) -> Result<Self> {
         let mut header = [FIRST_BYTE; HEADER_BYTES];
@@ -171,14 +176,12 @@ impl Sealer {
         }
         let later_bytes = pending.split_off(length);
         let part = std::mem::replace(pending, later_bytes);
-        let ends_object = false;
-        Some(self.seal(part, ends_object))
+        Some(self.seal(part, Part::Earlier))
     }
 
     /// Encrypts the last bytes of the object.
     pub(super) fn finish(mut self, bytes: Vec<u8>) -> Vec<u8> {
-        let ends_object = true;
-        self.seal(bytes, ends_object)
+        self.seal(bytes, Part::Last)
     }
 
     /// The header that the next part begins with. It is empty after the first part.
@@ -190,7 +193,7 @@ impl Sealer {
     ///
     /// The header and the tags push each body towards the end of the buffer. So this works from the last
     /// segment to the first, and never overwrites plain bytes that it still needs.
-    fn seal(&mut self, mut bytes: Vec<u8>, ends_object: bool) -> Vec<u8> {
+    fn seal(&mut self, mut bytes: Vec<u8>, part: Part) -> Vec<u8> {
         let header = self.header();
         // The bytes before `plain_end` are not encrypted yet.
         let mut plain_end = bytes.len();
@@ -206,7 +209,7 @@ impl Sealer {
 
             // Encrypt the body, and put its tag after it.
             let (body, behind) = bytes[body_start..].split_at_mut(plain_end - plain_start);
-            let is_last = ends_object && number == segments - 1;
+            let is_last = part == Part::Last && number == segments - 1;
             let nonce = self.cipher.nonce(self.next_segment + number as u64, is_last);
             let nonce = nonce.expect("no table or chunk has 16 TiB");
             let tag = self.cipher.key.seal_in_place_separate_tag(nonce, Aad::empty(), body);

@@ -1,12 +1,12 @@
-//! `DataKey`, the random key that encrypts the objects of one location, and `KeyObject`, which stores it.
+//! `DataKey` and `KeyObject`, and the bytes of a key object.
 //!
 //! The user's key encrypts only the data key. So a change of the user's key writes one new key object, and no
 //! data. Key objects are numbered, are named `keys/NUMBER`, and have four parts:
 //!
 //! | part | purpose |
 //! | --- | --- |
-//! | the line `HEAD` | names the format |
-//! | the data key, encrypted with the user's key | this is called *wrapping* the data key |
+//! | `FIRST_LINE` | names the format |
+//! | the wrapped data key | gives the data key to the owner of the user's key |
 //! | an HMAC under the data key | lets a program recognise its data key without the user's key |
 //! | a CRC-32 | tells damage from a wrong key |
 //!
@@ -25,7 +25,7 @@ use crate::error::Result;
 
 /// The folder of the key objects.
 pub(super) const FOLDER: &str = "keys";
-const HEAD: &[u8] = b"Pentad key, format 1\n";
+const FIRST_LINE: &[u8] = b"Pentad key, format 1\n";
 const MAC_BYTES: usize = 32;
 
 /// The random key of a location. Its first half encrypts, and its second half is the key of HMACs.
@@ -84,7 +84,7 @@ impl KeyObject {
         // plain key in freed memory.
         let mut plain = Vec::with_capacity(cipher::SEGMENT_BYTES);
         plain.extend_from_slice(&data_key.0);
-        let mut bytes = [HEAD, &sealer.finish(plain)].concat();
+        let mut bytes = [FIRST_LINE, &sealer.finish(plain)].concat();
         let mac = hmac::sign(&data_key.for_macs(), &[name.as_bytes(), &bytes].concat());
         bytes.extend_from_slice(mac.as_ref());
         bytes.extend(checksum_of(number, &bytes));
@@ -106,13 +106,13 @@ impl KeyObject {
     }
 
     pub(super) fn has_known_format(&self) -> bool {
-        self.bytes.starts_with(HEAD)
+        self.bytes.starts_with(FIRST_LINE)
     }
 
     /// Decrypts the data key. Returns `None` for a wrong `key`, a damaged object or an unknown format.
     pub(super) fn unwrap_with(&self, key: &EncryptionKey) -> Option<DataKey> {
         let (signed, _) = self.parts()?;
-        let wrapped = signed.strip_prefix(HEAD)?;
+        let wrapped = signed.strip_prefix(FIRST_LINE)?;
         let name = name_of(self.number);
         let bytes = Zeroizing::new(cipher::open_whole(key.bytes(), &name, wrapped.to_vec())?);
         (bytes.len() == 2 * KEY_BYTES).then(|| DataKey(Arc::new(bytes)))

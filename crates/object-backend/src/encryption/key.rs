@@ -2,9 +2,8 @@
 //!
 //! A key has 32 random bytes. Its file is one line: `pentad_key_` and 64 hexadecimal digits.
 //!
-//! The key does not encrypt data itself. Each location has a random *data key* for that, which is stored in a
-//! *key object*, encrypted with the user's key. An `EncryptionKey` remembers the data keys that it has
-//! unlocked. Buffers with key bytes are zeroed when they are dropped.
+//! An `EncryptionKey` remembers the data keys that it has unlocked. Buffers with key bytes are zeroed when
+//! they are dropped.
 //!
 //! Invariant: no message and no `Debug` shows a key, even if it was given in place of a path.
 

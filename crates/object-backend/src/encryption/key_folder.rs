@@ -1,8 +1,7 @@
 //! `KeyFolder`: finds, creates and changes the key objects of a location.
 //!
-//! A random *data key* encrypts the objects of a location. A *key object*, `keys/NUMBER`, holds the data key,
-//! *wrapped* (encrypted) with the user's key. The user's `EncryptionKey` *remembers* the data key and the key
-//! object of each location that it has opened. `KeyFolder` has four jobs:
+//! The user's `EncryptionKey` *remembers* the data key and the key object of each location that it has
+//! opened. `KeyFolder` has four jobs:
 //!
 //! - `unlock` finds the data key when a location is opened, or creates one in an empty location.
 //! - `check` confirms that the location still has the key object for the data key in use.
@@ -38,7 +37,7 @@ use super::key::EncryptionKey;
 use crate::background::Threads;
 use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
-use crate::options::ObjectOptions;
+use crate::options::{IfMissing, ObjectOptions};
 
 /// The most objects that are sampled.
 const SAMPLES: usize = 8;
@@ -58,8 +57,7 @@ impl ObjectOptions {
     /// [`ErrorKind::InvalidInput`] if neither key fits. After any other error or a crash, one of the two keys
     /// works. Keep both, and repeat the call.
     pub fn change_encryption_key(&self, url: impl AsRef<str>, new: &EncryptionKey) -> Result<()> {
-        let create = false;
-        let location = Location::of_url(url.as_ref(), self, create)?;
+        let location = Location::of_url(url.as_ref(), self, IfMissing::Fail)?;
         let Some(encrypted) = &location.encrypted else {
             return Err(Error::new(
                 ErrorKind::InvalidInput,
@@ -164,8 +162,8 @@ struct KeyListing {
 /// An object that is not a key object.
 struct Sample {
     meta: ObjectMeta,
-    /// The stored bytes of its first *segment*, the first 4 KiB, which can be decrypted alone. Empty if the
-    /// object is empty, or has vanished since the listing.
+    /// The stored bytes of its first segment. Empty if the object is empty, or has vanished since the
+    /// listing.
     first_segment: Vec<u8>,
 }
 
@@ -177,10 +175,10 @@ impl KeyFolder {
 
     /// Finds the data key.
     ///
-    /// If there is no intact key object, `may_write` allows two remedies. An empty location gets a new data
-    /// key. Any other location gets its remembered key object back, and the second result is then the warning
-    /// about that loss.
-    pub(super) async fn unlock(&self, may_write: bool) -> Result<(DataKey, Option<Error>)> {
+    /// If there is no intact key object, `IfMissing::Create` allows two remedies. An empty location gets a
+    /// new data key. Any other location gets its remembered key object back, and the second result is then
+    /// the warning about that loss.
+    pub(super) async fn unlock(&self, if_missing: IfMissing) -> Result<(DataKey, Option<Error>)> {
         let listing = self.list_keys().await?;
         if listing.newest_intact.is_some() {
             return Ok((self.data_key_in(listing).await?, None));
@@ -194,7 +192,7 @@ impl KeyFolder {
             return Ok((self.data_key_in(listing).await?, None));
         }
 
-        if !may_write {
+        if if_missing == IfMissing::Fail {
             return Err(self.explain_absence(&listing, &samples));
         }
         let is_empty_location = samples.is_empty() && listing.numbers.is_empty();

@@ -1,8 +1,6 @@
 //! `EncryptedObjects`: a layer over an object store that encrypts every put, and authenticates every get.
 //!
-//! Its callers, SlateDB and the archive, see *plain* bytes and lengths. Below it, a *stored* object is a
-//! header and a row of *segments* of 4 KiB, each of which can be decrypted alone. All objects of a location
-//! use one *data key*. It is kept in a *key object*, which this layer hides from listings.
+//! Its callers, SlateDB and the archive, see plain bytes and lengths. Listings omit the key objects.
 //!
 //! A put encrypts the whole object. A get of a range has three steps:
 //!
@@ -43,6 +41,7 @@ use super::key::EncryptionKey;
 use super::key_folder::KeyFolder;
 use super::upload::Upload;
 use crate::location::Location;
+use crate::options::IfMissing;
 use crate::warning::warning;
 
 /// The number of objects whose ciphers stay in memory, at about 700 bytes each. A range of such an object
@@ -85,10 +84,10 @@ impl EncryptedObjects {
         Self { keys: Arc::new(KeyFolder { stored, key, id }), state: Mutex::new(state) }
     }
 
-    /// Reads the data key, even if it is known already. With `may_write`, this creates a data key in an empty
-    /// location, and puts back a lost key object. It returns the warning about such a loss.
-    pub(crate) async fn unlock(&self, may_write: bool) -> crate::Result<Option<crate::Error>> {
-        let (data_key, loss) = self.keys.unlock(may_write).await?;
+    /// Reads the data key, even if it is known already. With `IfMissing::Create`, this creates a data key in
+    /// an empty location, and puts back a lost key object. It returns the warning about such a loss.
+    pub(crate) async fn unlock(&self, if_missing: IfMissing) -> crate::Result<Option<crate::Error>> {
+        let (data_key, loss) = self.keys.unlock(if_missing).await?;
         let mut state = self.state();
         state.data_key = Some(data_key);
         state.ciphers.clear();

@@ -19,6 +19,7 @@ use pentad_testkit::Random;
 
 use super::{EncryptionKey, Salvage};
 use crate::location::Location;
+use crate::options::IfMissing;
 use crate::{ErrorKind, ObjectOptions};
 
 /// Tiny lengths, the lengths around the ends of the first two segments, and a length of several segments.
@@ -28,8 +29,7 @@ const LENGTHS: [usize; 9] = [0, 1, 4039, 4040, 4041, 8119, 8120, 8121, 30_000];
 fn encrypted(stored: &Arc<InMemory>) -> Arc<dyn ObjectStore> {
     let options = ObjectOptions::new().encryption_key(EncryptionKey::from_bytes(&[1; 32]));
     let location = Location::on(stored.clone(), "", &options).unwrap();
-    let may_create = true;
-    wait(location.unlock(may_create)).unwrap();
+    wait(location.unlock(IfMissing::Create)).unwrap();
     location.objects
 }
 

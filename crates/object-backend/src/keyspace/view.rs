@@ -1,4 +1,4 @@
-//! `BucketView`: implements the keyspace's `View` trait with a [`View`] of the store.
+//! `BucketView`: implements the keyspace's `View` trait with a [`RowView`] of the store.
 //!
 //! Each read calls the store's view through `Store::around`, which enters the store's runtime, so that any
 //! executor can poll the read. Scans and listings by age become streams through [`listing`], which applies
@@ -16,14 +16,14 @@ use pentad_keyspace::{
 
 use super::unsupported;
 use crate::error;
-use crate::store::{Entry, EntryKey, Newest, Range, Store, View};
+use crate::store::{Entry, EntryKey, Newest, Range, RowView, Store};
 
 /// A listing ends after this many errors in a row, so a loop that ignores errors ends too.
 pub(super) const ERRORS_MAX: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct BucketView {
-    pub(super) view: View,
+    pub(super) view: RowView,
     pub(super) store: Store,
 }
 

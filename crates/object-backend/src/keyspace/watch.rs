@@ -1,7 +1,7 @@
 //! The watch of a bucket: reports commits and expiries in order.
 //!
-//! A watch reads the commits one by one from the *batch log*, the recent commits that the store retains. At
-//! the end of the log, it waits for the store to change.
+//! A watch reads the commits one by one from the batch log. At the end of the log, it waits for the store to
+//! change.
 //!
 //! The log has no expiries, because the writer removes expired entries without a commit. So a watch keeps the
 //! deadlines of its keys in memory. It reads them from the store when it opens, which takes a scan of all
@@ -28,7 +28,7 @@ use pentad_keyspace::{
 
 use super::view::ERRORS_MAX;
 use super::{Bucket, unsupported};
-use crate::store::{LogReader, View};
+use crate::store::{LogReader, RowView};
 
 /// The longest sleep before a deadline. The clock of the store can jump meanwhile.
 const SLEEP_MAX: Duration = Duration::from_millis(250);
@@ -84,7 +84,7 @@ fn event_stream(watcher: Watcher) -> impl Stream<Item = Result<Event>> + Send {
     })
 }
 
-fn not_retained(sequence: u64, view: &View) -> Error {
+fn not_retained(sequence: u64, view: &RowView) -> Error {
     let text = format!("commit {sequence} is no longer retained; a watch can begin at {}", view.state.oldest);
     Error::new(ErrorKind::NotRetained, text)
 }
@@ -194,7 +194,7 @@ impl Watcher {
     /// At the end of the log: waits until the store has a newer state than `view`, or until the first
     /// deadline. If that deadline has passed already, this marks it as due. It may return early, so the
     /// caller looks again.
-    async fn wait(&mut self, view: View) -> Result<()> {
+    async fn wait(&mut self, view: RowView) -> Result<()> {
         let seen = view.state;
         let now_ns = view.now_ns;
         drop(view);
@@ -219,7 +219,7 @@ impl Watcher {
     }
 
     /// Makes the deadlines up to `time_ns` due. The keys of a dropped namespace do not expire.
-    async fn mark_due(&mut self, view: View, time_ns: u64) -> Result<()> {
+    async fn mark_due(&mut self, view: RowView, time_ns: u64) -> Result<()> {
         if view.enter(self.bucket.space).await?.is_dropped() {
             self.deadlines = Deadlines::default();
             // No further commit adds a deadline.
@@ -230,7 +230,7 @@ impl Watcher {
     }
 
     /// Reads the deadlines of the watched keys from `view`.
-    async fn load_deadlines(&mut self, view: &View) -> Result<()> {
+    async fn load_deadlines(&mut self, view: &RowView) -> Result<()> {
         let mut deadlines = Deadlines::default();
         match &self.filter {
             // The time of a snapshot stands still, so none of its keys expires.

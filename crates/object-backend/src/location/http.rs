@@ -157,8 +157,8 @@ impl Client {
 /// Reads the body of `answer` into memory, so that a cut body fails the request. `object_store` would not repeat a
 /// cut listing, and resumes a cut download only within the patience.
 async fn read_body(answer: HttpResponse) -> Result<HttpResponse, HttpError> {
-    let (head, body) = answer.into_parts();
-    Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))
+    let (parts, body) = answer.into_parts();
+    Ok(HttpResponse::from_parts(parts, body.bytes().await?.into()))
 }
 
 /// Gives `error` the kind of a request that was never sent, which `object_store` repeats whatever its method.
@@ -208,7 +208,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         let options = ObjectOptions::new().endpoint(endpoint).credentials("me", "secret").patience(PATIENCE);
-        (listener, Location::of_url("s3://b", &options, false).unwrap(), Threads::start("b").unwrap())
+        (
+            listener,
+            Location::of_url("s3://b", &options, crate::options::IfMissing::Fail).unwrap(),
+            Threads::start("b").unwrap(),
+        )
     }
 
     /// The service takes twice the patience to receive 8 MiB. The put succeeds, because the patience does not

@@ -1,9 +1,8 @@
 //! `Backups`: takes, verifies, removes and restores copies of a store on object storage.
 //!
-//! The backups are files in an [`Archive`]. A file of an archive can have several names (*links*), and
-//! changes stay invisible to other programs until the archive *publishes* them. Backup n consists of:
+//! The backups are files in an [`Archive`]. Backup n consists of:
 //!
-//! - the file `bucket/n`, its *record*, which is an encoded [`Backup`];
+//! - the file `bucket/n`, its *summary*, which is an encoded [`Backup`];
 //! - a file `bucket/n/NAME` for each object of SlateDB: one manifest, its tables, and the write-ahead log
 //!   after them.
 //!
@@ -14,7 +13,7 @@
 //!
 //! 1. `survey` opens the store as a reader, and names the objects of its last durable commit.
 //! 2. `add_objects` links or copies each of them.
-//! 3. `finish` writes the record, and verifies the files as a store.
+//! 3. `finish` writes the summary, and verifies the files as a store.
 //! 4. `finish` publishes the archive.
 //!
 //! The writer does not know of the backup, and may delete a named object before step 2 reaches it. A linked
@@ -22,7 +21,7 @@
 //! everything.
 //!
 //! Invariants: a backup only reads the store, and is verified before it is published. A restore writes the
-//! marker, the object that makes a location a store, only after it has verified the copy.
+//! marker only after it has verified the copy.
 
 use std::collections::HashMap;
 
@@ -41,7 +40,7 @@ use crate::background::Threads;
 use crate::encryption::EncryptionKey;
 use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
-use crate::options::ObjectOptions;
+use crate::options::{IfMissing, ObjectOptions};
 
 /// The prefix of all file names in the archive.
 const ROOT: &str = "bucket/";
@@ -91,7 +90,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Encodes the record: a CRC-32 of the fields, and then the fields.
+    /// Encodes the summary: a CRC-32 of the fields, and then the fields.
     fn to_bytes(&self) -> Vec<u8> {
         let Self { number, sequence, oldest, taken_ns, objects, bytes, copied, copied_bytes, .. } = *self;
         let numbers =
@@ -106,7 +105,7 @@ impl Backup {
         let mut fields = Fields(bytes.into());
         let checksum = fields.u32()?;
         if checksum != crc32fast::hash(fields.remaining()) {
-            return Err(damaged("the record of a backup does not match its checksum"));
+            return Err(damaged("the summary of a backup does not match its checksum"));
         }
         Ok(Self {
             number: fields.u64()?,
@@ -133,7 +132,7 @@ impl ObjectOptions {
     /// files.
     pub fn open_backups(&self, url: impl AsRef<str>) -> Result<Backups> {
         let location = Location::of_archive(url.as_ref(), self)?;
-        let archive = Archive::open(location.clone(), self.create)?;
+        let archive = Archive::open(location.clone(), self.if_missing)?;
         if archive.names().iter().any(|name| !name.starts_with(ROOT)) {
             let text =
                 format!("{} has other files than the backups of a bucket; name another place", location.name);
@@ -153,9 +152,9 @@ impl Backups {
     ///
     /// # Errors
     ///
-    /// If a record is damaged, or if the object store fails.
+    /// If a summary is damaged, or if the object store fails.
     pub fn list(&self) -> Result<Vec<Backup>> {
-        self.numbers().into_iter().map(|number| self.record(number)).collect()
+        self.numbers().into_iter().map(|number| self.summary(number)).collect()
     }
 
     /// Adds a backup of the store at `url`, as of its last durable commit. The writer can continue meanwhile.
@@ -180,8 +179,7 @@ impl Backups {
             return Err(self.refusal("has no encryption key, so it takes no backup of an encrypted store"));
         }
         let store_options = self.options.clone().encryption_key(key);
-        let create = false;
-        let from = Location::of_url(url.as_ref(), &store_options, create)?;
+        let from = Location::of_url(url.as_ref(), &store_options, IfMissing::Fail)?;
         // A location without a store is refused before the archive is touched.
         Threads::start(&from.name)?.background.wait(marker::read(&from))?;
         self.archive.check_writable()?;
@@ -265,20 +263,20 @@ impl Backups {
         self.archive.file(name).filter(|file| file.first_loss().is_none())
     }
 
-    /// Writes the record of a new backup, verifies the backup, and publishes it.
+    /// Writes the summary of a new backup, verifies the backup, and publishes it.
     fn finish(&self, backup: &Backup) -> Result<()> {
         self.write(&format!("{ROOT}{}", backup.number), &backup.to_bytes())?;
         self.verify_files(backup)?;
         self.archive.publish()
     }
 
-    /// The newest backup with an intact record. A damaged record must not prevent new backups; a list or a
+    /// The newest backup with an intact summary. A damaged summary must not prevent new backups; a list or a
     /// verification reports it.
     fn newest_readable(&self) -> Result<Option<Backup>> {
         for number in self.numbers().into_iter().rev() {
-            match self.record(number) {
+            match self.summary(number) {
                 Err(error) if error.kind() == ErrorKind::Damaged => {}
-                record => return record.map(Some),
+                summary => return summary.map(Some),
             }
         }
         Ok(None)
@@ -293,7 +291,7 @@ impl Backups {
     pub fn verify(&self, number: u64) -> Result<Verified> {
         self.archive.check()?;
         let number = self.find(Some(number))?;
-        self.verify_files(&self.record(number)?)
+        self.verify_files(&self.summary(number)?)
     }
 
     /// Checks that the files of `backup` are complete, and then verifies them as a store.
@@ -376,14 +374,13 @@ impl Backups {
     /// [`ErrorKind::InvalidInput`] if there is no such backup, or if the location has objects. After other
     /// errors, such as [`ErrorKind::Damaged`], the location can have objects, but does not open as a store.
     pub fn restore(&self, number: Option<u64>, url: impl AsRef<str>) -> Result<(Backup, Verified)> {
-        let backup = self.record(self.find(number)?)?;
-        let create = true;
-        let to = Location::of_url(url.as_ref(), &self.options, create)?;
+        let backup = self.summary(self.find(number)?)?;
+        let to = Location::of_url(url.as_ref(), &self.options, IfMissing::Create)?;
         let threads = Threads::start(&to.name)?;
         let context = format!("cannot restore to {}", to.name);
         let failed = |error| error::of_request(&context, &error);
 
-        threads.background.wait(to.unlock(create))?;
+        threads.background.wait(to.unlock(IfMissing::Create))?;
         let first_object = threads.background.wait(async { to.list().try_next().await });
         if let Some(object) = first_object.map_err(failed)? {
             let text = format!("{context}: it has objects, such as {}; name an empty place", object.location);
@@ -426,7 +423,7 @@ impl Backups {
         found.ok_or_else(|| self.refusal("has no such backup"))
     }
 
-    /// The numbers of the backups in ascending order, including those with a damaged record.
+    /// The numbers of the backups in ascending order, including those with a damaged summary.
     pub fn numbers(&self) -> Vec<u64> {
         let names = self.archive.names();
         let mut numbers: Vec<_> =
@@ -435,7 +432,7 @@ impl Backups {
         numbers
     }
 
-    fn record(&self, number: u64) -> Result<Backup> {
+    fn summary(&self, number: u64) -> Result<Backup> {
         Backup::from_bytes(self.read(&format!("{ROOT}{number}"))?)
     }
 
@@ -446,7 +443,7 @@ impl Backups {
         files.filter_map(|file| Some((file.strip_prefix(&folder)?.to_owned(), file))).collect()
     }
 
-    /// Removes the names of all files of the backup `number`, including its record.
+    /// Removes the names of all files of the backup `number`, including its summary.
     fn unlink(&self, number: u64) {
         for file_name in self.files_of(number).into_values() {
             self.archive.remove(&file_name);

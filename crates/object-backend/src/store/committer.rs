@@ -1,17 +1,15 @@
 //! The committer: the task that makes all commits of a store. The handles of the store send it jobs.
 //!
-//! The store keeps its data as *rows* of SlateDB, an LSM tree in the object store. The committer commits the
-//! waiting batches as one *group*:
+//! It commits the waiting batches as one group:
 //!
 //! 1. It begins a transaction of SlateDB, and a [`Writer`] converts each batch to rows in it.
-//! 2. It removes some expired entries (the *sweep*), and the oldest commits of the *batch log*, the record of
-//!    the latest commits that watches read.
-//! 3. It *seals* the writer, which writes the counters of the store, its [`State`].
+//! 2. It sweeps some expired entries, and drops the oldest commits of the batch log.
+//! 3. It calls `Writer::seal`, which writes the counters of the store, its [`State`].
 //! 4. It commits the transaction, and waits for the object store if a batch must be durable.
-//! 5. It *publishes* the new rows and counters for new views, and answers the callers.
+//! 5. It publishes the new rows and counters, and answers the callers.
 //!
-//! After each job it removes some rows of dropped namespaces (the *purge*), and continues a begun build of
-//! the indexes by hash and by age. While such work is left, it does not wait for the next job.
+//! After each job it takes a step of the purge, and continues a begun build of the indexes by hash and by
+//! age. While such work is left, it does not wait for the next job.
 //!
 //! | failure | who gets the error | afterwards |
 //! | --- | --- | --- |
@@ -294,9 +292,8 @@ impl Committer {
         durability: Durability,
     ) -> Result<()> {
         if state.format > self.state.format {
-            // The *marker*, the object that identifies the store, also names its format. An older program
-            // reads the marker first, and so gives up before it *fences off* this writer: before it takes the
-            // store over, and makes all writes of this writer fail.
+            // An older program reads the format in the marker first, and so gives up before it fences off
+            // this writer.
             marker::raise(&self.location, state.format).await?;
         }
         self.published.send_if_modified(|published| {

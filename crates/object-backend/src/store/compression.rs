@@ -4,12 +4,12 @@
 //! a compaction of them would take gigabytes of memory.
 //!
 //! An LZ4 block is a list of sequences. Each has a *token* byte, *literals* that are stored as they are, and
-//! a match that repeats earlier bytes. If a block has shrunk too much, its first quarter (the *head*) becomes
-//! literals of the first sequence, and only the *tail* is compressed:
+//! a match that repeats earlier bytes. If a block has shrunk too much, its first quarter (the *prefix*)
+//! becomes literals of the first sequence, and only the *suffix* is compressed:
 //!
 //! ```text
-//! compressed tail:           token | more of the count |        literals | match | further sequences
-//! new block:        length | token | more of the count | head | literals | match | further sequences
+//! compressed suffix:         token | more of the count |          literals | match | further sequences
+//! new block:        length | token | more of the count | prefix | literals | match | further sequences
 //! ```
 //!
 //! Invariant: every block stays plain LZ4, so readers need nothing from here.
@@ -43,7 +43,7 @@ impl BlockTransformer for BoundedRatio {
     }
 }
 
-/// Returns `block`, with an uncompressed head if it has shrunk too much. `None` if the block is not LZ4.
+/// Returns `block`, with an uncompressed prefix if it has shrunk too much. `None` if the block is not LZ4.
 fn bounded(block: Bytes) -> Option<Bytes> {
     let (plain_length, sequences) = uncompressed_size(&block).ok()?;
     if plain_length <= RATIO_MAX * block.len() {
@@ -51,16 +51,16 @@ fn bounded(block: Bytes) -> Option<Bytes> {
     }
     let length_prefix = &block[..block.len() - sequences.len()];
     let plain = decompress_size_prepended(&block).ok()?;
-    let (head, tail) = plain.split_at_checked(plain_length / RATIO_MAX)?;
+    let (prefix, suffix) = plain.split_at_checked(plain_length / RATIO_MAX)?;
 
-    let mut compressed_tail = compress(tail).into_iter();
-    let token = compressed_tail.next()?;
-    let tail_literals = read_literal_count(token, &mut compressed_tail)?;
+    let mut compressed_suffix = compress(suffix).into_iter();
+    let token = compressed_suffix.next()?;
+    let suffix_literals = read_literal_count(token, &mut compressed_suffix)?;
 
     let mut new_block = length_prefix.to_vec();
-    write_token(&mut new_block, head.len() + tail_literals, token & TOKEN_MATCH_MASK);
-    new_block.extend_from_slice(head);
-    new_block.extend(compressed_tail);
+    write_token(&mut new_block, prefix.len() + suffix_literals, token & TOKEN_MATCH_MASK);
+    new_block.extend_from_slice(prefix);
+    new_block.extend(compressed_suffix);
     Some(new_block.into())
 }
 
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn a_block_keeps_its_contents_and_a_quarter_of_its_length() {
-        // The input repeats `period` random bytes, so the tail begins with about that many literals. The
+        // The input repeats `period` random bytes, so the suffix begins with about that many literals. The
         // encoding of their count grows by a byte at 15 and at 270.
         for period in [1_u32, 14, 15, 16, 269, 270, 271, 600] {
             let byte_at = |at: u32| key_hash(&(at % period).to_le_bytes()).to_le_bytes()[0];
@@ -105,7 +105,7 @@ mod tests {
                 let plain = &input[..length];
                 let block = bounded(compress_prepend_size(plain).into()).unwrap();
                 assert!(block.len() * RATIO_MAX >= plain.len());
-                // The tail is still compressed: it takes less than 1,000 bytes.
+                // The suffix is still compressed: it takes less than 1,000 bytes.
                 assert!(block.len() < plain.len() / 4 + 1_000);
                 assert_eq!(decompress_size_prepended(&block).unwrap(), plain);
             }

@@ -3,7 +3,7 @@
 //! Each entry with a deadline has a *deadline row*. Its key is the deadline and the position of the entry, so
 //! these rows sort by deadline. A [`Watermark`] is a cursor in them, and has two uses:
 //!
-//! - The *sweep* removes expired entries, a few with each group of commits. The counters of the store
+//! - The sweep removes expired entries, a few with each group of commits. The counters of the store
 //!   ([`State`]) record its watermark.
 //! - [`ExpiredCounts`] continues from there to the present, and subtracts the expired entries from the stored
 //!   number of entries.

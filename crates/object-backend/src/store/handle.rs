@@ -1,10 +1,7 @@
 //! `Store`: a handle to an open store. Its public calls are the maintenance, and the rest of the crate reads
 //! and writes through it.
 //!
-//! After each change, the committer or the refresher *publishes* the visible rows and counters on a watch
-//! channel.
-//!
-//! - A read takes a [`View`] of the published state, and does not involve that task.
+//! - A read takes a [`RowView`] of the published state, and involves neither the committer nor the refresher.
 //! - A write is a [`Job`] for the committer, which answers on a oneshot channel. A commit first waits in its
 //!   caller for the turns on its keys, and for space in the committer's queue.
 //!
@@ -28,7 +25,7 @@ use super::refresher;
 use super::source::Published;
 use super::stream::{Stream, StreamContext};
 use super::unindexed::Unindexed;
-use super::view::View;
+use super::view::RowView;
 use super::writer::searched_hash;
 use crate::background::{Around, Background, Threads};
 use crate::clock::Clock;
@@ -187,7 +184,7 @@ impl Store {
 
     /// The main keyspace at the last visible commit. A linearizable read calls `catch_up` first. Fails if the
     /// last refresh of a reader has failed.
-    pub(crate) fn view(&self) -> Result<View> {
+    pub(crate) fn view(&self) -> Result<RowView> {
         self.check_open()?;
         let Published { rows, state, failure, .. } = self.shared.published.borrow().clone();
         let now_ns = self.shared.clock.now_ns().max(state.time_ns);
@@ -196,7 +193,7 @@ impl Store {
         }
         let unindexed = Arc::clone(&self.shared.unindexed);
         let expired = Arc::clone(&self.shared.expired);
-        Ok(View { rows, state, now_ns, space: Space::OWN, unindexed, expired })
+        Ok(RowView { rows, state, now_ns, space: Space::OWN, unindexed, expired })
     }
 
     /// Makes every commit visible that is in the object store now, for a linearizable read.

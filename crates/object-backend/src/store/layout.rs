@@ -1,10 +1,5 @@
 //! The layout of a store in the rows of SlateDB: the keys and values of each kind of row, and their encoding.
 //!
-//! A *row* is a key and a value of SlateDB, the LSM tree that holds the store. An *entry* is a user's value
-//! with its metadata. It is stored under a key, or under a key hash alone if the user has supplied only the
-//! hash. The *batch log* records the changes of the latest commits. A *long value* does not fit into the row
-//! of its entry, and has rows of its own, its *pieces*.
-//!
 //! Invariants: the first byte of a key is the kind of the row. Numbers in keys are big-endian, so that rows
 //! sort by them. Numbers in values are little-endian. A value that ends early is damage.
 //!
@@ -66,7 +61,7 @@ pub(super) const WITHIN: u8 = b'w';
 /// The mark of a dropped namespace.
 pub(super) const GARBAGE: u8 = b'g';
 
-/// The first *format*, or version of the layout. [`State`] and the marker object of a store name its format.
+/// Both [`State`] and the marker name the format of a store.
 pub(super) const FIRST_FORMAT: u8 = 1;
 /// The first version with namespaces.
 pub(super) const FORMAT_WITH_NAMESPACES: u8 = 2;

@@ -1,5 +1,5 @@
-//! `Range` and `Newest`: list the live entries of a view, by key and by age. The keyspace builds
-//! their iterators and streams on them.
+//! `Range` and `Newest`: list the live entries of a view, by key and by age. The keyspace builds its streams
+//! on them.
 //!
 //! Each call of `next` has two steps:
 //!
@@ -24,7 +24,7 @@ use slatedb::{DbIterator, IterationOrder};
 use super::layout::{self, Entry, EntryKey, Indexes, Stored};
 use super::reading::{self, LANES, RowBounds, unread};
 use super::unindexed::ByAge;
-use super::view::View;
+use super::view::RowView;
 use crate::error::{ErrorKind, Result};
 
 /// The most bytes of long values that a listing reads ahead.
@@ -55,7 +55,7 @@ impl Scan {
     }
 
     /// The next row: its key without the first byte, which is the kind of the row, and its value.
-    async fn next(&mut self, view: &View) -> Result<Option<(Bytes, Bytes)>> {
+    async fn next(&mut self, view: &RowView) -> Result<Option<(Bytes, Bytes)>> {
         // The iterator goes back into `self` only after a successful read.
         let mut iterator = match self.iterator.take() {
             Some(iterator) => iterator,
@@ -117,7 +117,7 @@ fn needs_value_read<K>((_, entry, value): &Listed<K>, values: Values) -> bool {
 impl<K> Pending<K> {
     /// Takes the first entry, with its value if the caller wants it. If the read of the value fails, the
     /// entry stays for the next call, unless the value is damaged.
-    async fn take(&mut self, view: &View, values: Values, lookahead: usize) -> Result<Option<Listed<K>>> {
+    async fn take(&mut self, view: &RowView, values: Values, lookahead: usize) -> Result<Option<Listed<K>>> {
         if self.entries.front().is_some_and(|first| needs_value_read(first, values)) {
             let read = self.read_values(view, values, lookahead).await;
             if let Err(error) = read {
@@ -142,7 +142,7 @@ impl<K> Pending<K> {
     /// Reads the first long values concurrently into their entries, and returns the result of the first read.
     /// A later value whose read fails is read again when its entry is the first. The first entry of the queue
     /// must need a read.
-    async fn read_values(&mut self, view: &View, values: Values, lookahead: usize) -> Result<()> {
+    async fn read_values(&mut self, view: &RowView, values: Values, lookahead: usize) -> Result<()> {
         let mut reads = Vec::new();
         let mut bytes = 0;
         let without_value = self.entries.iter_mut().filter(|listed| needs_value_read(listed, values));
@@ -167,7 +167,7 @@ pub(crate) struct Range {
 
 impl Range {
     /// The scan reads ahead for about `expected_rows` entries.
-    pub(crate) fn new(view: &View, range: &KeyRange, reverse: bool, expected_rows: usize) -> Self {
+    pub(crate) fn new(view: &RowView, range: &KeyRange, reverse: bool, expected_rows: usize) -> Self {
         let order = if reverse { IterationOrder::Descending } else { IterationOrder::Ascending };
         let bounds = reading::rows_of_keys(view.space, range);
         let scan = bounds.map(|bounds| Scan::new(bounds, order, expected_rows));
@@ -175,7 +175,7 @@ impl Range {
     }
 
     /// The next live entry.
-    pub(crate) async fn next(&mut self, view: &View, values: Values) -> Result<Option<Listed<Bytes>>> {
+    pub(crate) async fn next(&mut self, view: &RowView, values: Values) -> Result<Option<Listed<Bytes>>> {
         let lookahead = std::mem::take(&mut self.pending.lookahead);
         let entries = &mut self.pending.entries;
         while let Some(scan) = &mut self.scan {
@@ -219,7 +219,7 @@ enum Order {
 
 impl Newest {
     /// The next older live entry.
-    pub(crate) async fn next(&mut self, view: &View, values: Values) -> Result<Option<Listed<EntryKey>>> {
+    pub(crate) async fn next(&mut self, view: &RowView, values: Values) -> Result<Option<Listed<EntryKey>>> {
         let lookahead = std::mem::take(&mut self.pending.lookahead);
         let entries = &mut self.pending.entries;
         while entries.is_empty() {
@@ -252,7 +252,7 @@ struct AgeIndex {
 }
 
 impl AgeIndex {
-    fn new(view: &View) -> Self {
+    fn new(view: &RowView) -> Self {
         let bounds = reading::beginning_with(view.space.row(layout::RECENT, &[]));
         let expected_rows = 1;
         Self { scan: Scan::new(bounds, IterationOrder::Descending, expected_rows), entry_keys: Vec::new() }
@@ -261,7 +261,7 @@ impl AgeIndex {
     /// Adds the next live entries to the empty queue `entries`. It stays empty only at the end of the index.
     async fn find_entries(
         &mut self,
-        view: &View,
+        view: &RowView,
         lookahead: usize,
         entries: &mut VecDeque<Listed<EntryKey>>,
     ) -> Result<()> {

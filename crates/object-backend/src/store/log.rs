@@ -2,11 +2,11 @@
 //! stored in rows of SlateDB, and is not SlateDB's write-ahead log.
 //!
 //! A commit has one or more rows, its *parts*, of about 1 MiB at most. [`LogWriter`] encodes the parts,
-//! [`LogReader`] fetches them, and [`Logged::from_parts`] decodes them. The first part begins with a head,
+//! [`LogReader`] fetches them, and [`Logged::from_parts`] decodes them. The first part begins with a header,
 //! and all parts have changes:
 //!
 //! ```text
-//! head     time, length of the log after the commit
+//! header   time, length of the log after the commit
 //! change   DELETE, key
 //!          PUT, key, deadline, value
 //!          IN_NAMESPACE, number of the namespace of the next changes
@@ -30,8 +30,8 @@ use crate::error::{ErrorKind, Result};
 
 /// A row that is this long takes no further change.
 const PART_BYTES: usize = 1 << 20;
-/// The length of the head: two numbers of 8 bytes.
-const HEAD_BYTES: usize = 16;
+/// The length of the header: two numbers of 8 bytes.
+const HEADER_BYTES: usize = 16;
 /// The most commits that a reader holds ahead.
 const AHEAD_MAX: u64 = 255;
 
@@ -134,9 +134,9 @@ pub(super) struct LogWriter {
 }
 
 impl LogWriter {
-    /// A commit without changes. The head stays zeroed until `finish`.
+    /// A commit without changes. The header stays zeroed until `finish`.
     pub(super) fn new() -> Self {
-        Self { parts: vec![vec![0; HEAD_BYTES]], space: Space::OWN }
+        Self { parts: vec![vec![0; HEADER_BYTES]], space: Space::OWN }
     }
 
     pub(super) fn put(&mut self, space: Space, key: &[u8], entry: &Entry) {
@@ -178,11 +178,11 @@ impl LogWriter {
         part
     }
 
-    /// Fills in the head, and returns the parts. `end` is the length of the log after the commit.
+    /// Fills in the header, and returns the parts. `end` is the length of the log after the commit.
     pub(super) fn finish(mut self, time_ns: u64, end: u64) -> Vec<Vec<u8>> {
-        let head = &mut self.parts[0][..HEAD_BYTES];
-        head[..8].copy_from_slice(&time_ns.to_le_bytes());
-        head[8..].copy_from_slice(&end.to_le_bytes());
+        let header = &mut self.parts[0][..HEADER_BYTES];
+        header[..8].copy_from_slice(&time_ns.to_le_bytes());
+        header[8..].copy_from_slice(&end.to_le_bytes());
         self.parts
     }
 }
@@ -195,7 +195,7 @@ fn write_bytes(part: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 impl Logged {
-    /// The length of the log after a commit, from the head in its first part.
+    /// The length of the log after a commit, from the header in its first part.
     pub(super) fn end_of(first_part: Bytes) -> Result<u64> {
         let mut fields = Fields(first_part);
         let _time_ns = fields.u64()?;
@@ -222,7 +222,7 @@ impl Logged {
 pub(super) fn references_in(part: Bytes, is_first: bool) -> Result<u64> {
     let mut fields = Fields(part);
     if is_first {
-        fields.take(HEAD_BYTES)?;
+        fields.take(HEADER_BYTES)?;
     }
     let mut changes = Vec::new();
     read_changes(fields, &mut Space::default(), &mut changes)?;

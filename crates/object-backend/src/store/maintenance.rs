@@ -1,8 +1,7 @@
 //! `Maintenance`: the background work of a writer, which keeps SlateDB's objects few.
 //!
-//! SlateDB first stores rows in its write-ahead log (WAL), a series of small objects. A *flush* writes them
-//! to a sorted *table* in *level 0*, and its compactor *merges* tables into larger ones. The *manifest* lists
-//! the tables in use.
+//! A *flush* writes the rows of the WAL to a table in *level 0*, and SlateDB's compactor *merges* tables into
+//! larger ones.
 //!
 //! [`Maintenance::start`] runs three loops until the database closes:
 //!
@@ -13,8 +12,7 @@
 //! - `keep_collecting` runs SlateDB's garbage collector, which deletes unused objects.
 //!
 //! The committer and `Store::compact` also call the single steps. SlateDB retries some failed requests
-//! without end, so its calls go through the *watchdog*, which ends a wait if requests keep failing. A
-//! *checkpoint* of SlateDB keeps the tables of one manifest from being collected.
+//! without end, so its calls go through the *watchdog*, which ends a wait if requests keep failing.
 //!
 //! Three callers run the garbage collector. They differ in the age at which an unused object is deleted:
 //!
@@ -225,7 +223,8 @@ impl Maintenance {
         }
     }
 
-    /// Polls the compactor's records until an interruption would not waste the work of this writer's merges.
+    /// Polls the compactor's stored progress until an interruption would not waste the work of this writer's
+    /// merges.
     async fn wait_for_progress(&self) -> Result<()> {
         let admin = self.admin()?;
         let mut progress = MergeProgress::new(self.opened_ms.load(Ordering::Relaxed));
@@ -357,7 +356,7 @@ impl Maintenance {
         };
         let error_context = self.error_context();
         // The compactor does not end when it is idle, so the other two branches end the merge. If it fails,
-        // `explain` checks whether its records in `compactions/` are lost.
+        // `explain` checks whether its objects in `compactions/` are lost.
         let run = Boundary::COMPACTIONS
             .explain(&self.location, self.watchdog.call(&error_context, compactor.run()));
         let merged = tokio::select! {

@@ -1,8 +1,7 @@
 //! The marker: the object that distinguishes a store of Pentad from other databases of SlateDB.
 //!
-//! It has one line of text, which ends with the *format*, the version of the store's layout. Every open
-//! begins here: a reader calls [`read`], and a writer calls [`claim`]. A writer calls [`raise`] before it
-//! writes rows of a newer format.
+//! It has one line of text, which ends with the format. Every open begins here: a reader calls [`read`], and
+//! a writer calls [`claim`]. A writer calls [`raise`] before it writes rows of a newer format.
 //!
 //! Invariant: a location with other objects is refused before anything is written there.
 
@@ -13,14 +12,14 @@ use super::layout::{FIRST_FORMAT, FORMAT};
 use crate::encryption::refuse_encrypted;
 use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
+use crate::options::IfMissing;
 
 /// The name of the marker below the store's prefix.
 const MARKER: &str = "pentad-store";
 
 /// Checks the encryption key and the marker, and returns the format.
 pub(super) async fn read(location: &Location) -> Result<u8> {
-    let may_create = false;
-    location.unlock(may_create).await?;
+    location.unlock(IfMissing::Fail).await?;
     match find(location).await {
         // If a missing or wrong encryption key explains the failure, the error says so.
         Err(error) => Err(refuse_encrypted(location, error).await),
@@ -51,10 +50,10 @@ async fn find(location: &Location) -> Result<u8> {
 
 /// Checks the marker for a writer, or creates it in an empty location. Returns the format. Refuses a service
 /// that ignores conditional puts.
-pub(super) async fn claim(location: &Location, may_create: bool) -> Result<u8> {
-    location.unlock(may_create).await?;
+pub(super) async fn claim(location: &Location, if_missing: IfMissing) -> Result<u8> {
+    location.unlock(if_missing).await?;
     let format = match read(location).await {
-        Err(error) if may_create && error.kind() == ErrorKind::StoreNotFound => {
+        Err(error) if if_missing == IfMissing::Create && error.kind() == ErrorKind::StoreNotFound => {
             let is_created = create(location, FORMAT).await?;
             // If another creator was faster, it may be an older program with an older format.
             if is_created { FORMAT } else { read(location).await? }

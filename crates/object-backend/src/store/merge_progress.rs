@@ -1,15 +1,15 @@
 //! `MergeProgress`: decides when a closing writer may interrupt its merges of tables.
 //!
 //! SlateDB records the finished tables of a merge every ten seconds, and a later writer continues after them.
-//! Writers that stop earlier would all repeat the same part of the merge. So a closing writer polls those
-//! records, and passes them to [`MergeProgress::may_interrupt`]. It waits until each of its merges has
+//! Writers that stop earlier would all repeat the same part of the merge. So a closing writer polls that
+//! progress, and passes it to [`MergeProgress::may_interrupt`]. It waits until each of its merges has
 //! recorded another table.
 
 use std::collections::HashMap;
 
 use slatedb::compactor::{Compaction, CompactionStatus};
 
-/// The record of an unfinished merge.
+/// The stored progress of an unfinished merge.
 #[derive(Clone, Copy)]
 struct Job {
     id: u128,

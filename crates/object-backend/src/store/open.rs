@@ -1,16 +1,14 @@
 //! Opens a store, as its writer or as a reader. `ObjectOptions` calls this.
 //!
-//! A store is a database of SlateDB, an LSM tree in an object store. Its *manifest* lists its tables, and its
-//! write-ahead log (WAL) has the newest rows. A writer takes these steps:
+//! A writer takes these steps:
 //!
-//! 1. It checks or creates the *marker*, the object that identifies a store and names its format.
+//! 1. It checks or creates the marker.
 //! 2. It checks the manifest and the WAL for lost objects.
-//! 3. It opens SlateDB. This adds an empty object to the WAL, the *fence*, after which the previous writer
-//!    cannot write.
+//! 3. It opens SlateDB, which fences off the previous writer.
 //! 4. It reads the counters of the store, and removes the values that earlier writers left half streamed.
-//! 5. It starts the *committer*, the task that makes all commits.
+//! 5. It starts the committer.
 //!
-//! A reader checks the marker, and starts the *refresher*, the task that polls for new commits.
+//! A reader checks the marker, and starts the refresher.
 //!
 //! SlateDB refuses a timestamp that is older than a stored one. So the writer advances SlateDB's clock
 //! (`reach`) past each timestamp that it finds.
@@ -47,7 +45,7 @@ use crate::background::{Background, Threads};
 use crate::clock::Clock;
 use crate::error::{self, ErrorKind, Result};
 use crate::location::Location;
-use crate::options::{ObjectOptions, Retention};
+use crate::options::{IfMissing, ObjectOptions, Retention};
 
 /// The size at which SlateDB writes its memtable to a table.
 const TABLE_BYTES: usize = 16 << 20;
@@ -65,7 +63,7 @@ impl Store {
         objects: Option<Arc<dyn ObjectStore>>,
         options: &ObjectOptions,
     ) -> Result<Self> {
-        let (location, id) = locate(place, objects, options, options.create)?;
+        let (location, id) = locate(place, objects, options, options.if_missing)?;
         let threads = Threads::start(&location.name)?;
         let opened = threads.background.wait(start_writer(&location, options, &threads.background))?;
         Ok(Self::new(location, id, options.limits, threads, opened))
@@ -77,8 +75,7 @@ impl Store {
         objects: Option<Arc<dyn ObjectStore>>,
         options: &ObjectOptions,
     ) -> Result<Self> {
-        let create = false;
-        let (location, id) = locate(place, objects, options, create)?;
+        let (location, id) = locate(place, objects, options, IfMissing::Fail)?;
         let threads = Threads::start(&location.name)?;
         let opened = threads.background.wait(start_reader(&location, options, &threads.background))?;
         Ok(Self::new(location, id, options.limits, threads, opened))
@@ -90,7 +87,7 @@ fn locate(
     place: &str,
     objects: Option<Arc<dyn ObjectStore>>,
     options: &ObjectOptions,
-    create: bool,
+    if_missing: IfMissing,
 ) -> Result<(Location, String)> {
     // Object stores in memory all have the same name, and the name of the caller's object store need not be
     // unique. The address of the `ObjectStore` value in memory identifies those.
@@ -98,7 +95,7 @@ fn locate(
     let has_unique_name = objects.is_none() && !is_in_memory;
     let location = match &objects {
         Some(objects) => Location::on(Arc::clone(objects), place, options)?,
-        None => Location::of_url(place, options, create)?,
+        None => Location::of_url(place, options, if_missing)?,
     };
     let objects = objects.as_ref().unwrap_or(&location.objects);
     let prefix = &location.prefix;
@@ -116,7 +113,7 @@ async fn start_writer(
     options: &ObjectOptions,
     background: &Background,
 ) -> Result<Opened> {
-    let format = marker::claim(location, options.create).await?;
+    let format = marker::claim(location, options.if_missing).await?;
     let maintenance = Maintenance::new(location, options);
     let error_context = format!("cannot open {}", location.name);
     maintenance.use_format(format);

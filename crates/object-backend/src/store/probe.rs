@@ -13,7 +13,7 @@ use object_store::path::Path;
 use super::wal::Wal;
 use crate::location::Location;
 
-/// Probes replace refreshes for this long. Only a refresh renews a checkpoint, and finds a gap in the log.
+/// Probes replace refreshes for this long. Only a refresh renews a checkpoint, and finds a hole in the log.
 const LIFETIME: Duration = Duration::from_secs(60);
 
 pub(super) struct Probe {

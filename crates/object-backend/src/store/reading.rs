@@ -2,8 +2,6 @@
 //! values.
 //!
 //! Most functions take `rows`, which is any source of rows in SlateDB: a snapshot, a reader or a transaction.
-//! The first byte of a row's key is its *kind*. An *entry* is the row with a user's value and its metadata. A
-//! long value is split into further rows, its *pieces*. A [`Space`] is a namespace.
 //!
 //! Any read can be a request to the object store. So scans read ahead, and lookups run concurrently. The
 //! functions return expired entries too; the caller compares their deadlines.

@@ -9,8 +9,7 @@
 //! 3. refreshes a spare that no view uses, or opens a new replica;
 //! 4. swaps that replica with the visible one if it is newer, and publishes the visible replica.
 //!
-//! A polling replica has a *checkpoint* in SlateDB, which keeps its tables from being deleted. Only a refresh
-//! renews the checkpoint.
+//! A polling replica has a checkpoint, which only a refresh renews.
 //!
 //! Invariants: a replica is refreshed only while no view refers to it, so a view stays at one state. Reads
 //! never wait for a periodic refresh. A request to catch up is answered by a refresh that began after the

@@ -2,8 +2,8 @@
 //! listings call this in place of the indexes.
 //!
 //! - By hash: [`Unindexed`] scans the keys of a namespace once, and caches them by hash. It adds the keys of
-//!   later commits from the *batch log*, the record of the latest commits. The cache never drops a deleted
-//!   key, so it gives only *candidates*, which the view then looks up.
+//!   later commits from the batch log. The cache never drops a deleted key, so it gives only *candidates*,
+//!   which the view then looks up.
 //! - By age: [`ByAge`] reads the batch log backwards. Beyond that, it scans all entries for each page of
 //!   results.
 //!
@@ -27,7 +27,7 @@ use super::layout::{self, Entry, EntryKey, Position, Space};
 use super::log::LogReader;
 use super::queue::Job;
 use super::reading::{self, RowBounds, beginning_with};
-use super::view::View;
+use super::view::RowView;
 use crate::error::Result;
 use crate::warning::warning;
 
@@ -100,7 +100,7 @@ impl Unindexed {
     }
 
     /// The entry keys that can have one of `hashes` in `view`, by hash. This takes one scan at most.
-    pub(super) async fn candidates(&self, view: &View, hashes: &[u64]) -> Result<Candidates> {
+    pub(super) async fn candidates(&self, view: &RowView, hashes: &[u64]) -> Result<Candidates> {
         let mut caches = self.caches.lock().await;
         let bytes_of_other_spaces: usize =
             caches.iter().filter(|(space, _)| **space != view.space).map(|(_, cache)| cache.bytes).sum();
@@ -125,7 +125,7 @@ impl Unindexed {
 
 impl KeyCache {
     /// An empty cache at the commit of `view`.
-    fn new(view: &View) -> Self {
+    fn new(view: &RowView) -> Self {
         let sequence = view.state.sequence;
         let uncached = Some(beginning_with(view.space.row(layout::ENTRY, &[])));
         Self {
@@ -148,7 +148,7 @@ impl KeyCache {
     /// Scans the uncached keys, and caches them until the cache has `bytes_max` bytes. The scan goes on to
     /// the end even then, because it also completes `candidates`: that map has an element for each wanted
     /// hash, and the scan adds the uncached keys with that hash.
-    async fn scan(&mut self, view: &View, bytes_max: usize, candidates: &mut Candidates) -> Result<()> {
+    async fn scan(&mut self, view: &RowView, bytes_max: usize, candidates: &mut Candidates) -> Result<()> {
         let Some(bounds) = self.uncached.clone() else { return Ok(()) };
         view.unindexed.request_indexes();
         // The scan misses the keys that were deleted before this view, so the cache cannot serve older views.
@@ -177,7 +177,7 @@ impl KeyCache {
     /// Adds the keys of the commits up to `view`, until the cache has `bytes_max` bytes. Returns whether the
     /// cache then serves that view. It does not if the view is before `first_sequence`, or if a commit was
     /// pruned or did not fit.
-    async fn advance(&mut self, view: &View, bytes_max: usize) -> Result<bool> {
+    async fn advance(&mut self, view: &RowView, bytes_max: usize) -> Result<bool> {
         let mut log = LogReader::default();
         while self.bytes < bytes_max
             && let Some(logged) = view.commit_from(&mut log, self.last_sequence + 1).await?
@@ -216,7 +216,7 @@ pub(crate) struct ByAge {
 }
 
 impl ByAge {
-    pub(super) async fn new(view: &View) -> Result<Self> {
+    pub(super) async fn new(view: &RowView) -> Result<Self> {
         let mut has_keyless_entries = false;
         if view.may_have_prehashed() {
             let bounds = beginning_with(view.space.row(layout::BARE, &[]));
@@ -228,7 +228,7 @@ impl ByAge {
     }
 
     /// Up to `count` older entries; none at the end.
-    pub(super) async fn next(&mut self, view: &View, count: usize) -> Result<Vec<(EntryKey, Entry)>> {
+    pub(super) async fn next(&mut self, view: &RowView, count: usize) -> Result<Vec<(EntryKey, Entry)>> {
         loop {
             while !self.page.is_empty() {
                 let found = self.take_from_page(view, count).await?;
@@ -246,7 +246,7 @@ impl ByAge {
     }
 
     /// Takes the newest `count` entry keys from the page, and returns their live entries, the newest first.
-    async fn take_from_page(&mut self, view: &View, count: usize) -> Result<Vec<(EntryKey, Entry)>> {
+    async fn take_from_page(&mut self, view: &RowView, count: usize) -> Result<Vec<(EntryKey, Entry)>> {
         let start = self.page.len().saturating_sub(count);
         let lookups = self.page[start..].iter().map(|(_, entry_key)| view.entry(entry_key)).collect();
         // The entry keys stay in the page if a lookup fails.
@@ -265,7 +265,7 @@ impl ByAge {
 
     /// Fills the page with the keys that the commit before `end` has put. The page may stay empty. Returns
     /// false if the batch log cannot supply the next page, so that the caller has to scan.
-    async fn read_commit(&mut self, view: &View, end: Position) -> Result<bool> {
+    async fn read_commit(&mut self, view: &RowView, end: Position) -> Result<bool> {
         let sequence = end.sequence - 1;
         // Only a scan ends a page inside a commit, and only a scan can continue there.
         let is_inside_commit = end.ordinal > 0;
@@ -295,7 +295,7 @@ impl ByAge {
     /// The scan meets the entries in key order, so it drops the oldest one whenever the page is too full.
     /// With room for two entries, and the positions 5, 9, 7, 3 before `end`: 7 pushes 5 out, and 3 is skipped
     /// because it is older than 5. The page has 7 and 9, and the next page ends before 7.
-    async fn scan(&mut self, view: &View, end: Position) -> Result<()> {
+    async fn scan(&mut self, view: &RowView, end: Position) -> Result<()> {
         // The row keys of the newest entries so far, by position.
         let mut newest = BTreeMap::new();
         let mut bytes = 0;

@@ -4,8 +4,8 @@
 //! 1. It reads the parts of SlateDB's tables that no scan reaches, such as the Bloom filters.
 //! 2. It scans all rows. SlateDB checks the checksum of each block, and this file the checksum of each value.
 //! 3. It compares the rows with each other. The number of entries must match the counters of the store. The
-//!    batch log, the record of the latest commits, can refer to a value instead of copying it, and there must
-//!    be one value for each such reference.
+//!    batch log can refer to a value instead of copying it, and there must be one value for each such
+//!    reference.
 //!
 //! Invariant: the check writes nothing, and uses no cache of an earlier reader.
 
@@ -23,7 +23,7 @@ use super::replica::Opener;
 use crate::background::Threads;
 use crate::error::{self, ErrorKind, Result};
 use crate::location::Location;
-use crate::options::ObjectOptions;
+use crate::options::{IfMissing, ObjectOptions};
 
 /// The contents of an intact store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,8 +43,7 @@ impl ObjectOptions {
     /// Fails unless `url` has a store that these options open.
     #[doc(hidden)]
     pub fn check_store(&self, url: &str) -> Result<()> {
-        let create = false;
-        let location = Location::of_url(url, self, create)?;
+        let location = Location::of_url(url, self, IfMissing::Fail)?;
         Threads::start(&location.name)?.background.wait(super::marker::read(&location)).map(drop)
     }
 
@@ -55,8 +54,7 @@ impl ObjectOptions {
     /// [`Damaged`](crate::ErrorKind::Damaged) for the first damaged or missing object, and the errors of
     /// [`ObjectOptions::open_snapshot`].
     pub fn verify(&self, url: impl AsRef<str>) -> Result<Verified> {
-        let create = false;
-        let location = Location::of_url(url.as_ref(), self, create)?;
+        let location = Location::of_url(url.as_ref(), self, IfMissing::Fail)?;
         Threads::start(&location.name)?.background.wait(async {
             super::marker::read(&location).await?;
             let verified = verify(&location).await?;

@@ -1,11 +1,8 @@
-//! `View`: the asynchronous reads of one namespace, after one commit and at one time. The keyspace and its
+//! `RowView`: the asynchronous reads of one namespace, after one commit and at one time. The keyspace and its
 //! watches read through it.
 //!
 //! The methods come in this order: namespaces, lookups of entries, counts and deadlines, the batch log, and
 //! values in pieces.
-//!
-//! An *entry* is stored under a key, or under a key hash alone. It contains a short value, or names a long
-//! value whose *pieces* are rows of their own. The *batch log* records the changes of the latest commits.
 //!
 //! Invariant: all reads of a view see the same commit, and none sees an entry that has expired by the time of
 //! the view. Only the batch log still reports the put of such an entry.
@@ -42,7 +39,7 @@ struct Reference {
 
 /// One keyspace of a store at one moment.
 #[derive(Clone, Debug)]
-pub(crate) struct View {
+pub(crate) struct RowView {
     pub(super) rows: Source,
     /// The counters of the store in `rows`.
     pub(crate) state: State,
@@ -56,7 +53,7 @@ pub(crate) struct View {
     pub(super) expired: Arc<Mutex<ExpiredCounts>>,
 }
 
-impl View {
+impl RowView {
     /// Moves the view to `space`. A dropped namespace has no entries.
     pub(crate) async fn enter(self, space: Space) -> Result<Self> {
         // Only an existing namespace has a number of entries.
@@ -130,8 +127,8 @@ impl View {
         Ok(entries.into_iter().max_by_key(|entry| entry.position))
     }
 
-    /// Whether the store may have a *prehashed* entry: one that is stored under a hash alone. The first put
-    /// of such an entry moves the indexes out of `Absent`, so a store in that state has none.
+    /// Whether the store may have a hash-only entry. The first put of such an entry moves the indexes out of
+    /// `Absent`, so a store in that state has none.
     pub(crate) fn may_have_prehashed(&self) -> bool {
         self.state.indexes != Indexes::Absent
     }

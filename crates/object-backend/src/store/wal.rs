@@ -1,8 +1,8 @@
 //! `Wal`: reads the write-ahead log of SlateDB, and reports a missing or emptied object as damage.
 //!
-//! The log is a series of objects `wal/ID.sst` with consecutive ids. Each opening writer adds an empty
-//! object, its *fence*, which stops the previous writer. SlateDB probes for the end of the log, and can take
-//! a gap for the end. Its reader then shows an older store, and its writer fills the gap. Here a listing
+//! The log is a series of objects `wal/ID.sst` with consecutive ids. Each opening writer adds its WAL fence,
+//! or just *fence* in this file. SlateDB probes for the end of the log, and can take a *hole*, a missing id,
+//! for the end. Its reader then shows an older store, and its writer fills the hole. Here a listing
 //! determines the end. A writer calls [`Wal::prepare`] before it opens SlateDB, and SlateDB's readers use
 //! `Wal` as their [`WalReader`].
 //!
@@ -20,7 +20,7 @@
 //! A new writer continues the sequence numbers of the rows. So if they jump across an empty object, that
 //! object is no fence, and has lost its bytes.
 //!
-//! SlateDB's *manifest* lists its tables, and has three numbers that the checks use:
+//! The manifest has three numbers that the checks use:
 //!
 //! | number | meaning |
 //! | --- | --- |
@@ -28,7 +28,7 @@
 //! | `next_wal_sst_id` | The manifest has *counted* the ids below this one: it knows that they were used. |
 //! | `last_l0_seq` | The sequence number of the last row in a table. Ids number objects, not rows. |
 //!
-//! Invariant: a gap counts as skipped only if nothing but fences follows it, and no manifest has counted its
+//! Invariant: a hole counts as skipped only if nothing but fences follows it, and no manifest has counted its
 //! id. A writer that replays commits puts a row behind its fence, so the loss of those commits never looks
 //! like a skipped id.
 
@@ -100,22 +100,22 @@ impl Wal {
         (*path == self.path(id)).then_some(id)
     }
 
-    /// The skipped ids after `after`, in order. Only the gaps behind the last object with rows can be
-    /// skipped, and either all of them are or none. The callers treat every other gap as a lost object,
+    /// The skipped ids after `after`, in order. Only the holes behind the last object with rows can be
+    /// skipped, and either all of them are or none. The callers treat every other hole as a lost object,
     /// unless a request finds that object.
     async fn skipped_ids(&self, after: u64, listing: &Listing) -> Result<Vec<u64>> {
         let only_fences_after = last_with_rows(listing).unwrap_or(after);
-        let gaps = Vec::from_iter(absent_ids(only_fences_after, listing).take(SKIPPED_MAX + 1));
-        if gaps.is_empty() || gaps.len() > SKIPPED_MAX {
+        let holes = Vec::from_iter(absent_ids(only_fences_after, listing).take(SKIPPED_MAX + 1));
+        if holes.is_empty() || holes.len() > SKIPPED_MAX {
             return Ok(Vec::new());
         }
-        // Garbage collection also leaves gaps between fences, but only at ids that a manifest has counted.
-        // The manifest is read after the listing, so that it covers every such gap.
+        // Garbage collection also leaves holes between fences, but only at ids that a manifest has counted.
+        // The manifest is read after the listing, so that it covers every such hole.
         let Some(manifest) = self.manifest().await? else { return Ok(Vec::new()) };
-        let first_gap = gaps[0];
+        let first_hole = holes[0];
         let is_uncounted =
-            first_gap > manifest.replay_after_wal_id() && first_gap >= manifest.next_wal_sst_id();
-        Ok(if is_uncounted { gaps } else { Vec::new() })
+            first_hole > manifest.replay_after_wal_id() && first_hole >= manifest.next_wal_sst_id();
+        Ok(if is_uncounted { holes } else { Vec::new() })
     }
 
     /// The newest manifest.
@@ -252,7 +252,7 @@ impl Wal {
             let path = self.path(id);
             match objects.put_opts(&path, PutPayload::new(), PutMode::Create.into()).await {
                 Ok(_) => {
-                    warning!("{name} lacked {path} behind its last commit; an empty object fills the gap")
+                    warning!("{name} lacked {path} behind its last commit; an empty object takes its place")
                 }
                 // The previous writer is not fenced off yet, and may have used this id meanwhile.
                 Err(object_store::Error::AlreadyExists { .. }) => {}
@@ -318,7 +318,7 @@ impl WalReader for Wal {
             _ => unavailable(error),
         })?;
         let skipped_ids = self.skipped_ids(after, &listing).await.map_err(unavailable)?;
-        // The previous writer can still use a skipped id, so a reader stops before it. Any other gap stays
+        // The previous writer can still use a skipped id, so a reader stops before it. Any other hole stays
         // within the range, and the replay reports it.
         let end = match skipped_ids.first() {
             Some(first_skipped) => first_skipped - 1,

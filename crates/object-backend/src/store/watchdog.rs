@@ -8,10 +8,9 @@
 //! 2. The store waits for SlateDB through [`Watchdog::bound`] or [`Watchdog::call`]. They return the last
 //!    failure if the wait is long and the count keeps rising.
 //!
-//! One endless loop of SlateDB has no failed request. SlateDB keeps numbered objects in the folders
-//! `manifest/` and `compactions/`. The *boundary* of such a folder is the highest number that the garbage
-//! collector may delete there. If no object above the boundary is left, SlateDB reads the folder again and
-//! again. So the watchdog also counts the gets in these folders, and checks the boundary from time to time.
+//! One endless loop of SlateDB has no failed request. If `manifest/` or `compactions/` has no object above
+//! its [`Boundary`], SlateDB reads that folder again and again. So the watchdog also counts the gets in these
+//! folders, and checks the boundary from time to time.
 //!
 //! The watchdog also notes the id of the newest manifest that passes through it, for `manifest_id`.
 //!

@@ -1,10 +1,5 @@
 //! `Writer`: converts batches to rows in one transaction of SlateDB.
 //!
-//! A *row* is a key and a value of SlateDB. An *entry* is the row with a user's value and its metadata. Its
-//! [`EntryKey`] is a key, or only the hash of a key, in a namespace (a [`Space`]). An entry is *live* until
-//! its deadline; after that its row stays until the *sweep* removes it. The *batch log* records the changes
-//! of the latest commits, for watches.
-//!
 //! The committer creates one writer for each transaction. It applies the batches of a group, and calls
 //! [`Writer::seal`] last. [`Writer::apply`] handles one batch:
 //!
@@ -27,9 +22,9 @@
 //! | `delete_entry` | a given entry | yes |
 //! | `delete` | the live entry of an entry key, if any | yes |
 //!
-//! A *long value* does not fit into its entry, and has rows of its own. It counts its *references*: one from
-//! each entry that has it, and one from each put of it in the batch log. Hence a put to a key adds two,
-//! `ENTRY_AND_LOG`. The removal of the last reference frees the value.
+//! A long value counts its references: one from each entry that has it, and one from each put of it in the
+//! batch log. Hence a put to a key adds two, `ENTRY_AND_LOG`. The removal of the last reference frees the
+//! value.
 //!
 //! Invariant: an entry, its index rows, its commit in the batch log and the counters of the store are written
 //! together.

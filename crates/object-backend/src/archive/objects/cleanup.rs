@@ -1,8 +1,6 @@
 //! Removes the objects that an archive no longer needs.
 //!
-//! An archive consists of *chunks*, which hold the parts of its files, and of *indexes*, which list the
-//! chunks. Each publication creates an index with the next *generation*, and each chunk carries the
-//! generation that uploaded it. There are three kinds of cleanup:
+//! Each chunk carries the generation that uploaded it. There are three kinds of cleanup:
 //!
 //! - `remove_unused` deletes old indexes, and the chunks of removed files.
 //! - `remove_leftovers` deletes the chunks that failed attempts have uploaded for the next generation.

@@ -1,7 +1,7 @@
 //! Evaluates the conditions of a batch, and its *quota*: the limit that the batch sets on the number of keys.
 //!
 //! `Writer::apply` evaluates all conditions before the first operation, and checks the quota after the last
-//! operation. A key is *live* if it has not expired; the conditions and the quota see only live keys.
+//! operation. Both see only live keys.
 //!
 //! Invariant: a condition sees the earlier commits in the writer's transaction, and no operation of its own
 //! batch.

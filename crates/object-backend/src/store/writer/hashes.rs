@@ -1,6 +1,5 @@
 //! Puts by hash, and batches that [merge hashes](pentad_keyspace::Batch::merges_hashes).
 //!
-//! An entry is stored under its key, or under the hash of a key alone. It is *live* if it has not expired.
 //! The key `a` and the hash of `a` can name two different entries. A batch that merges hashes treats them as
 //! one entry, and the writer calls the methods here for these steps:
 //!

@@ -1,7 +1,7 @@
 //! Looks up the entries of a batch concurrently, before the writer applies its steps in order.
 //!
-//! A *row* is a key and a value of SlateDB, and a lookup of a row can cost a request to the object store. So
-//! the writer works on up to [`STEPS_MAX`] steps at a time:
+//! A lookup of a row can cost a request to the object store. So the writer works on up to [`STEPS_MAX`] steps
+//! at a time:
 //!
 //! 1. [`Writer::rows_of`] lists the rows that these steps will read.
 //! 2. [`Writer::prefetch`] reads those rows concurrently, and keeps them in the writer.
@@ -9,8 +9,7 @@
 //!
 //! Prefetching changes no result, because `row` fetches any other row itself.
 //!
-//! A *long value* has rows of its own, and a row with its reference count. A step that replaces the value
-//! needs that count, so the count is prefetched too.
+//! A step that replaces a long value needs its reference count, so that row is prefetched too.
 //!
 //! Invariant: a write to a row removes that row from the prefetched rows.
 

@@ -1,23 +1,23 @@
 //! Creates and drops namespaces, counts their entries, and removes the rows of dropped namespaces.
 //!
-//! A namespace is known by its number, a [`Space`]. It has these kinds of rows in SlateDB:
+//! A namespace has these kinds of rows in SlateDB:
 //!
 //! | kind | contents |
 //! | --- | --- |
 //! | `NAME` | the number that belongs to the name |
 //! | `TOTAL` | the number of its entries; this row also shows that the namespace exists |
 //! | `WITHIN` | its entries, and their rows in the indexes by hash and by age |
-//! | `GARBAGE` | the *marker* that the namespace was dropped |
+//! | `GARBAGE` | the *mark* that the namespace was dropped |
 //!
 //! A drop has two phases:
 //!
-//! 1. One small commit deletes the rows `NAME` and `TOTAL`, and writes the marker. Handles and watches of the
+//! 1. One small commit deletes the rows `NAME` and `TOTAL`, and writes the mark. Handles and watches of the
 //!    namespace then fail with `KeyNotFound`. Older views keep their entries.
-//! 2. The *purge* removes the entries, and last the marker. The committer runs it in small steps between its
+//! 2. The purge removes the entries, and last the mark. The committer runs it in small steps between its
 //!    other jobs.
 //!
 //! Invariants: a drop changes three rows, however large the namespace is. No entry is written to a namespace
-//! after its drop. The marker stays until the last row of the namespace is gone, so the next writer of the
+//! after its drop. The mark stays until the last row of the namespace is gone, so the next writer of the
 //! store continues the purge.
 
 use std::collections::BTreeSet;
@@ -39,37 +39,37 @@ const NAME_BYTES_MAX: usize = 255;
 /// The progress of the purge. It keeps each step from scanning over the rows that earlier steps have deleted.
 ///
 /// After a failed step the committer is left with the default. That purge is not due until the next drop or
-/// [`Purge::retry_if_failed`], and then reads all markers again.
+/// [`Purge::retry_if_failed`], and then reads all marks again.
 #[derive(Default)]
 pub(in crate::store) struct Purge {
     /// Whether the committer should run another step.
     is_due: bool,
-    /// The numbers of the namespaces that are known to have a marker.
+    /// The numbers of the namespaces that are known to have a mark.
     dropped_numbers: BTreeSet<u64>,
-    /// Whether `dropped_numbers` includes the markers that were stored before this purge began.
-    knows_all_markers: bool,
+    /// Whether `dropped_numbers` includes the marks that were stored before this purge began.
+    knows_all_marks: bool,
     /// The namespace of the last step, and the key of the last row that this step has read.
     cursor: Option<(Space, Bytes)>,
 }
 
 impl Purge {
-    /// A purge that first looks for the markers of earlier writers.
+    /// A purge that first looks for the marks of earlier writers.
     pub(in crate::store) fn resumed() -> Self {
         Self { is_due: true, ..Self::default() }
     }
 
-    /// A purge for a store that has no markers.
+    /// A purge for a store that has no marks.
     pub(in crate::store) fn finished() -> Self {
-        Self { knows_all_markers: true, ..Self::default() }
+        Self { knows_all_marks: true, ..Self::default() }
     }
 
     pub(in crate::store) fn is_due(&self) -> bool {
         self.is_due
     }
 
-    /// Makes a failed purge due again. Such a purge has forgotten its markers, and its next step reads them.
+    /// Makes a failed purge due again. Such a purge has forgotten its marks, and its next step reads them.
     pub(in crate::store) fn retry_if_failed(&mut self) {
-        if !self.knows_all_markers {
+        if !self.knows_all_marks {
             self.is_due = true;
         }
     }
@@ -173,13 +173,13 @@ impl Writer<'_> {
     /// Runs one step of the purge: reads up to `count` rows of a dropped namespace, and removes the entries
     /// among them. Returns the progress for the next step, or `None` if no dropped namespace is left.
     pub(in crate::store) async fn purge(&mut self, mut purge: Purge, count: usize) -> Result<Option<Purge>> {
-        if !purge.knows_all_markers {
+        if !purge.knows_all_marks {
             let bounds = beginning_with(vec![layout::GARBAGE]);
-            let mut markers = reading::scan_few(self.rows, bounds, IterationOrder::Ascending).await?;
-            while let Some((number, _)) = reading::next(&mut markers).await? {
+            let mut marks = reading::scan_few(self.rows, bounds, IterationOrder::Ascending).await?;
+            while let Some((number, _)) = reading::next(&mut marks).await? {
                 purge.dropped_numbers.insert(u64::from_be_bytes(Fields(number).array()?));
             }
-            purge.knows_all_markers = true;
+            purge.knows_all_marks = true;
         }
 
         let Some(&number) = purge.dropped_numbers.first() else { return Ok(None) };

@@ -1,9 +1,9 @@
 //! Keeps the values of the batch log readable, and drops its oldest commits.
 //!
-//! The *batch log* records the changes of the commits from `State::oldest` to `State::sequence`. A put of a
-//! short value usually leaves a copy of the value there. A large batch saves those bytes:
+//! The batch log has the commits from `State::oldest` to `State::sequence`. A put of a short value usually
+//! leaves a copy of the value there. A large batch saves those bytes:
 //!
-//! 1. The put logs only a *reference* to the value in its entry.
+//! 1. The put logs only a reference to the value in its entry.
 //! 2. If the entry is removed while its commit is still in the batch log, the writer copies the value to a
 //!    row of the kind `OLD_VALUE`.
 //! 3. When the commit is dropped from the batch log, its rows `OLD_VALUE` are deleted with it.

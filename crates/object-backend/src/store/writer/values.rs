@@ -1,13 +1,12 @@
 //! Stores long values in pieces, and counts the entries and commits that refer to them.
 //!
-//! A short value is *inline*: it stands in the row of its entry. A *long value* has an id, and rows of its
-//! own in SlateDB:
+//! A short value is *inline*: it stands in the row of its entry. A long value has these rows:
 //!
 //! | kind of row | contents |
 //! | --- | --- |
 //! | `PIECE` | up to 1 MiB of the value |
 //! | `REFERENCES` | how many entries, and commits in the batch log, refer to the value |
-//! | `UNFINISHED` | the mark of a *staged* value: a stream has written pieces, but no commit has put it |
+//! | `UNFINISHED` | the mark of a staged value: a stream has written pieces, but no commit has put it |
 //!
 //! A put calls [`Writer::store_value`]. A rename or a new deadline adds references, and copies no piece. The
 //! removal of an entry, or of a commit from the batch log, removes a reference.
