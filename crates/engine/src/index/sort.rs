@@ -5,12 +5,12 @@
 //! for each entry.
 //!
 //! 1. A [`Sorter`] collects items until they fill a *batch*, and sorts that batch in memory.
-//! 2. It appends the batch as records to one array, which [`Scratch`] may put into a file.
+//! 2. It appends the encoded items of the batch to one array, which [`Scratch`] may put into a file.
 //! 3. [`Sorted::merge`] merges all batches in one pass, and reads each batch sequentially. So the time
 //!    depends on the number of items, even if they do not fit into memory.
 //!
-//! A record has one of two forms. The first is front-coded: it omits the bytes that its key shares with the
-//! previous copied key of the batch. The lengths are varints.
+//! An encoded item has one of two forms. The first is front-coded: it omits the bytes that its key shares
+//! with the previous copied key of the batch. The lengths are varints.
 //!
 //! ```text
 //! item | shared length + 1 | suffix length | suffix     the key is copied
@@ -37,7 +37,7 @@ const KEY_BYTES: usize = 256;
 const FIRST_BATCH_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
 /// The merge asks the disk for this many bytes of a batch at a time.
 const STEP_BYTES: usize = FIRST_BATCH_BYTES / 32;
-/// Stands in a record in place of the shared length, if the key is not copied.
+/// Stands in an encoded item in place of the shared length, if the key is not copied.
 const KEY_NOT_COPIED: u8 = 0;
 /// The length of any key fits into a varint of this many bytes.
 const LENGTH_VARINT_BYTES_MAX: u32 = 3;
@@ -75,8 +75,8 @@ struct Unsorted<T> {
 /// Items in sorted batches.
 #[derive(Debug)]
 pub(crate) struct Sorted<T> {
-    records: SpillVec<u8>,
-    /// The bytes of each batch in `records`.
+    encoded: SpillVec<u8>,
+    /// The bytes of each batch in `encoded`.
     batches: Vec<Range<usize>>,
     count: usize,
     /// The common prefix of all keys. The merge compares the bytes after it first.
@@ -85,14 +85,14 @@ pub(crate) struct Sorted<T> {
 }
 
 impl<T: Item> Sorter<T> {
-    /// Reserves space for about `bytes` of records.
+    /// Reserves space for about `bytes` of encoded items.
     pub(crate) fn new(bytes: usize, scratch: &Scratch) -> Self {
         Self {
             unsorted: Unsorted { items: Vec::new(), keys: Vec::new() },
             batch_bytes: FIRST_BATCH_BYTES,
             sorted_bytes: 0,
             sorted: Sorted {
-                records: SpillVec::with_capacity(bytes, scratch),
+                encoded: SpillVec::with_capacity(bytes, scratch),
                 batches: Vec::new(),
                 count: 0,
                 prefix: Vec::new(),
@@ -118,10 +118,10 @@ impl<T: Item> Sorter<T> {
 
     /// Sorts the collected items, and writes them as one batch.
     fn end_batch(&mut self) {
-        let Sorted { records, batches, .. } = &mut self.sorted;
-        let start = records.len();
-        self.unsorted.write_sorted(records);
-        batches.push(start..records.len());
+        let Sorted { encoded, batches, .. } = &mut self.sorted;
+        let start = encoded.len();
+        self.unsorted.write_sorted(encoded);
+        batches.push(start..encoded.len());
         // Larger batches take more memory here, and more batches take more memory in the merge, which holds
         // about two steps of each. Both take about the same if a batch grows with this square root of the
         // total. After 1 GiB, for example, a batch has 11 MiB, and about 180 batches of two 32-KiB steps take
@@ -137,7 +137,7 @@ impl<T: Item> Sorter<T> {
         self.end_batch();
         // Turn off the readahead of the system. Otherwise a page fault reads up to megabytes of one batch,
         // and evicts the pages of the other batches.
-        self.sorted.records.advise_random();
+        self.sorted.encoded.advise_random();
         self.sorted
     }
 }
@@ -172,9 +172,9 @@ impl<T: Item> Unsorted<T> {
         order
     }
 
-    /// Sorts the items, and appends their records to `records`.
-    fn write_sorted(&self, records: &mut SpillVec<u8>) {
-        let mut record = Vec::new();
+    /// Sorts the items, and appends their encodings to `encoded`.
+    fn write_sorted(&self, encoded: &mut SpillVec<u8>) {
+        let mut encoding = Vec::new();
         let mut last_copied_key: &[u8] = &[];
         // The bytes of keys that may still be copied. Each item adds `KEY_BYTES` to them.
         let mut credit = 0;
@@ -182,18 +182,18 @@ impl<T: Item> Unsorted<T> {
             let key = self.key_at(at);
             let (prefix, suffix) = key.split_at(shared(last_copied_key, key));
             credit += KEY_BYTES;
-            record.clear();
-            self.item_at(at).encode(&mut record);
+            encoding.clear();
+            self.item_at(at).encode(&mut encoding);
             if suffix.len() > credit {
-                record.push(KEY_NOT_COPIED);
+                encoding.push(KEY_NOT_COPIED);
             } else {
-                put_varint(&mut record, length_u64(prefix.len() + 1));
-                put_varint(&mut record, length_u64(suffix.len()));
-                record.extend_from_slice(suffix);
+                put_varint(&mut encoding, length_u64(prefix.len() + 1));
+                put_varint(&mut encoding, length_u64(suffix.len()));
+                encoding.extend_from_slice(suffix);
                 last_copied_key = key;
                 credit -= suffix.len();
             }
-            records.extend_from_slice(&record);
+            encoded.extend_from_slice(&encoding);
         }
     }
 }
@@ -213,7 +213,7 @@ impl<T: Item> Sorted<T> {
         let word_of = |reader: &Reader<'_>| key_word(reader.key(), self.prefix.len());
         let mut heads = BinaryHeap::with_capacity(self.batches.len());
         for batch in &self.batches {
-            let mut reader = Reader::new(&self.records[batch.clone()]);
+            let mut reader = Reader::new(&self.encoded[batch.clone()]);
             if let Some(item) = reader.next(&key_of)? {
                 heads.push(Box::new(Head { key_word: word_of(&reader), item, reader }));
             }
@@ -258,7 +258,7 @@ impl<T: Item> Sorted<T> {
 /// Reads one batch.
 #[derive(Debug)]
 struct Reader<'r> {
-    /// The records that were not decoded yet.
+    /// The items that were not decoded yet.
     unread: &'r [u8],
     /// The end of the batch that was not requested from the disk yet.
     unrequested: &'r [u8],
@@ -268,7 +268,7 @@ struct Reader<'r> {
     supplied_key: Option<Vec<u8>>,
 }
 
-struct Record<T> {
+struct Decoded<T> {
     item: T,
     is_key_copied: bool,
 }
@@ -290,8 +290,8 @@ impl<'r> Reader<'r> {
     ) -> Result<Option<T>, E> {
         while !self.unread.is_empty() {
             self.request_next_step();
-            let Record { item, is_key_copied } =
-                self.record().expect("the records were written a moment ago");
+            let Decoded { item, is_key_copied } =
+                self.decode_next().expect("the items were written a moment ago");
             self.supplied_key = if is_key_copied { None } else { key_of(&item)? };
             if is_key_copied || self.supplied_key.is_some() {
                 return Ok(Some(item));
@@ -311,19 +311,19 @@ impl<'r> Reader<'r> {
         }
     }
 
-    /// Decodes the next record. If the record has its key, that key goes into `copied_key`.
-    fn record<T: Item>(&mut self) -> Option<Record<T>> {
+    /// Decodes the next item. If the encoding has its key, that key goes into `copied_key`.
+    fn decode_next<T: Item>(&mut self) -> Option<Decoded<T>> {
         let item = T::decode(&mut self.unread)?;
         let mut take_length =
             || usize::try_from(take_varint(&mut self.unread, LENGTH_VARINT_BYTES_MAX)?).ok();
         let shared_plus_one = take_length()?;
         if shared_plus_one == usize::from(KEY_NOT_COPIED) {
-            return Some(Record { item, is_key_copied: false });
+            return Some(Decoded { item, is_key_copied: false });
         }
         let suffix_length = take_length()?;
         self.copied_key.truncate(shared_plus_one - 1);
         self.copied_key.extend_from_slice(self.unread.split_off(..suffix_length)?);
-        Some(Record { item, is_key_copied: true })
+        Some(Decoded { item, is_key_copied: true })
     }
 }
 

@@ -155,7 +155,7 @@ fn write_token(environment: &Environment, dir: &Path, mount: u64, guard: &Takeov
 }
 
 /// Stops a writer on a local file system, whose guard watches this word. Returns `false` if the store has no
-/// head.
+/// head file.
 fn change_takeover_word(disk: &dyn Disk, dir: &Path, random: [u8; 8]) -> io::Result<bool> {
     const WORD_BYTES: u64 = 8;
     let head = match disk.open(&dir.join(names::HEAD), Access::Write) {
@@ -202,9 +202,9 @@ fn write_durably(file: &dyn File, bytes: &[u8], offset: u64) -> io::Result<()> {
 /// Fails if another writer has come since [`take`].
 ///
 /// `take` has armed the guard of a remote writer, so that guard decides. A local writer needs the map of the
-/// head for its guard, and gets that map only after the log is writable. So its first call passes no `head`
-/// and only looks for a token, and its second call also arms the guard. Without a head file, that guard stays
-/// unarmed.
+/// head file for its guard, and gets that map only after the log is writable. So its first call passes no
+/// `head` and only looks for a token, and its second call also arms the guard. Without a head file, that
+/// guard stays unarmed.
 pub(crate) fn confirm(
     disk: &dyn Disk,
     dir: &Path,

@@ -164,7 +164,7 @@ fn loom_a_stream_that_a_commit_has_just_put_is_not_taken_for_unused() {
                 lease.fetch_sub(1, Ordering::Release);
             })
         };
-        // `Weak::strong_count` is relaxed, but the lock around the record orders the two accesses.
+        // `Weak::strong_count` is relaxed, but the lock around `is_recorded` orders the two accesses.
         let leased = lease.load(Ordering::Relaxed) > 0;
         let unused = !leased && !*is_recorded.lock().unwrap();
         assert!(!unused, "the stream of a commit would be removed");
