@@ -9,6 +9,7 @@
 
 use bytes::Bytes;
 use pentad_engine::{Batch, Sequence};
+use pentad_keyspace::draft::End;
 use pentad_traits::{StoreEngine, scan_bounds};
 
 use crate::backend::{LocalBackend, put_pairs};
@@ -45,8 +46,8 @@ impl StoreEngine for LocalBackend {
         forward: bool,
     ) -> Result<Vec<(Bytes, Bytes)>, String> {
         let Some(bounds) = scan_bounds(start, end, limit) else { return Ok(Vec::new()) };
-        let from_back = !forward;
-        self.store.range::<&[u8]>(bounds).into_pairs(from_back, limit).map_err(text)
+        let end = if forward { End::Front } else { End::Back };
+        self.store.range::<&[u8]>(bounds).into_pairs(end, limit).map_err(text)
     }
 
     fn delete_batch(&self, keys: &[&[u8]]) -> Result<u64, String> {

@@ -263,7 +263,7 @@ impl AsyncCursor {
     fn lend(&mut self, end: End) -> Result<Option<(&[u8], &[u8])>> {
         #[cfg(feature = "directory")]
         if let Source::Engine(rows) = &mut self.range.source {
-            let row = rows.lend(end == End::Back).map_err(pentad_local_backend::keyspace_error)?;
+            let row = rows.lend(end).map_err(pentad_local_backend::keyspace_error)?;
             self.state = if row.is_some() { State::OnRow } else { State::Ended };
             return Ok(row);
         }

@@ -156,7 +156,7 @@ impl Source {
 #[cfg(feature = "directory")]
 #[inline(always)]
 pub(super) fn next_of_engine(rows: &mut pentad_engine::Range, end: End) -> Option<Item> {
-    rows.next_bytes(end == End::Back, keyspace_error)
+    rows.next_bytes(end, keyspace_error)
 }
 
 /// The engine's next row from the back. It is a function of its own, because with both directions in

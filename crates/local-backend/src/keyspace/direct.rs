@@ -47,7 +47,7 @@ struct EngineRows {
 
 impl DirectRows for EngineRows {
     fn next_from(&mut self, end: End) -> Option<Result<Row>> {
-        let row = self.range.next_bytes(end == End::Back, keyspace_error)?;
+        let row = self.range.next_bytes(end, keyspace_error)?;
         Some(row.map(|(key, value)| Row { key, value: Some(value), deadline: None }))
     }
 

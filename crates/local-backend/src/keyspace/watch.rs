@@ -55,8 +55,12 @@ impl DirectoryWatch {
     /// Prepares the watch for a server: it reports only the keys in `range`, and a poll yields after a short
     /// time.
     pub(super) fn served(self, range: KeyRange, large_commits: LargeCommits) -> Self {
-        let in_parts = large_commits == LargeCommits::InParts;
-        Self { watch: self.watch.served(range, in_parts), ..self }
+        let served = self.watch.served(range);
+        let watch = match large_commits {
+            LargeCommits::Whole => served,
+            LargeCommits::InParts => served.in_parts(),
+        };
+        Self { watch, ..self }
     }
 
     /// Converts an event of the engine; `None` for a kind of event that the keyspace does not have.

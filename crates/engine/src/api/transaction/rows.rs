@@ -21,7 +21,6 @@ use pentad_core::turns::{Cut, Span};
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::range::KeySpan;
 use crate::format::space::Space;
-use crate::index::Direction;
 use crate::read::range::Range;
 use crate::read::snapshot::Snapshot;
 use crate::write::batch::bounds_of_span;
@@ -118,7 +117,7 @@ impl Source for StoredRows {
 
     fn poll_row(&mut self, end: End, _: &mut Context<'_>) -> Poll<Option<Result<Self::Row>>> {
         // A snapshot never waits, so the row is always ready.
-        let Some(read) = self.range.next_from(direction_of(end)) else { return Poll::Ready(None) };
+        let Some(read) = self.range.next_from(end.into()) else { return Poll::Ready(None) };
         let row = self.failure.check(read).map(|(key, value)| (key, value.into()));
         Poll::Ready(Some(row))
     }
@@ -155,13 +154,6 @@ impl Range {
     #[doc(hidden)]
     pub fn seek_past(&mut self, deleted: &Span, end: End) {
         let deleted = KeySpan::new(Space::Keys, bounds_of_span(deleted));
-        self.skip_span((&deleted.lower, deleted.upper.as_deref()), direction_of(end));
-    }
-}
-
-fn direction_of(end: End) -> Direction {
-    match end {
-        End::Front => Direction::Forward,
-        End::Back => Direction::Backward,
+        self.skip_span((&deleted.lower, deleted.upper.as_deref()), end.into());
     }
 }

@@ -1,7 +1,7 @@
 //! Lends the rows of a range, without a copy or an allocation for each row.
 //!
 //! Each method here tries the fast path of the range, which yields the location of a row in a mapped segment.
-//! If that has no row, the method takes one from the general path. `is_back` picks the descending end.
+//! If that has no row, the method takes one from the general path.
 //!
 //! A lent row points into its segment, so the range must hold the table of segments. It can do so in two
 //! ways:
@@ -18,6 +18,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use pentad_core::draft::End;
 
 use super::block::RowLocation;
 use super::{Range, shared_key};
@@ -30,11 +31,6 @@ use crate::value::Value;
 /// number.
 const RESERVED_ROWS_MAX: usize = 16;
 
-#[inline]
-fn direction_of(is_back: bool) -> Direction {
-    if is_back { Direction::Backward } else { Direction::Forward }
-}
-
 impl Range {
     /// For `pentad-any`: the next row of one end. An error that ends the range comes again at each call.
     ///
@@ -42,8 +38,8 @@ impl Range {
     /// row.
     #[doc(hidden)]
     #[cfg_attr(optimized, inline(always))]
-    pub fn lend(&mut self, is_back: bool) -> Result<Option<(&[u8], &[u8])>> {
-        let direction = direction_of(is_back);
+    pub fn lend(&mut self, end: End) -> Result<Option<(&[u8], &[u8])>> {
+        let direction = Direction::from(end);
         let Some(location) = self.next_to_lend(direction) else {
             std::hint::cold_path();
             return self.lend_general_row(direction);
@@ -83,8 +79,8 @@ impl Range {
     /// For `pentad-local-backend`: at most `limit` rows of one end, owned. It holds the segments throughout,
     /// and reads no row after the limit.
     #[doc(hidden)]
-    pub fn into_pairs(mut self, is_back: bool, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        let direction = direction_of(is_back);
+    pub fn into_pairs(mut self, end: End, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        let direction = Direction::from(end);
         let mut pairs = Vec::with_capacity(limit.min(RESERVED_ROWS_MAX));
         while pairs.len() < limit {
             // If the fast path starts now, it prepares no row beyond the limit.
@@ -103,12 +99,8 @@ impl Range {
 
     /// For typed tables: converts the next row of one end, and holds no map afterwards.
     #[doc(hidden)]
-    pub fn next_with<T>(
-        &mut self,
-        is_back: bool,
-        convert: impl FnOnce(&[u8], &[u8]) -> T,
-    ) -> Option<Result<T>> {
-        let direction = direction_of(is_back);
+    pub fn next_with<T>(&mut self, end: End, convert: impl FnOnce(&[u8], &[u8]) -> T) -> Option<Result<T>> {
+        let direction = Direction::from(end);
         if self.prepare_fast_path(direction) {
             let table = self.table();
             if let Some((key, row)) = self.fast_row(direction, &table) {
@@ -123,10 +115,10 @@ impl Range {
     #[cfg_attr(optimized, inline(always))]
     pub fn next_with_value<T>(
         &mut self,
-        is_back: bool,
+        end: End,
         convert: impl FnOnce(&[u8], Value) -> T,
     ) -> Option<Result<T>> {
-        let direction = direction_of(is_back);
+        let direction = Direction::from(end);
         if self.prepare_fast_path(direction) {
             let table = self.table();
             if let Some((key, row)) = self.fast_row(direction, &table) {
@@ -161,7 +153,7 @@ impl Range {
     ///
     /// At the first row whose value fails its checksum, and after the store was closed.
     pub fn visit<B>(self, visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>) -> Result<Option<B>> {
-        self.visit_from(Direction::Forward, visit)
+        self.visit_from(End::Front, visit)
     }
 
     /// [`Range::visit`] in descending order.
@@ -170,16 +162,15 @@ impl Range {
     ///
     /// As [`Range::visit`].
     pub fn visit_back<B>(self, visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>) -> Result<Option<B>> {
-        self.visit_from(Direction::Backward, visit)
+        self.visit_from(End::Back, visit)
     }
 
     fn visit_from<B>(
         mut self,
-        direction: Direction,
+        end: End,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
     ) -> Result<Option<B>> {
-        let is_back = direction == Direction::Backward;
-        while let Some((key, value)) = self.lend(is_back)? {
+        while let Some((key, value)) = self.lend(end)? {
             if let ControlFlow::Break(break_value) = visit(key, value) {
                 return Ok(Some(break_value));
             }

@@ -129,7 +129,7 @@ fn f33_an_old_version_of_a_busy_key_is_found_by_binary_search() {
 fn f35_a_served_watch_yields_and_holds_only_a_part_of_a_commit() {
     let store = store_without_threads();
     for deletes_range in [false, true] {
-        let mut parts = store.watch(WatchFilter::All, None).unwrap().served(.., true);
+        let mut parts = store.watch(WatchFilter::All, None).unwrap().served(..).in_parts();
         let mut whole = store.watch(WatchFilter::All, None).unwrap();
         let mut batch = Batch::new();
         (0..20_000).for_each(|number| _ = batch.put(format!("{deletes_range}{number}"), ""));
@@ -142,7 +142,7 @@ fn f35_a_served_watch_yields_and_holds_only_a_part_of_a_commit() {
         assert!(parts.flat_map(keys).eq(commits_of(&mut whole).flat_map(keys)));
     }
     store.put("rare", "").unwrap();
-    let mut watch = store.watch(WatchFilter::key("rare"), Sequence(1)).unwrap().served(.., false);
+    let mut watch = store.watch(WatchFilter::key("rare"), Sequence(1)).unwrap().served(..);
     let wakeups = Arc::new(Wakeups::default());
     let waker = Waker::from(Arc::clone(&wakeups));
     assert!(watch.is_far_behind());
@@ -188,7 +188,7 @@ fn previous_values_follow_the_earlier_parts_of_a_commit() {
             batch.put(number.to_be_bytes(), value);
         }
     };
-    let mut parts = store.watch(WatchFilter::All, None).unwrap().with_previous().served(.., true);
+    let mut parts = store.watch(WatchFilter::All, None).unwrap().with_previous().served(..).in_parts();
     let mut batch = Batch::new();
     put_all(&mut batch, "old");
     store.commit(batch).unwrap();

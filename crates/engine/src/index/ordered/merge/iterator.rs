@@ -39,6 +39,8 @@ use std::cmp::Ordering;
 use std::hint::select_unpredictable;
 use std::ops::Range;
 
+use pentad_core::draft::End;
+
 use crate::index::ordered::run::{KeyDecoder, Keys, Missing, Source, Sources, Target, is_long, shared};
 
 /// If a run has this many times the records of all other sources, its keys come in long streaks. One seek for
@@ -54,6 +56,16 @@ pub(crate) enum Direction {
     Forward,
     /// Descending. The versions of a key still come newest first.
     Backward,
+}
+
+impl From<End> for Direction {
+    #[inline]
+    fn from(end: End) -> Self {
+        match end {
+            End::Front => Self::Forward,
+            End::Back => Self::Backward,
+        }
+    }
 }
 
 impl Direction {

@@ -13,6 +13,8 @@ use std::sync::Arc;
 
 use pentad_testkit::Random;
 
+use pentad_core::draft::End;
+
 use super::SHORT_VALUE_BYTES;
 use crate::env::Environment;
 use crate::env::sim::steps;
@@ -23,9 +25,6 @@ use crate::{Batch, Durability, ErrorKind, Options, Range, Retention, Store, Veri
 /// The rows that a store or a range should have.
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The values of the argument `is_back`.
-const FORWARD: bool = false;
-const BACKWARD: bool = true;
 /// The number of keys in the random test.
 const MODEL_KEYS: usize = 1500;
 
@@ -52,8 +51,8 @@ fn load(store: &Store, rows: usize) {
     store.commit(batch).unwrap();
 }
 
-fn lend(range: &mut Range, is_back: bool) -> Option<(Vec<u8>, Vec<u8>)> {
-    range.lend(is_back).unwrap().map(|(key, value)| (key.to_vec(), value.to_vec()))
+fn lend(range: &mut Range, end: End) -> Option<(Vec<u8>, Vec<u8>)> {
+    range.lend(end).unwrap().map(|(key, value)| (key.to_vec(), value.to_vec()))
 }
 
 /// Damages the first byte of `text` in the file that has it.
@@ -90,17 +89,17 @@ fn change(store: &Store, model: &mut Model, random: &mut Random) {
 
 /// Moves the reading end of `range` and of its model past up to 19 rows. Returns `false` if too few rows are
 /// left.
-fn seek_ahead(range: &mut Range, unread: &mut Model, is_back: bool, random: &mut Random) -> bool {
+fn seek_ahead(range: &mut Range, unread: &mut Model, end: End, random: &mut Random) -> bool {
     let skipped = random.index(20);
-    let sought = if is_back { unread.keys().nth_back(skipped) } else { unread.keys().nth(skipped) };
+    let sought = if end == End::Back { unread.keys().nth_back(skipped) } else { unread.keys().nth(skipped) };
     let Some(sought) = sought.cloned() else { return false };
     // The bound at the other end stays. It is copied, because `restart` changes the range.
     let (lower, upper) = range.remaining().unwrap_or(range.whole());
-    let owned_far = if is_back { lower } else { upper }.map(Vec::from);
+    let owned_far = if end == End::Back { lower } else { upper }.map(Vec::from);
     let far = owned_far.as_ref().map(Vec::as_slice);
     let near = Bound::Included(&sought[..]);
-    range.restart(if is_back { (far, near) } else { (near, far) });
-    unread.retain(|key, _| if is_back { *key <= sought } else { *key >= sought });
+    range.restart(if end == End::Back { (far, near) } else { (near, far) });
+    unread.retain(|key, _| if end == End::Back { *key <= sought } else { *key >= sought });
     true
 }
 
@@ -108,7 +107,7 @@ fn seek_ahead(range: &mut Range, unread: &mut Model, is_back: bool, random: &mut
 fn check_one_range(store: &Store, model: &mut Model, random: &mut Random, round: usize) {
     let mut range = store.iter();
     let mut unread = model.clone();
-    let mut is_back = round % 2 == 1;
+    let mut end = if round % 2 == 1 { End::Back } else { End::Front };
     // Every third round is one long scan. The next also changes its direction, and the third seeks too.
     let may_turn = !round.is_multiple_of(3);
     let may_seek = round % 3 == 2;
@@ -116,24 +115,24 @@ fn check_one_range(store: &Store, model: &mut Model, random: &mut Random, round:
         match random.index(1000) {
             0 => drop(store.compact().unwrap()),
             1..10 => change(store, model, random),
-            10..20 if may_turn => is_back = !is_back,
+            10..20 if may_turn => end = end.opposite(),
             20..80 if may_seek => {
-                let has_sought = seek_ahead(&mut range, &mut unread, is_back, random);
+                let has_sought = seek_ahead(&mut range, &mut unread, end, random);
                 if !has_sought {
                     break;
                 }
             }
             _ => {}
         }
-        let expected = if is_back { unread.pop_last() } else { unread.pop_first() };
-        assert_eq!(lend(&mut range, is_back), expected, "round {round}");
+        let expected = if end == End::Back { unread.pop_last() } else { unread.pop_first() };
+        assert_eq!(lend(&mut range, end), expected, "round {round}");
 
         // The bound of the reading end lies just past the lent row.
         let Some((key, _)) = expected else { break };
         let (lower, upper) = range.remaining().unwrap();
-        assert_eq!(if is_back { upper } else { lower }, Bound::Excluded(&key[..]), "round {round}");
+        assert_eq!(if end == End::Back { upper } else { lower }, Bound::Excluded(&key[..]), "round {round}");
     }
-    let pairs = range.into_pairs(FORWARD, usize::MAX).unwrap();
+    let pairs = range.into_pairs(End::Front, usize::MAX).unwrap();
     assert!(pairs.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).eq(unread), "round {round}");
 }
 
@@ -159,10 +158,10 @@ fn a_seek_does_not_pass_the_key_at_which_a_block_has_stopped() {
     load(&store, 20);
     let mut range = store.iter();
     store.put(key(3), "too new").unwrap();
-    lend(&mut range, FORWARD);
-    lend(&mut range, FORWARD);
+    lend(&mut range, End::Front);
+    lend(&mut range, End::Front);
     range.restart((Bound::Included(&key(3)), Bound::Unbounded));
-    assert_eq!(lend(&mut range, FORWARD), Some((key(3), value(3))));
+    assert_eq!(lend(&mut range, End::Front), Some((key(3), value(3))));
 }
 
 #[test]
@@ -175,21 +174,21 @@ fn f03_a_damaged_value_in_a_block_fails_in_its_turn_and_alone() {
     let store = options().open(dir.path()).unwrap();
 
     // From either end, only row 33 fails, and the rows after it follow.
-    for is_back in [FORWARD, BACKWARD] {
+    for end in [End::Front, End::Back] {
         let mut range = store.iter();
         for step in 0..60 {
-            let number = if is_back { 59 - step } else { step };
-            let found = match range.lend(is_back) {
+            let number = if end == End::Back { 59 - step } else { step };
+            let found = match range.lend(end) {
                 Ok(row) => Ok(row.map(|(_, value)| value.to_vec()).unwrap()),
                 Err(error) => Err(error.kind()),
             };
             assert_eq!(found, if number == 33 { Err(ErrorKind::Damaged) } else { Ok(value(number)) });
         }
-        assert_eq!(lend(&mut range, is_back), None);
+        assert_eq!(lend(&mut range, end), None);
     }
     // A list that ends right before the damaged row succeeds. One more row fails it.
-    assert_eq!(store.iter().into_pairs(FORWARD, 33).unwrap().len(), 33);
-    assert_eq!(store.iter().into_pairs(FORWARD, 34).unwrap_err().kind(), ErrorKind::Damaged);
+    assert_eq!(store.iter().into_pairs(End::Front, 33).unwrap().len(), 33);
+    assert_eq!(store.iter().into_pairs(End::Front, 34).unwrap_err().kind(), ErrorKind::Damaged);
 }
 
 #[test]
@@ -199,11 +198,11 @@ fn a_close_ends_a_range_in_the_middle_of_a_block() {
     let mut lending = store.iter();
     let mut owning = store.iter();
     for _ in 0..2 {
-        lend(&mut lending, FORWARD);
+        lend(&mut lending, End::Front);
         owning.next();
     }
     store.close().unwrap();
-    assert_eq!(lending.lend(FORWARD).unwrap_err().kind(), ErrorKind::Closed);
+    assert_eq!(lending.lend(End::Front).unwrap_err().kind(), ErrorKind::Closed);
     assert_eq!(owning.next().unwrap().unwrap_err().kind(), ErrorKind::Closed);
     assert!(owning.next().is_none());
 }
@@ -218,14 +217,14 @@ fn a_block_keeps_no_segment_that_compaction_has_removed() {
     let mut lending = store.iter();
     let mut owning = store.iter();
     for _ in 0..2 {
-        lend(&mut lending, FORWARD);
+        lend(&mut lending, End::Front);
         owning.next();
     }
     let segment = Arc::downgrade(&store.state().log.segments.now().logs()[0]);
     store.compact().unwrap();
     assert!(segment.upgrade().is_some(), "the lent row is in it");
     // The next row releases the old segment. The iterator, which is also within a block, never held it.
-    assert_eq!(lend(&mut lending, FORWARD), Some((key(2), value(2))));
+    assert_eq!(lend(&mut lending, End::Front), Some((key(2), value(2))));
     assert!(segment.upgrade().is_none());
     assert_eq!(owning.next().unwrap().unwrap().1, value(2));
 }
@@ -237,7 +236,7 @@ fn a_short_list_reads_no_long_value_ahead_and_no_key_after_its_limit() {
     // `steps::take` returns the steps of the index since its last call. Each row costs one.
     for limit in [1, 7, 100] {
         steps::take();
-        assert_eq!(store.iter().into_pairs(FORWARD, limit).unwrap().len(), limit);
+        assert_eq!(store.iter().into_pairs(End::Front, limit).unwrap().len(), limit);
         assert_eq!(steps::take(), limit as u64);
     }
 
@@ -246,7 +245,7 @@ fn a_short_list_reads_no_long_value_ahead_and_no_key_after_its_limit() {
     let mut range = store.iter();
     // Takes a row, and counts the rows that remain in its block.
     let mut unseen_rows = || {
-        lend(&mut range, FORWARD);
+        lend(&mut range, End::Front);
         let blocks = range.fast.as_ref().unwrap();
         blocks.rows.len() - blocks.given
     };
@@ -259,7 +258,7 @@ fn a_store_that_verifies_every_read_verifies_no_row_ahead() {
     load(&store, 20);
     let mut range = store.iter();
     for _ in 0..20 {
-        lend(&mut range, FORWARD);
+        lend(&mut range, End::Front);
         assert_eq!(range.fast.as_ref().unwrap().rows.len(), 1);
     }
 }
