@@ -201,7 +201,7 @@ fn invalid(text: &str) -> Error {
 mod tests {
     use super::Location;
     use crate::error::ErrorKind;
-    use crate::options::IfMissing;
+    use crate::options::{IfMissing, ObjectOptions};
 
     /// The message with which `url` is refused.
     fn refused(url: &str) -> String {
