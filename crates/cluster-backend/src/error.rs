@@ -75,7 +75,6 @@ pub struct Error {
 }
 
 impl Error {
-    /// An error of `kind` with the message `text`.
     pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
         let failure = failure_with_retry_hint(kind.to_wire(), text);
         // The protocol has no kind for `Refused`, so the code of `ClientApi` has to describe the refusal.

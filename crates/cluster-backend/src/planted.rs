@@ -122,7 +122,6 @@ thread_local! {
     pub(crate) static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
-/// Whether `bug` is planted.
 #[cfg(test)]
 pub(crate) fn planted(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)

@@ -94,7 +94,6 @@ mod tests {
     use super::*;
     use crate::wire::{CompareAndSwap, Delete, Insert, WriteCommand};
 
-    /// Starts a cluster of one node.
     async fn start() -> (tempfile::TempDir, Node) {
         let directory = tempfile::tempdir().unwrap();
         let node = Node::builder(directory.path()).start().unwrap();

@@ -28,7 +28,6 @@ use crate::wire::{
 };
 use crate::{errors, keys, watch};
 
-/// The result of a call.
 type Answer<T> = Result<Response<T>, Status>;
 /// The body of a call that answers with a stream.
 type Messages<T> = BoxStream<'static, Result<T, Status>>;

@@ -31,7 +31,6 @@ impl Revisions {
         Self { first: 1 + (time_ns.unwrap_or(0) / 1_000).cast_signed() }
     }
 
-    /// The revision of a commit.
     pub(crate) fn revision(self, sequence: u64) -> i64 {
         self.first.saturating_add_unsigned(sequence)
     }
@@ -47,7 +46,6 @@ impl Revisions {
     }
 }
 
-/// The revision that a view shows.
 pub(crate) fn revision_of(view: &dyn View) -> i64 {
     Revisions::of_view(view).revision(view.sequence())
 }

@@ -43,7 +43,6 @@ pub(crate) async fn view_at(
     keyspace.view(At::Commit(revisions.sequence(revision))).await.map_err(errors::of)
 }
 
-/// The row of one key.
 pub(crate) async fn row(view: &dyn View, key: &Bytes) -> Result<Option<KeyValue>, Status> {
     let Some((value, info)) = view.entry(Lookup::Key(key)).await.map_err(errors::of)? else {
         return Ok(None);
@@ -66,7 +65,6 @@ pub(crate) fn stream_rows(view: Arc<dyn View>, scan: Scan) -> Rows {
     open_rows(view, scan).try_flatten_stream().boxed()
 }
 
-/// Opens the stream of `stream_rows`.
 async fn open_rows(view: Arc<dyn View>, scan: Scan) -> Result<Rows, Status> {
     // A single key needs a lookup, and no scan.
     if let Some(key) = single_key(&scan.range) {

@@ -134,7 +134,6 @@ pub(crate) fn is_undecided(kind: FailureKind) -> bool {
     )
 }
 
-/// The header of an answer as of a revision.
 pub(crate) fn header(caller: &Guest, revision: i64) -> Option<ResponseHeader> {
     let (node, raft_term) = caller.node_and_term();
     // etcd's id of a cluster is a 64-bit number, so it takes the first 8 bytes of Pentad's id.

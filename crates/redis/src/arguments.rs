@@ -16,7 +16,6 @@ use crate::refusal::{Refusal, wrong};
 /// The most bytes of an argument that an error message repeats.
 const SHOWN_BYTES_MAX: usize = 128;
 
-/// Parses an integer.
 pub(crate) fn integer(argument: &[u8]) -> Result<i64, Refusal> {
     let text = std::str::from_utf8(argument).ok();
     // Redis accepts no plus sign and no leading zeros.

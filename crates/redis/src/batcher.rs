@@ -326,7 +326,6 @@ async fn run_job(attempt: &mut Attempt, job: &mut Job) -> Result<Progress> {
     Ok(if has_memory { Progress::Continue } else { Progress::DropAttempt })
 }
 
-/// Runs one step, and adds its reply to `replies`.
 async fn run_step(attempt: &mut Attempt, step: &mut Step, replies: &mut Vec<Reply>) -> Result<Progress> {
     if let Some(reply) = reply_without_running(step) {
         replies.push(reply);

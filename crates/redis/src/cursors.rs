@@ -13,7 +13,6 @@ use crate::server::locked;
 /// The most cursors that a node remembers.
 const CURSORS_MAX: usize = 10_000;
 
-/// The cursors of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Cursors {
     newest: Mutex<VecDeque<(u64, Bytes)>>,

@@ -127,7 +127,6 @@ impl Answer {
 pub(crate) type Unreachable = Mutex<HashMap<u32, bool>>;
 
 impl Shared {
-    /// Asks this node and all others.
     pub(crate) async fn ask_all(self: &Arc<Self>, request: Request) -> Result<Answer> {
         let mut answer = self.answer_here(request.clone()).await?;
         answer.add(self.ask_others(request).await?);

@@ -64,7 +64,6 @@ pub(crate) struct Shared {
     batchers: Mutex<HashMap<BatcherKey, Weak<Batcher>>>,
 }
 
-/// The counters of INFO.
 #[derive(Default)]
 pub(crate) struct Counters {
     /// All connections since the start.

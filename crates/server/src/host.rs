@@ -176,7 +176,6 @@ impl Host {
     }
 }
 
-/// Whether a call releases a turn.
 pub(crate) fn is_release(kind: &call::Kind) -> bool {
     matches!(kind, call::Kind::Turn(request) if request.release.is_some())
 }

@@ -29,7 +29,6 @@ const PIECE_BYTES: usize = 1 << 20;
 /// A snapshot, read as a backup. Its files stay on the disk for as long as this exists.
 pub(super) struct SnapshotBackup {
     snapshot: Arc<SnapshotFiles>,
-    /// The contents of the record.
     record: Vec<u8>,
     /// The length of each file, by its path below the directory of the snapshot.
     lengths: HashMap<String, u64>,

@@ -17,7 +17,6 @@ pub(crate) fn long_put(operation: &wire::Operation) -> Option<&wire::Put> {
     }
 }
 
-/// The puts of long values in a command.
 pub(crate) fn long_puts(command: &wire::Command) -> impl Iterator<Item = &wire::Put> {
     let operations = match &command.kind {
         Some(

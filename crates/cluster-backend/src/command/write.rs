@@ -91,7 +91,6 @@ pub(crate) fn batch_of(
     Ok(batch)
 }
 
-/// Passes the options of `write` on to `batch`.
 fn apply_options(batch: &mut Batch, write: &wire::Write) {
     if write.previous {
         batch.with_previous();

@@ -321,7 +321,6 @@ impl Drop for Admission<'_> {
     }
 }
 
-/// The size of the disk of `path`.
 fn total_bytes(path: &DiskPath) -> Result<u64> {
     #[cfg(test)]
     if let Some(process) = crate::simulation::process() {

@@ -113,7 +113,6 @@ impl DiskPath {
         Ok(self.list()?.into_iter().filter_map(|name| name.into_string().ok()).collect())
     }
 
-    /// Opens a file for reading.
     pub(crate) fn open(&self) -> io::Result<Box<dyn File>> {
         self.disk.open(&self.path, Access::Read)
     }

@@ -86,7 +86,6 @@ pub(crate) fn combine_health(
     combined
 }
 
-/// The report on the member `id` in the status of some node.
 fn report_on(id: u32, status: &wire::StatusResponse) -> Option<wire::MemberHealth> {
     status.health.iter().find(|health| health.id == id).cloned()
 }

@@ -32,7 +32,6 @@ pub(crate) struct Health {
     pub(crate) differences: Differences,
     /// The number of new terms. Each had an election.
     pub(crate) elections: AtomicU64,
-    /// The number of changes of the leader.
     pub(crate) leader_changes: AtomicU64,
     /// Snapshots taken by this node or received from others.
     pub(crate) snapshots: AtomicU64,

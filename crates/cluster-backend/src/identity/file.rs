@@ -71,7 +71,6 @@ impl Stage {
     }
 }
 
-/// The identity of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) stage: Stage,
@@ -247,7 +246,6 @@ impl LocalNode {
         self.now().stage == Stage::Member
     }
 
-    /// The present identity.
     pub(crate) fn now(&self) -> Arc<Identity> {
         self.current.load_full()
     }
@@ -264,7 +262,6 @@ impl LocalNode {
         Ok(self.now())
     }
 
-    /// The header for a message to the node `to`.
     pub(crate) fn header(&self, to: u32) -> wire::PeerHeader {
         wire::PeerHeader { from: Some(self.now().to_wire()), to_node_id: to }
     }

@@ -37,7 +37,6 @@ const RECOVERY_TIME: Duration = Duration::from_secs(30);
 /// How long the cluster may lack a leader before that is reported; an election takes less.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
-/// Events to report.
 type Reports = Vec<(Severity, String)>;
 
 /// The cluster and this node, as one check has seen them.
@@ -57,7 +56,6 @@ struct Observation {
     commit_stall: Option<String>,
     /// Set while the log or the store of this node finishes none of its waiting work.
     own_stall: Option<Stall>,
-    /// Whether the disk of this node counts as slow.
     has_slow_disk: bool,
     /// The warning that the disk fills up. It is set only until the node begins to refuse puts.
     space_warning: Option<String>,

@@ -98,7 +98,6 @@ struct Position {
     start: Bytes,
 }
 
-/// The result of one comparison.
 struct Comparison {
     /// The nodes that differ from the majority of the responses; all nodes if there is no majority.
     differing: Vec<u32>,

@@ -48,7 +48,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The pause between two warnings of a node that cannot join.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The length of the id of a cluster.
 const CLUSTER_ID_BYTES: usize = 16;
 
 /// The outcome of an attempt to found a cluster with the seeds.

@@ -66,7 +66,6 @@ const LOST: &str = "lost";
 /// The former ids of the cluster, one after the other.
 const FORMER_CLUSTERS: &str = "former-clusters";
 
-/// The length of the id of a cluster.
 const CLUSTER_ID_BYTES: usize = 16;
 
 /// Maximum bytes of entries in one read, if fewer entries than requested are acceptable.

@@ -36,7 +36,6 @@ pub(super) enum Outcome {
 pub(super) struct Client {
     /// The 16 bytes that name this client in its request ids.
     id: Bytes,
-    /// The number of the last write.
     last_number: u64,
 }
 

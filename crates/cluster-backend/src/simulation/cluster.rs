@@ -76,7 +76,6 @@ pub(super) fn address_of(machine: usize) -> String {
     format!("simulated.invalid:{machine}")
 }
 
-/// The number of the machine at `address`.
 pub(super) fn machine_at(address: &str) -> usize {
     address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("the address of a machine")
 }

@@ -47,7 +47,6 @@ thread_local! {
 /// A check that has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
-    /// The name of the check.
     pub(super) check: &'static str,
     pub(super) text: String,
 }

@@ -160,7 +160,6 @@ fn first_frame(bytes: &[u8]) -> io::Result<Option<&[u8]>> {
     Ok(bytes.get(..HEAD_BYTES + payload_bytes))
 }
 
-/// A complete header block.
 struct HeaderBlock {
     /// The headers in HPACK, joined from all frames of the block.
     encoded: Vec<u8>,

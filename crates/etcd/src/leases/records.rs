@@ -30,7 +30,6 @@ use pentad_keyspace::{At, Batch, Consistency, Expect, KeyRange, Keyspace, Lookup
 pub const NAMESPACE: &str = "etcd-leases";
 /// The prefix of the records of leases.
 pub(super) const LEASES: &str = "l";
-/// The prefix of the listings.
 pub(super) const LISTINGS: &str = "a";
 /// The key of the record that names the lessor.
 pub(super) const LESSOR: &[u8] = b"n";
@@ -143,7 +142,6 @@ pub(super) struct Attachment {
     pub(super) is_current: bool,
 }
 
-/// The result of `attachments`.
 pub(super) struct Attachments {
     pub(super) found: Vec<Attachment>,
     /// False if the limit has stopped the scan before the end of its range.

@@ -30,7 +30,6 @@ use crate::databases::Context;
 use crate::pubsub::Events;
 use crate::reply::{INTEGER_BYTES_MAX, Reply};
 
-/// The result of the fast path.
 pub(super) enum FastPath {
     /// Each job has its replies, and the writes are committed.
     Answered,

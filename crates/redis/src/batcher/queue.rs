@@ -45,7 +45,6 @@ const SLOW_BATCHES_MAX: usize = 8;
 /// make it hardly larger.
 const GATHER_ROUNDS_MAX: usize = 2;
 
-/// A job in the queue.
 struct QueuedJob {
     job: Job,
     /// The size of the job's commands.

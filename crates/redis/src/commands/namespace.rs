@@ -25,9 +25,7 @@ use crate::server::Shared;
 
 /// The most keys that one SCAN examines.
 const SCAN_ROWS_MAX: usize = 10_000;
-/// The most keys that KEYS lists.
 const LISTED_KEYS_MAX: usize = 1_000_000;
-/// The default COUNT of SCAN.
 const SCAN_ROWS_DEFAULT: usize = 10;
 /// RANDOMKEY narrows its range until the range has fewer keys than this, and then chooses evenly among them.
 const CHOICE_ROWS: usize = 64;
@@ -120,7 +118,6 @@ async fn list_keys(database: &mut Database, invocation: &Invocation, bytes_max: 
     Ok(Reply::Array(found))
 }
 
-/// Collects the keys that a scan finds.
 async fn collect_keys(database: &mut Database, scan: Scan) -> Result<Vec<Bytes>> {
     database.scan(scan).map_ok(|row| row.key).try_collect().await
 }

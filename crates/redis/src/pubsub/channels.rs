@@ -31,7 +31,6 @@ const ENVELOPE_BYTES: usize = 5 * size_of::<Reply>();
 /// A published message belongs to no commit. With this sequence it is newer than every subscription.
 const PUBLISHED_SEQUENCE: u64 = u64::MAX;
 
-/// A message on a channel.
 #[derive(Clone, prost::Message)]
 pub(crate) struct Message {
     /// The database of the publisher, or of the changed key.

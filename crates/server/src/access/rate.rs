@@ -27,7 +27,6 @@ pub(crate) struct Rates {
     tokens: Mutex<HashMap<String, Arc<Rate>>>,
 }
 
-/// The rate of one token.
 #[derive(Debug)]
 pub(crate) struct Rate {
     calls_per_second: NonZeroU32,

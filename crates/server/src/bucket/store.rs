@@ -113,7 +113,6 @@ impl BucketServer {
         })
     }
 
-    /// Serves `keyspace` as a reader.
     pub(crate) fn serve_as_reader(&self, keyspace: Arc<dyn Keyspace>) {
         let store = Arc::new(Writer::new(keyspace));
         self.open.send_replace(Some(OpenStore { store, lease: None }));

@@ -69,7 +69,6 @@ const FAILED_WRITER_MISSED_MAX: u32 = 5 * MISSED_MAX;
 /// A silent server leaves the list of members after this time.
 const SILENT_MAX: Duration = Duration::from_secs(10);
 
-/// One claim of the bucket.
 #[derive(Default)]
 pub(crate) struct Claim {
     /// Claims are numbered from 1 on, without gaps.

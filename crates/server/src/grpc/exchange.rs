@@ -66,14 +66,12 @@ pub(super) trait Handler: Send {
     fn call(&self, call: Call) -> BoxFuture<'static, Reply>;
 }
 
-/// The stream of replies.
 pub(super) type Exchange = ReceiverStream<Result<Replies, Status>>;
 
 type Incoming = BoxStream<'static, Result<Arrival, Status>>;
 type Outgoing = mpsc::Sender<Result<Replies, Status>>;
 type Running = FuturesUnordered<BoxFuture<'static, Reply>>;
 
-/// The state of a stream.
 struct StreamState {
     handler: Box<dyn Handler>,
     /// The messages of the client; `None` after the last one, or after an error.

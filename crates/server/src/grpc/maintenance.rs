@@ -26,7 +26,6 @@ use crate::backend::Source;
 use crate::error::{FailureKind, Result, failure, failure_of, stopped};
 use crate::host::{blocking, spawn};
 
-/// The interval of progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the replica may take to catch up before a compaction.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);

@@ -47,7 +47,6 @@ pub(super) struct PageData {
     pub(super) events: Vec<Event>,
 }
 
-/// A member and its status.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) member: wire::Member,

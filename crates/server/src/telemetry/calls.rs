@@ -46,7 +46,6 @@ pub(crate) enum CallKind {
 /// `FailureKind`. A failure with a number out of this range counts as kind 0, `Unspecified`.
 const FAILURES_MAX: usize = 32;
 
-/// The calls that a node has answered.
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
     /// Indexed by `CallKind`.

@@ -39,7 +39,6 @@ impl OpenCounter {
         OpenGuard(Arc::clone(&self.0))
     }
 
-    /// The present count.
     pub(crate) fn count(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }

@@ -3,7 +3,6 @@
 
 use std::fs;
 
-/// The resources of the process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Process {
     /// Memory in use, in bytes.

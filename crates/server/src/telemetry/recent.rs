@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 use super::calls::{CALLS, Calls};
 use super::durations::Counted;
 
-/// The interval between samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of samples that are kept. Their 30 intervals span a minute.
 const SAMPLES: usize = 31;

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 /// The least time between two warnings with the same reason.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The reason for a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
     /// The client needs a token, and has sent none.

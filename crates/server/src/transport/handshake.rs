@@ -25,7 +25,6 @@ use tokio_rustls::server::TlsStream;
 
 use crate::telemetry::{Reason, Refusals, Warnings};
 
-/// The first byte of a TLS handshake.
 const TLS_HANDSHAKE_BYTE: u8 = 22;
 
 /// The response to a client without TLS, as HTTP/2 frames: empty settings, then GOAWAY with the error

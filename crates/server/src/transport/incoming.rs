@@ -109,7 +109,6 @@ impl ConnectionInfo {
         self.identity.as_deref()
     }
 
-    /// The address of the peer.
     pub(crate) fn peer(&self) -> SocketAddr {
         self.peer
     }

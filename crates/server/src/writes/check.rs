@@ -15,7 +15,6 @@ use pentad_protocol::{decode_part, not_alone};
 use crate::error::{Failure, FailureKind, Result};
 use crate::reads::range_of;
 
-/// The length of the id of an upload.
 const UPLOAD_ID_BYTES: usize = 16;
 
 /// Refuses a write beyond a limit, with an unknown kind, or with contradictory fields. Copies no key or
@@ -36,7 +35,6 @@ pub fn check_write(write: &wire::Write) -> Result<()> {
     Ok(())
 }
 
-/// Checks one operation of `write`.
 fn check_operation(kind: &Kind, write: &wire::Write) -> Result<()> {
     match kind {
         Kind::Put(wire::Put { expiry, .. })

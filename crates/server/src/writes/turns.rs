@@ -101,7 +101,6 @@ struct OpenTurn {
     response: OnceCell<TurnResponse>,
 }
 
-/// A granted turn.
 #[derive(Debug)]
 struct Grant {
     turn: Arc<OpenTurn>,

@@ -7,7 +7,6 @@ use crate::node::Node;
 
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
-/// The id of the leader.
 const LEADER: u32 = 1;
 /// The id of the learner whose promotion is checked.
 const LEARNER: u32 = 9;

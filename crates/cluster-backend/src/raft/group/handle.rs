@@ -43,7 +43,6 @@ use crate::raft::time::ClusterTime;
 use crate::raft::timing::Timing;
 use crate::raft::types::{LeaderId, Types};
 
-/// The version of this program.
 pub(in crate::raft) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) type RaftHandle = Raft<Types, Applier>;
@@ -64,7 +63,6 @@ impl Deref for Group {
     }
 }
 
-/// The parts of a group.
 pub(crate) struct Parts {
     pub(in crate::raft) raft: RaftHandle,
     /// The queue that hands commands to `raft` in batches.
@@ -139,7 +137,6 @@ impl Group {
         }
     }
 
-    /// The disk space of this node.
     pub(crate) fn space(&self) -> &DiskSpace {
         self.directory.space()
     }

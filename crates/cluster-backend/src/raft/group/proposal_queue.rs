@@ -43,7 +43,6 @@ const WAIT_MAX: Duration = Duration::from_millis(5);
 const CALLERS_MIN: usize = 8;
 /// How long a batch waits for returning callers after the last batch in flight has ended.
 const RETURN_MAX: Duration = Duration::from_millis(1);
-/// The most bytes of a bundle.
 const BUNDLE_BYTES_MAX: usize = 256 << 10;
 /// The most writes of a bundle. The limit is needed because a repeated request reads all results of its
 /// bundle.

@@ -30,7 +30,6 @@ pub(super) const PROMOTION_LAG_MAX: Duration = Duration::from_secs(1);
 /// A sync counts as slow from about a second on. The measurement rounds down by up to 0.2 s.
 const SLOW_SYNC_MIN: Duration = Duration::from_millis(800);
 
-/// The state of a member.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberState {
     /// The entry of the member in the membership: its id, its address and the identity of its store.

@@ -58,17 +58,14 @@ struct EntryKind {
     command: Option<wire::Nothing>,
 }
 
-/// Encodes an optional id.
 pub(super) fn encode_id(id: Option<LogId>) -> Vec<u8> {
     EntryId { id: id.map(|id| id.to_wire()) }.encode_to_vec()
 }
 
-/// Decodes an optional id.
 pub(super) fn decode_stored_id(bytes: Bytes) -> Result<Option<LogId>, Box<dyn std::error::Error>> {
     Ok(LogId::optional(EntryId::decode(bytes)?.id)?)
 }
 
-/// Encodes an entry.
 pub(super) fn encode(entry: &Entry) -> Bytes {
     let EntryPayload::Normal(command) = &entry.payload else {
         return entry.to_wire().encode_to_vec().into();

@@ -58,7 +58,6 @@ async fn append(store: &mut LogStore, entries: Vec<Entry>) -> io::Result<()> {
     outcome.await.unwrap()
 }
 
-/// The ids of all entries in the log.
 async fn ids(store: &mut LogStore) -> Vec<LogId> {
     store.try_get_log_entries(..).await.unwrap().into_iter().map(|entry| entry.log_id).collect()
 }

@@ -47,7 +47,6 @@ struct Follower {
     has_missed_handover: bool,
 }
 
-/// A stream of appends to one member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AppendStream {
     /// The id of the member.

@@ -26,7 +26,6 @@ use crate::raft::convert::Wire as _;
 use crate::raft::replica::SnapshotFiles;
 use crate::raft::types::Vote;
 
-/// Bytes of a file in one chunk.
 pub(super) const CHUNK_BYTES: usize = 512 << 10;
 /// The number of chunks that are read ahead of the network.
 const CHUNKS_AHEAD: usize = 4;

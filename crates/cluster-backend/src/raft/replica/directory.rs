@@ -32,7 +32,6 @@ const STORE_PREFIX: &str = "store-";
 /// The file that holds the name of the current store.
 const CURRENT: &str = "current";
 
-/// The directory of a group.
 #[derive(Debug)]
 pub(crate) struct GroupDirectory {
     path: DiskPath,
@@ -100,7 +99,6 @@ impl GroupDirectory {
         }))
     }
 
-    /// The disk space of this directory.
     pub(crate) fn space(&self) -> &DiskSpace {
         &self.space
     }
@@ -115,7 +113,6 @@ impl GroupDirectory {
         self.ballast.release();
     }
 
-    /// The path of the Raft log.
     pub(crate) fn log(&self) -> DiskPath {
         self.path.join("log")
     }
@@ -144,7 +141,6 @@ impl GroupDirectory {
         self.trusts_own_segments.store(trusts, Ordering::Relaxed);
     }
 
-    /// An unused path for a new store.
     pub(super) fn new_store(&self) -> DiskPath {
         let number = self.next_store.fetch_add(1, Ordering::Relaxed);
         self.path.join(format!("{STORE_PREFIX}{number:04}"))

@@ -75,7 +75,6 @@ pub(super) struct RequestKey {
     pub(super) number: u64,
 }
 
-/// The name of the entry for a request.
 pub(super) fn request_entry(key: &RequestKey) -> Vec<u8> {
     [REQUESTS, &key.client, &key.number.to_be_bytes()].concat()
 }
@@ -86,7 +85,6 @@ pub(super) fn parse_request_entry(name: &[u8]) -> Option<RequestKey> {
     Some(RequestKey { client: *client, number: u64::from_be_bytes(number.try_into().ok()?) })
 }
 
-/// The name of the entry for a watermark.
 pub(super) fn watermark_entry(client: &[u8; CLIENT_BYTES]) -> Vec<u8> {
     [WATERMARKS, client].concat()
 }
@@ -195,7 +193,6 @@ impl OffsetRecord {
     }
 }
 
-/// The name of the entry for an upload.
 pub(super) fn upload_entry(id: &[u8]) -> Vec<u8> {
     [UPLOADS, id].concat()
 }

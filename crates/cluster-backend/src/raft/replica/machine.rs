@@ -467,7 +467,6 @@ pub(super) fn request_of(command: &wire::Command) -> Result<Option<RequestId>> {
     Ok(Some(RequestId { key, settled_below: request.settled_below.min(request.number) }))
 }
 
-/// An empty batch at the time of the command.
 pub(super) fn empty_batch_at(command: &wire::Command) -> Batch {
     let mut batch = Batch::new();
     batch.at(Timestamp(command.time_ns));

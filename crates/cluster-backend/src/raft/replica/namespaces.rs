@@ -25,7 +25,6 @@ pub(super) fn make(store: &Store, write: &Write) -> Result<()> {
     Ok(())
 }
 
-/// Finds a keyspace by its name.
 pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
     Ok(Some(keyspace(store, name)?))
 }

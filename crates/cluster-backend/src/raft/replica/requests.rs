@@ -69,7 +69,6 @@ pub(super) struct Row {
     pub(super) bytes: u64,
 }
 
-/// The id of a client.
 type ClientId = [u8; CLIENT_BYTES];
 
 /// The rows and the watermark of one client.

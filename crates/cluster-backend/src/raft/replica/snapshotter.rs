@@ -45,12 +45,10 @@ impl Snapshotter {
         Arc::new(Self { group, view, newest: Mutex::new(newest), taking: Arc::default() })
     }
 
-    /// The newest snapshot.
     pub(super) fn newest(&self) -> Option<Arc<SnapshotFiles>> {
         self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The index of the newest snapshot.
     pub(crate) fn newest_index(&self) -> Option<u64> {
         self.newest().and_then(|newest| newest.meta.last_log_id).map(|id| id.index)
     }

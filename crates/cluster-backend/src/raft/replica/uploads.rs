@@ -214,7 +214,6 @@ impl Uploads {
         self.drafts.clear();
     }
 
-    /// Joins the parts of a staged write.
     pub(super) fn join_write(&self, staged: &wire::Staged) -> Result<wire::Write> {
         let parts = self.pieces(staged, UploadKind::Write)?.map(|part| decode_part(&part?));
         join_parts(parts)?.ok_or_else(missing_upload)

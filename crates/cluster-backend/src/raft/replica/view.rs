@@ -80,7 +80,6 @@ impl View {
         })
     }
 
-    /// The present store.
     pub(crate) fn store(&self) -> Arc<Store> {
         self.store.load_full()
     }

@@ -203,7 +203,6 @@ impl Machine {
         Ok(PreparedWrite { joined, batch })
     }
 
-    /// Applies one step of an upload.
     fn apply_upload_step(
         &mut self,
         entry: &Entry,

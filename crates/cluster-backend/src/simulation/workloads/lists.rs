@@ -27,7 +27,6 @@ use crate::simulation::timers::pass;
 /// The keys of the lists begin with this prefix.
 pub(super) const PREFIX: &str = "list-";
 
-/// The history of all lists.
 #[derive(Default)]
 pub(in crate::simulation) struct Lists {
     history: RefCell<Vec<Transaction>>,

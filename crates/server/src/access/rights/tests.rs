@@ -43,7 +43,6 @@ fn get(key: &'static str) -> GetRequest {
     GetRequest { key: key.into(), ..GetRequest::default() }
 }
 
-/// A read in a namespace.
 fn within(namespace: &str, kind: Read) -> call::Kind {
     call::Kind::Within(WithinRequest { namespace: namespace.to_owned(), kind: Some(kind) })
 }
