@@ -79,7 +79,7 @@
 //! One commit deletes a lease and its keys. Beyond 4 MiB of keys that takes several commits, and the lease
 //! goes last. Other leases are renewed and expire meanwhile.
 //!
-//! A key leaves its lease when any interface deletes it or writes it again. The lessor deletes the records of
+//! A key leaves its lease when any interface deletes it or writes it again. The lessor deletes the entries of
 //! such keys in a sweep. A sweep takes two seconds, and two more for every 1,000 leased keys.
 //!
 //! A token needs `read` and `write` to hold leases. A token with a prefix finds a lease only if the prefix of

@@ -27,7 +27,7 @@ use pentad_protocol::{Failure, FailureKind};
 use pentad_server::Relay;
 use prost::Message as _;
 
-use crate::pubsub::{EventsQuery, Message, Record, SubscriptionKind};
+use crate::pubsub::{CommitEvents, EventsQuery, Message, SubscriptionKind};
 use crate::server::{Shared, locked};
 
 /// The name under which the nodes relay these requests.
@@ -97,10 +97,10 @@ pub(crate) struct Answer {
     /// The names for `Channels` and `Patterns`, the key for `Cursor`, or the source for `Script`.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub(crate) found: Vec<Bytes>,
-    /// The records for `Events`.
+    /// The commits for `Events`.
     #[prost(message, repeated, tag = "3")]
-    pub(crate) records: Vec<Record>,
-    /// Whether a node has evicted records that may be wanted, or has just failed.
+    pub(crate) commits: Vec<CommitEvents>,
+    /// Whether a node has evicted commits that may be wanted, or has just failed.
     #[prost(bool, tag = "4")]
     pub(crate) is_partial: bool,
     /// The receivers of each message of `PublishAll`.
@@ -113,7 +113,7 @@ impl Answer {
     pub(crate) fn add(&mut self, other: Self) {
         self.count += other.count;
         self.found.extend(other.found);
-        self.records.extend(other.records);
+        self.commits.extend(other.commits);
         self.is_partial |= other.is_partial;
         self.counts.resize(self.counts.len().max(other.counts.len()), 0);
         for (sum, count) in self.counts.iter_mut().zip(other.counts) {

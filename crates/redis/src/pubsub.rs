@@ -13,6 +13,6 @@ mod mailbox;
 mod notifier;
 
 pub(crate) use channels::{Channels, Message, Subscription, SubscriptionKind, receives_notifications};
-pub(crate) use journal::{Events, EventsQuery, Journal, Record};
+pub(crate) use journal::{CommitEvents, Events, EventsQuery, Journal};
 pub(crate) use mailbox::Mailbox;
 pub(crate) use notifier::Notifier;

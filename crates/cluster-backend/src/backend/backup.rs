@@ -1,9 +1,9 @@
 //! Presents a Raft snapshot of this replica as a backup, and copies a backup into a local directory.
 //!
-//! A backup is a *record*, the file `NNNNNNNN.backup`, and the files in `segments/` that the record lists. A
-//! Raft snapshot has that layout. `RaftBackend::backup` lets the replica catch up, takes a snapshot,
-//! and wraps it in a `SnapshotBackup`. The server then sends the files to a client, or `copy_to_directory`
-//! stores them on this machine.
+//! A backup is a manifest, the file `NNNNNNNN.backup`, and the files in `segments/` that the manifest lists.
+//! A Raft snapshot has that layout. `RaftBackend::backup` lets the replica catch up, takes a snapshot, and
+//! wraps it in a `SnapshotBackup`. The server then sends the files to a client, or `copy_to_directory` stores
+//! them on this machine.
 //!
 //! Each replica is a store with an id of its own. A backup directory is tied to the id of the cluster
 //! instead, so it accepts backups from every replica.
@@ -29,7 +29,7 @@ const PIECE_BYTES: usize = 1 << 20;
 /// A snapshot, read as a backup. Its files stay on the disk for as long as this exists.
 pub(super) struct SnapshotBackup {
     snapshot: Arc<SnapshotFiles>,
-    record: Vec<u8>,
+    manifest: Vec<u8>,
     /// The length of each file, by its path below the directory of the snapshot.
     lengths: HashMap<String, u64>,
 }
@@ -37,18 +37,18 @@ pub(super) struct SnapshotBackup {
 impl SnapshotBackup {
     pub(super) fn new(snapshot: Arc<SnapshotFiles>) -> Result<Self> {
         let lengths = HashMap::from_iter(snapshot.files()?.into_iter().map(|file| (file.name, file.bytes)));
-        let Some(record_name) = lengths.keys().find(|name| name.ends_with(".backup")) else {
-            return Err(Error::new(ErrorKind::Damaged, "the snapshot has no record"));
+        let Some(manifest_name) = lengths.keys().find(|name| name.ends_with(".backup")) else {
+            return Err(Error::new(ErrorKind::Damaged, "the snapshot has no manifest"));
         };
-        let path = snapshot.path().join(record_name);
-        let record = path.read().map_err(|error| path.failed("read", &error))?;
-        Ok(Self { snapshot, record, lengths })
+        let path = snapshot.path().join(manifest_name);
+        let manifest = path.read().map_err(|error| path.failed("read", &error))?;
+        Ok(Self { snapshot, manifest, lengths })
     }
 }
 
 impl BackupFiles for SnapshotBackup {
     fn record(&self) -> &[u8] {
-        &self.record
+        &self.manifest
     }
 
     fn length(&self, segment: &str) -> Option<u64> {

@@ -9,7 +9,7 @@
 //! - The other methods report the health, take backups, and stop the node.
 //!
 //! `node.group()` is this node's part in Raft. It fails while the node belongs to no cluster, and after the
-//! node has failed. `group.view().store()` is the present replica, which a snapshot from the leader can
+//! node has failed. `group.replica().store()` is the present replica, which a snapshot from the leader can
 //! replace. The field `node.group`, without the call, still has the group after a failure.
 //!
 //! `refresh` is a default method of `Backend`. It calls `source` for a linearizable read, and so waits until
@@ -74,7 +74,7 @@ impl RaftBackend {
 
     /// The present replica.
     pub(crate) fn store(&self) -> Result<Arc<Store>, Error> {
-        Ok(self.node.group()?.view().store())
+        Ok(self.node.group()?.replica().store())
     }
 
     /// Hands the leadership to another voter before a shutdown. A failure is only logged.
@@ -134,7 +134,7 @@ impl Backend for RaftBackend {
 
     /// The last commit of the replica. This bypasses `node.group()`, so that it also works after a failure.
     fn sequence(&self) -> u64 {
-        self.node.group.borrow().as_ref().map_or(0, |group| group.view().store().sequence().0)
+        self.node.group.borrow().as_ref().map_or(0, |group| group.replica().store().sequence().0)
     }
 
     fn status(&self) -> wire::StatusResponse {
@@ -177,19 +177,19 @@ impl Backend for RaftBackend {
     /// 1970. Unlike `token_time`, it advances on a follower without log entries too.
     fn time(&self) -> Result<u64> {
         let group = self.node.group()?;
-        Ok(group.view().store().to_wall_time(Timestamp(group.time_estimate())).0)
+        Ok(group.replica().store().to_wall_time(Timestamp(group.time_estimate())).0)
     }
 
     /// The time by which tokens expire. A follower uses the time of its replica, which advances only with log
     /// entries.
     fn token_time(&self) -> Result<u64> {
         let group = self.node.group()?;
-        Ok(group.view().store().to_wall_time(Timestamp(group.time_now())).0)
+        Ok(group.replica().store().to_wall_time(Timestamp(group.time_now())).0)
     }
 
     /// The bytes of the unfinished uploads, for the size bound.
     async fn upload_bytes(&self) -> Result<u64> {
-        let store = self.node.group()?.view().store();
+        let store = self.node.group()?.replica().store();
         Ok(env::spawn_blocking(move || upload_bytes(&store)).await.map_err(|_| stopped())??)
     }
 

@@ -79,7 +79,7 @@ fn add_log(out: &mut Exposition, health: &Health, group: &Group, state: &State) 
     out.counter(
         "pentad_snapshots_installed_total",
         "Snapshots received from other nodes and installed.",
-        group.view().progress().installs,
+        group.replica().progress().installs,
     );
     out.histograms(
         "pentad_raft_log_append_duration_seconds",

@@ -48,7 +48,7 @@ impl Health {
         }
     }
 
-    /// The present status of the node, including its view of the cluster.
+    /// The present status of the node, including what it knows of the cluster.
     pub(crate) fn status(&self) -> wire::StatusResponse {
         let me = self.node.me.now();
         let status_without_cluster = empty_status(me.to_wire());
@@ -56,7 +56,7 @@ impl Health {
             return status_without_cluster;
         };
         let state = group.state();
-        let store = group.view().store();
+        let store = group.replica().store();
         let leader = state.leader_hint();
         // The removal of a node ends the alarm about its replica.
         let differing = self.differences.nodes(|id| state.member(id).is_some());
@@ -74,7 +74,7 @@ impl Health {
             live_keys: store.len(),
             confirmed_ms_ago: state.confirmed.map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
             is_member: state.member(me.node_id).is_some(),
-            snapshots_installed: group.view().progress().installs,
+            snapshots_installed: group.replica().progress().installs,
             puts_refused: self.refuses_puts(&group, &state).unwrap_or_default(),
             disk_free_bytes: Some(group.space().free_bytes()),
             // This is the random id of the engine's store, and not the incarnation in the node's identity.

@@ -51,7 +51,7 @@ impl Health {
             return Some(format!("clients refuse the certificate of the leader: {fault}"));
         }
         // The store may have a size bound, and have reached it.
-        group.view().store().size_status()?.why_full.map(String::from)
+        group.replica().store().size_status()?.why_full.map(String::from)
     }
 
     /// The reason why this leader commits nothing; `None` if it commits, or if this node is not the leader.

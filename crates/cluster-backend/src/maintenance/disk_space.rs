@@ -189,7 +189,7 @@ impl SpaceManager {
     /// Takes a snapshot if that releases space, then purges the log that it covers. Returns whether anything
     /// will be freed.
     async fn snapshot_and_purge(&mut self, group: &Group) -> Result<bool> {
-        let store = group.view().store();
+        let store = group.replica().store();
         let stats = store.stats();
         // Deleted entries stay in the history until further writes push them out, and a low disk refuses
         // those writes. So the history has to end here. That is useless if the store still retains its very
@@ -231,7 +231,7 @@ impl SpaceManager {
             return Ok(true);
         }
         // The log after the last snapshot can be purged only after a new one.
-        let bytes_since_snapshot = group.view().unsaved_bytes();
+        let bytes_since_snapshot = group.replica().unsaved_bytes();
         Ok(bytes_since_snapshot >= group.space().segment_bytes() / 2)
     }
 
@@ -245,7 +245,7 @@ impl SpaceManager {
         // A snapshot links sealed segments and copies only the active one. So the store seals that segment,
         // and the rest of the snapshot needs little space. The ballast supplies that space. A node that has
         // started on a full disk has no ballast, so the store also lends a part of its own reserve.
-        let store = group.view().store();
+        let store = group.replica().store();
         let membership = Arc::clone(&self.membership);
         let make_space = move || -> pentad_engine::Result<_> {
             store.seal_segment()?;
@@ -273,7 +273,7 @@ impl SpaceManager {
     /// Sizes the ballast for the present size of the store.
     async fn reserve_ballast(&mut self, group: &Group) {
         self.ballast_at = Some(env::now());
-        let node_bytes = group.view().store().stats().disk_bytes;
+        let node_bytes = group.replica().store().stats().disk_bytes;
         let membership = Arc::clone(&self.membership);
         let reserve = move || membership.node.directory.reserve_ballast_blocks(node_bytes);
         // The outer error, that of the blocking task, occurs only while the node shuts down.

@@ -167,7 +167,7 @@ fn report_difference(health: &Health, comparison: &Comparison, position: &Positi
 impl Health {
     /// Compares the part that begins at `position` on all replicas that answer.
     async fn compare(&self, group: &Group, position: &Position) -> Result<Comparison> {
-        let store = group.view().store();
+        let store = group.replica().store();
         let sequence = store.sequence().0;
         let namespace = position.namespace.clone();
         let start = position.start.clone();
@@ -214,8 +214,8 @@ impl Health {
         let group = self.node.group()?;
         group.check(request.header.as_ref())?;
         let timed_out = |_| Error::new(ErrorKind::TimedOut, "this replica has not applied that commit yet");
-        env::timeout(ANSWER_MAX, group.view().sequence(request.sequence)).await.map_err(timed_out)??;
-        let store = group.view().store();
+        env::timeout(ANSWER_MAX, group.replica().sequence(request.sequence)).await.map_err(timed_out)??;
+        let store = group.replica().store();
         let (digest, _) = blocking(move || {
             let wire::DigestRequest { sequence, namespace, start, end, .. } = request;
             // The leader has chosen the end of the part, so no limit of bytes applies here. Without `end` the

@@ -49,11 +49,11 @@ pub(crate) async fn snapshot(node: &NodeState) -> Result<Option<u64>> {
 /// Whether the log calls for a new snapshot.
 pub(super) fn wants_snapshot(node: &NodeState, group: &Group, state: &State) -> bool {
     let entries_since_snapshot = state.applied.unwrap_or(0).saturating_sub(state.snapshot.unwrap_or(0));
-    let has_many_bytes = group.view().unsaved_bytes() >= node.limits.snapshot_bytes;
+    let has_many_bytes = group.replica().unsaved_bytes() >= node.limits.snapshot_bytes;
     // If the log begins after the end of the snapshot, a lagging member can get the entries in between
     // from neither of them.
-    let has_gap = state.purged > state.snapshot && !planted(Bug::SnapshotOlderThanPurge);
-    has_many_bytes || entries_since_snapshot >= SNAPSHOT_ENTRIES || has_gap
+    let ends_before_log = state.purged > state.snapshot && !planted(Bug::SnapshotOlderThanPurge);
+    has_many_bytes || entries_since_snapshot >= SNAPSHOT_ENTRIES || ends_before_log
 }
 
 /// Takes a snapshot, and logs a failure.
@@ -73,7 +73,7 @@ pub(super) async fn release_deleted_files(node: Arc<NodeState>) {
         let Ok(group) = node.group() else { continue };
         // A new snapshot must free enough bytes to be worth its cost. Without hard links a snapshot copies
         // the store, so that minimum grows with the store.
-        let gain_min = (node.limits.snapshot_bytes / 4).max(group.view().store().disk_bytes() / 8);
+        let gain_min = (node.limits.snapshot_bytes / 4).max(group.replica().store().disk_bytes() / 8);
         let released = match group.obsolete_snapshot_bytes() {
             Ok(bytes) if bytes > gain_min => group.force_snapshot().await,
             Ok(_) => Ok(()),

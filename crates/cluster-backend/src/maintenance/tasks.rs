@@ -69,7 +69,7 @@ async fn advance_time(node: Arc<NodeState>) {
         if planted(Bug::NoClockEntries) {
             continue;
         }
-        let store = group.view().store();
+        let store = group.replica().store();
         if store.next_deadline().is_some_and(|deadline| deadline.0 <= group.time_now()) {
             let change = command::Kind::Clock(wire::Nothing {}).into();
             if let Err(error) = propose(&group, change).await {
@@ -105,7 +105,7 @@ async fn sweep_uploads(node: Arc<NodeState>) {
 /// Proposes a discard for each upload that has been idle for `UPLOAD_IDLE_MAX`.
 async fn discard_idle_uploads(group: &Group) -> Result<()> {
     let cutoff_ns = group.time_now().saturating_sub(UPLOAD_IDLE_MAX.as_secs() * NANOS_PER_SECOND);
-    for upload in idle_uploads(&group.view().store(), cutoff_ns)? {
+    for upload in idle_uploads(&group.replica().store(), cutoff_ns)? {
         let stage = wire::Stage { upload, offset: 0, step: Some(Step::Discard(wire::Nothing {})) };
         let write =
             wire::Write { operations: vec![operation::Kind::Stage(stage).into()], ..Default::default() };
@@ -165,7 +165,7 @@ async fn update_own_membership(membership: &Membership, group: &Group, state: &S
     }
     let is_removed = match planted(Bug::OlderMembersMeanRemoval) {
         true => !state.members.is_empty() && state.member(me.node_id).is_none(),
-        false => group.view().has_removed(me.node_id),
+        false => group.replica().has_removed(me.node_id),
     };
     if me.stage == Stage::Member && is_removed {
         node.me.membership_status().note_removed(me.node_id);

@@ -335,12 +335,12 @@ async fn next_id(group: &Group, state: &State, limit: Duration) -> Result<u32> {
         && !planted(Bug::IdFromLaggingStore)
     {
         let text = "the leader is still applying its log; nothing was changed. Try again in a moment";
-        env::timeout(limit, group.view().applied(last))
+        env::timeout(limit, group.replica().applied(last))
             .await
             .map_err(|_| Error::new(ErrorKind::Unavailable, text))??;
     }
     let highest_present = state.members.iter().map(|member| u64::from(member.info.id)).max().unwrap_or(0);
-    let highest_ever = if planted(Bug::IdReused) { 0 } else { group.view().highest_id() };
+    let highest_ever = if planted(Bug::IdReused) { 0 } else { group.replica().highest_id() };
     let next = highest_present.max(highest_ever) + 1;
     u32::try_from(next).map_err(|_| Error::new(ErrorKind::LimitExceeded, "all node ids are used up"))
 }

@@ -86,7 +86,7 @@ impl Membership {
     /// Whether this node has founded a cluster that no other node has ever joined.
     pub(super) fn has_always_been_alone(&self) -> bool {
         // A lone founder has the id 1, and every later member gets a higher id.
-        self.node.group().is_ok_and(|group| group.is_alone() && group.view().highest_id() <= 1)
+        self.node.group().is_ok_and(|group| group.is_alone() && group.replica().highest_id() <= 1)
     }
 }
 

@@ -163,7 +163,7 @@ impl Node {
         Ok(Arc::new(self.raft()?.store()?.read_only_handle()))
     }
 
-    /// The present status of the node, including its view of the cluster.
+    /// The present status of the node, including what it knows of the cluster.
     pub fn status(&self) -> wire::StatusResponse {
         self.server.owner().status()
     }

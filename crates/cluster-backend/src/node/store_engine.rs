@@ -32,7 +32,7 @@ impl Node {
         }
         let error_prefix = format!("the write took place, as commit {sequence}");
         let task = self.run(|raft| async move {
-            let applied = async { raft.node.group()?.view().sequence(sequence).await };
+            let applied = async { raft.node.group()?.replica().sequence(sequence).await };
             Ok(wait_until_visible(VISIBLE_MAX, applied, &error_prefix).await)
         });
         // The outer error means that the task could not run. The inner error is that of the wait.

@@ -8,7 +8,7 @@
 //! | `snapshot_sender`, `snapshot_receiver` | transfer snapshots |
 //! | `snapshot_reuse` | starts a transfer with the files that the receiver has |
 //! | `partial_file` | a file of a snapshot until it is received and synced |
-//! | `followers` | the leader's record of the answers of the other members |
+//! | `followers` | what the leader has learned from the answers of the other members |
 //! | `addresses` | the new addresses of members that have moved |
 //! | `versions` | refuses nodes from before 0.1.3 |
 //! | `vote_channels` | lets the requests of one election share a connection |

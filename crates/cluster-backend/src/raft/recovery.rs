@@ -118,7 +118,7 @@ impl StoppedGroup {
         self.highest_id
     }
 
-    /// Records the id that the cluster is about to give up. The record is durable when this returns.
+    /// Records the id that the cluster is about to give up. It is durable when this returns.
     pub(crate) fn add_former_cluster(&self, id: Bytes) -> Result<()> {
         self.log.add_former_clusters(&[id]).and_then(|()| self.log.sync_now()).map_err(write_error)
     }

@@ -12,7 +12,7 @@
 //! | `keys` | the system entries of the state machine in the store |
 //! | `namespaces` | the namespaces of a write |
 //! | `previous` | checks that the values replaced by a write fit into its response |
-//! | `view` | the state machine for readers, while stores are replaced |
+//! | `state` | the state machine for readers, while stores are replaced |
 //! | `snapshotter` | takes snapshots while entries are applied |
 //! | `snapshot` | a snapshot on disk |
 //! | `directory` | the files of the group, and the choice of the current store |
@@ -29,9 +29,9 @@ mod previous;
 mod requests;
 mod snapshot;
 pub(crate) mod snapshotter;
+mod state;
 mod stopped;
 mod uploads;
-mod view;
 mod write;
 
 pub(crate) use applier::Applier;
@@ -41,6 +41,6 @@ pub(crate) use namespaces::keyspace;
 pub(crate) use offsets::offset_of;
 pub(crate) use snapshot::{SnapshotData, SnapshotFiles};
 pub(crate) use snapshotter::{IfCurrent, Snapshotter};
+pub(crate) use state::ReplicaState;
 pub(crate) use stopped::StoppedStore;
 pub(crate) use uploads::{idle_uploads, staged_write, upload_bytes};
-pub(crate) use view::View;

@@ -34,7 +34,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use pentad_engine::Timestamp;
 use pentad_protocol::wire;
 
-use super::replica::View;
+use super::replica::ReplicaState;
 use crate::clock::Reading;
 use crate::planted::{Bug, planted};
 
@@ -59,13 +59,13 @@ pub(super) struct Estimate {
 
 /// The time of the cluster on this node.
 pub(crate) struct ClusterTime {
-    view: Arc<View>,
+    replica: Arc<ReplicaState>,
     timeline: Mutex<Timeline>,
 }
 
 impl ClusterTime {
-    pub(super) fn new(view: Arc<View>) -> Self {
-        Self { view, timeline: Mutex::default() }
+    pub(super) fn new(replica: Arc<ReplicaState>) -> Self {
+        Self { replica, timeline: Mutex::default() }
     }
 
     /// The present time on the leader, which defines it. Only a leader may call this, because the call sets a
@@ -74,7 +74,7 @@ impl ClusterTime {
         if planted(Bug::WallClockLeads) {
             return self.read_clocks().wall_ns;
         }
-        let store_time = self.view.store().now().0;
+        let store_time = self.replica.store().now().0;
         self.with_timeline(|timeline| timeline.lead(self.read_clocks(), store_time))
     }
 
@@ -102,7 +102,7 @@ impl ClusterTime {
     /// Reads the clocks of the machine, and adds the clock offset of the store to the wall clock.
     fn read_clocks(&self) -> Reading {
         let now = Reading::now();
-        Reading { wall_ns: self.view.store().to_store_time(Timestamp(now.wall_ns)).0, ..now }
+        Reading { wall_ns: self.replica.store().to_store_time(Timestamp(now.wall_ns)).0, ..now }
     }
 
     fn with_timeline<T>(&self, work: impl FnOnce(&mut Timeline) -> T) -> T {

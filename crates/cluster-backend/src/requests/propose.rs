@@ -161,7 +161,7 @@ fn finalize_write(group: &Group, kind: &mut command::Kind, level: u32, time_ns: 
     }
 
     // All replicas must store the same deadlines, so every expiry becomes a fixed store time here.
-    let store = group.view().store();
+    let store = group.replica().store();
     convert_deadlines(write, &store);
     fix_times(write, time_ns);
 
@@ -185,7 +185,7 @@ fn reply_of(group: &Group, result: Option<command_result::Result>) -> Result<rep
             // A write that has changed nothing has no sequence. Its client still needs a position to wait for
             // in later reads, because a lagging replica may still have the key that a delete found absent.
             if write.sequence.is_none() && write.last_sequence == 0 {
-                write.last_sequence = group.view().store().sequence().0;
+                write.last_sequence = group.replica().store().sequence().0;
             }
             Ok(reply::Kind::Write(write))
         }

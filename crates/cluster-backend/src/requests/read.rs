@@ -54,14 +54,14 @@ impl Reads {
             group.note_read();
             // The leader of a cluster of one has applied every write that it has acknowledged.
             if group.is_current_alone() {
-                return Some(group.view().store());
+                return Some(group.replica().store());
             }
             let index = self.indexes.ask(certainty).await.ok()?;
-            if !group.view().progress().has(index) {
+            if !group.replica().progress().has(index) {
                 return None;
             }
         }
-        Some(group.view().store())
+        Some(group.replica().store())
     }
 
     /// The store of this replica, once it satisfies `consistency`. Waits at most for `limit`.
@@ -72,7 +72,7 @@ impl Reads {
         if let Some(certainty) = certainty_of(consistency) {
             self.catch_up(&group, certainty, env::now() + limit).await?;
         }
-        Ok(group.view().store())
+        Ok(group.replica().store())
     }
 
     /// Gets a read index, and waits until the replica has applied it. Tries again until `deadline` while no
@@ -83,7 +83,7 @@ impl Reads {
             group.check_follows()?;
             let attempt = async {
                 let index = self.indexes.ask(certainty).await?;
-                group.view().applied(if planted(Bug::ReadBeforeApply) { 0 } else { index }).await
+                group.replica().applied(if planted(Bug::ReadBeforeApply) { 0 } else { index }).await
             };
             let Err(error) = self.within_limits(deadline, pin!(attempt)).await? else { return Ok(()) };
             self.node.check_not_removed()?;

@@ -153,7 +153,7 @@ impl SizeAdmission {
         // The estimate does not fit. Look up the replaced entries, and try again with the exact growth.
         let refusal = || Error::new(ErrorKind::DiskFull, bound.protected_refusal());
         let _measuring = self.measuring.lock().await;
-        let reservation = match growth_of(protected_changes(), &group.view().store())? {
+        let reservation = match growth_of(protected_changes(), &group.replica().store())? {
             0 => return Ok(None),
             growth if growth > limit => return Err(refusal()),
             growth => Reservation::new(total, growth),
@@ -166,7 +166,7 @@ impl SizeAdmission {
     /// would fit after everything else was evicted.
     fn fits_beside_protected(&self, group: &Group, bytes: u64, limit: u64) -> bool {
         let added = bytes.saturating_add(self.unapplied_protected_bytes.load(Ordering::Acquire));
-        added.saturating_add(group.view().store().protected_bytes()) <= limit
+        added.saturating_add(group.replica().store().protected_bytes()) <= limit
     }
 
     /// Reserves the bytes that `write` adds: from the budget if that is large enough, and otherwise after a
@@ -209,8 +209,11 @@ impl SizeAdmission {
             let free = bound.bytes().saturating_sub(size + unapplied);
             // The estimate ignores the entries that the write replaces. They are looked up only if space is
             // tight.
-            let added =
-                if estimate <= free { estimate } else { growth_of(changes(write), &group.view().store())? };
+            let added = if estimate <= free {
+                estimate
+            } else {
+                growth_of(changes(write), &group.replica().store())?
+            };
             if added <= free {
                 let admitted = self.reserve_unapplied(added);
                 *self.budget() = Budget { term, free_bytes: (free - added).min(bound.step_bytes()) };
@@ -220,7 +223,7 @@ impl SizeAdmission {
             // The write does not fit. Refuse it, unless an eviction can help.
             let refusal = || Error::new(ErrorKind::DiskFull, bound.refusal(size + unapplied, added));
             if !bound.evicts() {
-                group.view().store().note_size_refusal(added);
+                group.replica().store().note_size_refusal(added);
                 return Err(refusal());
             }
             // The excess leaves out the unapplied writes, because a later eviction can remove their entries.
@@ -293,7 +296,7 @@ async fn evict(group: &Group, entries: &[OldEntry]) -> Result<()> {
         Err(error) if error.kind() != ErrorKind::KeyNotFound => {
             return Err(Error::new(error.kind(), format!("cannot evict: {error}")));
         }
-        Ok(reply::Kind::Write(result)) => group.view().store().note_eviction(result.deleted),
+        Ok(reply::Kind::Write(result)) => group.replica().store().note_eviction(result.deleted),
         // `KeyNotFound` means that a namespace was dropped meanwhile. The caller chooses other entries, as it
         // does after a failed condition.
         _ => {}
@@ -307,7 +310,7 @@ async fn read_blocking<T: Send + 'static, E: Into<Error> + Send + 'static>(
     group: &Group,
     read: impl FnOnce(&Store) -> Result<T, E> + Send + 'static,
 ) -> Result<T> {
-    let store: Arc<Store> = group.view().store();
+    let store: Arc<Store> = group.replica().store();
     // The end of the read drops `running`, which tells the probe that it is not needed.
     let (running, ended) = oneshot::channel();
     env::spawn(probe_if_slow(group.clone(), ended));

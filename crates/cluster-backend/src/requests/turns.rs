@@ -127,7 +127,7 @@ impl Writes {
     ///
     /// The reservation comes after the wait for turns, because the holders of those turns may need the space.
     async fn propose_within_bound(&self, group: &Group, change: Box<Change>) -> Result<reply::Kind> {
-        let size_bound = group.view().store().size_bound();
+        let size_bound = group.replica().store().size_bound();
         let _reservation = match (size_bound, &change.kind) {
             (Some(bound), command::Kind::Write(write)) => {
                 Some(Box::pin(self.size.admit(group, bound, write)).await?)

@@ -197,7 +197,7 @@ impl Cluster {
 async fn maintain_store() {
     loop {
         pass(below(6_000 * MS)).await;
-        if let Some(Err(error)) = here().group().map(|group| group.view().store().maintain()) {
+        if let Some(Err(error)) = here().group().map(|group| group.replica().store().maintain()) {
             tracing::info!(%error, "the maintenance of the store has failed");
         }
     }

@@ -103,12 +103,12 @@ async fn call(from: usize, to: usize, request: Request<Body>) -> Result<Response
     }
     let (request_out, request_in) = pipe(from, to);
     let (response_out, mut response_in) = pipe(to, from);
-    let (head, body) = request.into_parts();
-    spawn_in(&cluster().process(to), answer(head.uri.clone(), request_in, response_out));
+    let (parts, body) = request.into_parts();
+    spawn_in(&cluster().process(to), answer(parts.uri.clone(), request_in, response_out));
 
     let (drop_signal, response_dropped) = oneshot::channel();
     response_in.drop_signal = Some(drop_signal);
-    spawn_here(send_request(head.uri, head.headers, body, request_out, response_dropped));
+    spawn_here(send_request(parts.uri, parts.headers, body, request_out, response_dropped));
 
     let (headers, body) = response_in.receive().await?;
     let mut response = Response::new(body);
@@ -146,8 +146,8 @@ async fn answer(uri: Uri, request_in: Receiver, response_out: Sender) {
     *request.uri_mut() = uri;
     *request.headers_mut() = headers;
     let answering = async {
-        let (head, body) = answer_cluster(owner(node), request).await.into_parts();
-        response_out.send(head.headers, body, |_| ()).await;
+        let (parts, body) = answer_cluster(owner(node), request).await.into_parts();
+        response_out.send(parts.headers, body, |_| ()).await;
     };
     // When the caller drops the response, the node learns of it one latency later, and stops its work.
     let cancelled = response_out.packets.closed().then(|()| pass(latency_ns()));
@@ -173,9 +173,9 @@ pub(super) fn latency_ns() -> u64 {
     MS / 10 + delay_ns + below(jitter_ns_max)
 }
 
-/// A part of a request or a response. A pipe carries one `Head`, any number of frames, and `End`.
+/// A part of a request or a response. A pipe carries `Headers`, any number of frames, and `End`.
 enum Packet {
-    Head(HeaderMap),
+    Headers(HeaderMap),
     Frame(Frame<Bytes>),
     End,
 }
@@ -209,7 +209,7 @@ fn pipe(from: usize, to: usize) -> (Sender, Receiver) {
 impl Sender {
     /// Sends the headers and the body, until the receiver is dropped. Shows each frame of data to `on_data`.
     async fn send(&self, headers: HeaderMap, mut body: Body, mut on_data: impl FnMut(&Bytes)) {
-        let mut packet = Packet::Head(headers);
+        let mut packet = Packet::Headers(headers);
         while self.packets.send((time_ns(), packet)).is_ok() {
             packet = match body.frame().await {
                 Some(Ok(frame)) => {
@@ -247,11 +247,11 @@ impl Sender {
 impl Receiver {
     /// Waits for the headers. Returns them with a body that yields the frames as they arrive.
     async fn receive(mut self) -> Result<(HeaderMap, Body), Status> {
-        let Packet::Head(headers) = self.next().await? else { unreachable!("the head comes first") };
+        let Packet::Headers(headers) = self.next().await? else { unreachable!("the headers come first") };
         let frames = stream::try_unfold(self, |mut receiver| async move {
             Ok::<_, Status>(match receiver.next().await? {
                 Packet::Frame(frame) => Some((frame, receiver)),
-                Packet::Head(_) | Packet::End => None,
+                Packet::Headers(_) | Packet::End => None,
             })
         });
         Ok((headers, Body::new(StreamBody::new(frames))))

@@ -114,7 +114,7 @@ pub(super) async fn until(holds: impl Fn() -> bool) {
 
 /// The index of the last entry that the store of a node has applied.
 pub(super) fn applied(process: &Process) -> Option<u64> {
-    Some(process.group()?.view().progress().applied?.index)
+    Some(process.group()?.replica().progress().applied?.index)
 }
 
 /// A former leader applied the entries of its successor, and died before its log had dropped its own
@@ -136,7 +136,7 @@ async fn die_with_a_store_ahead_of_the_log(old_leader: Rc<Process>) {
     isolation.await.unwrap();
     until(|| applied(&old_leader) > before).await;
 
-    on_node(&old_leader, async |node| node.node.group().unwrap().view().store().sync().unwrap()).await;
+    on_node(&old_leader, async |node| node.node.group().unwrap().replica().store().sync().unwrap()).await;
     old_leader.halt();
 }
 

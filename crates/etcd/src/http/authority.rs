@@ -23,8 +23,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The first bytes that an HTTP/2 client sends.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The head of a frame: three bytes of length, the type, the flags, and four bytes with the id of the stream.
-const HEAD_BYTES: usize = 9;
+/// The header of a frame: three bytes of length, the type, the flags, and four bytes with the id of the
+/// stream.
+const FRAME_HEADER_BYTES: usize = 9;
 const LENGTH_BYTES: usize = 3;
 const TYPE_AT: usize = 3;
 const FLAGS_AT: usize = 4;
@@ -134,7 +135,7 @@ impl<S> AnyAuthority<S> {
         let mut rewritten = BytesMut::new();
         rewritten.put_uint(literals.len() as u64, LENGTH_BYTES);
         rewritten.put_slice(&[HEADERS, flags]);
-        rewritten.put_slice(&original[STREAM_ID_AT..HEAD_BYTES]);
+        rewritten.put_slice(&original[STREAM_ID_AT..FRAME_HEADER_BYTES]);
         rewritten.put_slice(&literals);
         Ok(rewritten)
     }
@@ -150,14 +151,14 @@ fn push_literal(literals: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     }
 }
 
-/// The first frame in `bytes` with its head; `None` if it is not complete yet.
+/// The first frame in `bytes` with its header; `None` if it is not complete yet.
 fn first_frame(bytes: &[u8]) -> io::Result<Option<&[u8]>> {
     let [high, middle, low, ..] = *bytes else { return Ok(None) };
     let payload_bytes = u32::from_be_bytes([0, high, middle, low]) as usize;
     if payload_bytes > PAYLOAD_BYTES_MAX {
         return Err(malformed());
     }
-    Ok(bytes.get(..HEAD_BYTES + payload_bytes))
+    Ok(bytes.get(..FRAME_HEADER_BYTES + payload_bytes))
 }
 
 struct HeaderBlock {
@@ -174,7 +175,7 @@ fn header_block(bytes: &[u8]) -> io::Result<Option<HeaderBlock>> {
     let mut frames_bytes = 0;
     while let Some(frame) = first_frame(&bytes[frames_bytes..])? {
         let flags = frame[FLAGS_AT];
-        let mut payload = &frame[HEAD_BYTES..];
+        let mut payload = &frame[FRAME_HEADER_BYTES..];
         let is_first_frame = frames_bytes == 0;
         if is_first_frame {
             payload = without_padding_and_priority(payload, flags)?;

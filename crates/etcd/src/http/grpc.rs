@@ -124,9 +124,10 @@ pub(super) fn with_long_range(mut response: Response<Body>) -> Response<Body> {
         let frames = stream::once(body.collect()).map_ok(move |collected| {
             let trailers = collected.trailers().cloned().map(Frame::trailers);
             // The message gets a new prefix, whose length includes the rows.
-            let head = Bytes::from(framed(&collected.to_bytes()[PREFIX_BYTES..], range.bytes));
+            let first_message = Bytes::from(framed(&collected.to_bytes()[PREFIX_BYTES..], range.bytes));
             let rows = range.parts().map_ok(|part| stream::iter(Pieces::of_range(part)).map(Ok::<_, Status>));
-            let data_frames = stream::once(ready(Ok(head))).chain(rows.try_flatten()).map_ok(Frame::data);
+            let data_frames =
+                stream::once(ready(Ok(first_message))).chain(rows.try_flatten()).map_ok(Frame::data);
             data_frames.chain(stream::iter(trailers).map(Ok))
         });
         Body::new(StreamBody::new(frames.try_flatten()))

@@ -96,16 +96,16 @@ async fn translate(session: Session, request: Request<Incoming>) -> Result<Respo
     }
 
     let grpc_request = to_grpc(&session, &method, request).await?;
-    let (mut head, body) = grpc::call(session, grpc_request).await.into_parts();
+    let (mut parts, body) = grpc::call(session, grpc_request).await.into_parts();
     // A call that fails before its first message has its status in the headers.
-    if let Some(status) = Status::from_header_map(&head.headers).filter(|status| status.code() != Code::Ok) {
+    if let Some(status) = Status::from_header_map(&parts.headers).filter(|status| status.code() != Code::Ok) {
         return Err(status);
     }
 
     let no_compression = None;
     let no_length_limit = Some(usize::MAX);
     let mut messages =
-        Streaming::new_response(ToJson(method.output()), body, head.status, no_compression, no_length_limit);
+        Streaming::new_response(ToJson(method.output()), body, parts.status, no_compression, no_length_limit);
     // The first message is awaited before the response begins, so that an early error gets its own HTTP
     // status.
     let Some(first) = messages.message().await? else { return Ok(streamed(stream::empty())) };
@@ -114,7 +114,7 @@ async fn translate(session: Session, request: Request<Incoming>) -> Result<Respo
         return Ok(streamed(lines.map(|line| Ok(format!("{line}\n")))));
     }
     // The response to a long range has no rows in its message. They come as an extension.
-    Ok(match head.extensions.remove::<LongRange>() {
+    Ok(match parts.extensions.remove::<LongRange>() {
         Some(range) => long_range(&first, &range),
         None => response(StatusCode::OK, &first),
     })
@@ -138,8 +138,8 @@ async fn to_grpc(
     method: &MethodDescriptor,
     request: Request<Incoming>,
 ) -> Result<Request<Body>, Status> {
-    let (head, body) = request.into_parts();
-    let text = receive(session, head.headers.get(AUTHORIZATION), body).await?;
+    let (parts, body) = request.into_parts();
+    let text = receive(session, parts.headers.get(AUTHORIZATION), body).await?;
     let messages = json_request::messages(method, &text).map_err(Status::invalid_argument)?;
     let mut grpc_body = Vec::new();
     for message in &messages {
@@ -155,7 +155,7 @@ async fn to_grpc(
     for (header_name, metadata_name) in
         [(AUTHORIZATION.as_str(), "token"), ("grpc-metadata-hasleader", REQUIRE_LEADER)]
     {
-        if let Some(value) = head.headers.get(header_name) {
+        if let Some(value) = parts.headers.get(header_name) {
             builder = builder.header(metadata_name, value);
         }
     }

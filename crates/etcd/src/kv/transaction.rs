@@ -92,7 +92,7 @@ pub(crate) async fn perform(
         for key in &branches.kept_keys {
             transaction.info(key).await.map_err(errors::of)?;
         }
-        // This adds the records that tie each key to its lease, and the condition that the lease still
+        // This adds the entries that tie each key to its lease, and the condition that the lease still
         // exists.
         leases::attach(caller, &*view, &mut branches.batch, &branches.leased).await?;
         let next_attempt = match transaction.commit_with(branches.batch).await {

@@ -1,8 +1,8 @@
 //! `Deadlines`: the deadlines of all leases, in the memory of the *lessor*, the one node that renews and
 //! expires leases.
 //!
-//! The store has a record for each lease with its time to live, and one record that names the lessor. It has
-//! no deadlines, so a renewal writes nothing. The *version* of a record is the sequence of the commit that
+//! The store has an entry for each lease with its time to live, and one entry that names the lessor. It has
+//! no deadlines, so a renewal writes nothing. The *version* of an entry is the sequence of the commit that
 //! wrote it.
 //!
 //! A node calls `take_over` to become the lessor. Its loop in `lessor.rs` then repeats these calls:
@@ -13,8 +13,8 @@
 //! 4. `expire` starts a task for each lease that is due. The task deletes the lease and its keys.
 //!
 //! A lease in `leases` is either *waiting*, and then in `by_deadline`, or *expiring*, and then in `expiring`.
-//! A *leftover* is a lease whose record is gone while keys may still be attached to it. For example, version
-//! 0.1.0 of Pentad gives each record a deadline in the store, so the record can expire before its keys. The
+//! A *leftover* is a lease whose entry is gone while keys may still be attached to it. For example, version
+//! 0.1.0 of Pentad gives each entry a deadline in the store, so the entry can expire before its keys. The
 //! lessor expires a leftover to delete those keys, but tells clients that the lease does not exist.
 //!
 //! Invariant: no lease expires before its time to live has passed since its last acknowledged renewal.
@@ -38,7 +38,7 @@ use pentad_keyspace::{
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-use super::records::{Grant, LEASES, LESSOR, LISTINGS, id, lease_ids, lease_key, version_of};
+use super::layout::{Grant, LEASES, LESSOR, LISTINGS, id, lease_ids, lease_key, version_of};
 use super::removal::revoke;
 
 /// The time that clients get to reconnect after an election or an outage, beyond the time to live. A failed
@@ -51,7 +51,7 @@ const EXPIRIES_MAX: usize = 256;
 struct Lease {
     time_to_live: Duration,
     deadline: Instant,
-    /// The version of the lease's record; `None` for a leftover.
+    /// The version of the lease's entry; `None` for a leftover.
     sequence: Option<u64>,
 }
 
@@ -64,20 +64,20 @@ struct FinishedExpiry {
 }
 
 pub(super) struct Deadlines {
-    /// The namespace with the records.
-    records: Arc<dyn Keyspace>,
-    /// The version of the record that names this node as the lessor. Any other version means that another
+    /// The namespace with the entries.
+    namespace: Arc<dyn Keyspace>,
+    /// The version of the entry that names this node as the lessor. Any other version means that another
     /// takeover has happened.
     epoch: Option<u64>,
-    /// A watch of the records of the leases.
+    /// A watch of the entries of the leases.
     watch: Box<dyn Watch>,
     /// The ids that the watch has reported, each with the commit of its last change. An id stays here until
-    /// `follow` has read its record from a view that includes that commit.
+    /// `follow` has read its entry from a view that includes that commit.
     changed: HashMap<i64, u64>,
     leases: HashMap<i64, Lease>,
     /// The deadline and the id of each lease whose expiry has not begun, earliest first.
     by_deadline: BTreeSet<(Instant, i64)>,
-    /// The id and the record's version of each lease whose expiry has begun. The version tells such a lease
+    /// The id and the entry's version of each lease whose expiry has begun. The version tells such a lease
     /// from a later grant of the same id.
     expiring: HashSet<(i64, Option<u64>)>,
     expiries: JoinSet<FinishedExpiry>,
@@ -87,31 +87,31 @@ fn no_longer_lessor() -> Error {
     Error::new(ErrorKind::Conflict, "this node is no longer the lessor")
 }
 
-/// The id in the key of a lease's record, which is one letter followed by the id.
+/// The id in the key of a lease's entry, which is one letter followed by the id.
 fn id_in_key(key: &[u8]) -> Option<i64> {
     id(&key[1..])
 }
 
 impl Deadlines {
-    /// Makes `node` the lessor, and loads all leases. `seen_version` is the version of the lessor's record
-    /// that the caller has read. If the record has changed since, another node was faster, and this fails.
+    /// Makes `node` the lessor, and loads all leases. `seen_version` is the version of the lessor's entry
+    /// that the caller has read. If the entry has changed since, another node was faster, and this fails.
     pub(super) async fn take_over(
-        records: Arc<dyn Keyspace>,
+        namespace: Arc<dyn Keyspace>,
         node: u32,
         seen_version: Option<u64>,
     ) -> Result<Self> {
         // The watch opens before the view is taken, so that no grant falls between the two.
-        let watch = records
+        let watch = namespace
             .watch(WatchRequest { filter: WatchFilter::prefix(LEASES), ..WatchRequest::default() })
             .await?;
         let mut batch = Batch::new();
         batch
             .ensure(LESSOR, seen_version.map_or(Expect::Absent, Expect::Unmodified))
             .put(LESSOR, i64::from(node).to_be_bytes());
-        let epoch = records.commit(batch).await?.sequence;
-        let view = records.view(At::NOW).await?;
+        let epoch = namespace.commit(batch).await?.sequence;
+        let view = namespace.view(At::NOW).await?;
         let mut deadlines = Self {
-            records,
+            namespace,
             epoch,
             watch,
             changed: HashMap::new(),
@@ -121,7 +121,7 @@ impl Deadlines {
             expiries: JoinSet::new(),
         };
         deadlines.load(&*view, lease_ids(&*view, LEASES).await?).await?;
-        // Version 0.1.0 lets the record of a lease expire before its keys. The listings, which name the keys
+        // Version 0.1.0 lets the entry of a lease expire before its keys. The listings, which name the keys
         // of each lease, show such leftovers.
         for id in lease_ids(&*view, LISTINGS).await? {
             deadlines.expire_if_unknown(id);
@@ -144,7 +144,7 @@ impl Deadlines {
                         }
                     }
                 }
-                // Only a record of version 0.1.0 has a deadline in the store. The keys of its lease remain,
+                // Only an entry of version 0.1.0 has a deadline in the store. The keys of its lease remain,
                 // so the lease becomes due at once.
                 Event::Expired { key, .. } => {
                     if let Some(id) = id_in_key(&key) {
@@ -156,7 +156,7 @@ impl Deadlines {
             }
         }
         let ids = self.changed.keys().copied().collect();
-        // The watch may be ahead of the view. The next call reads the records of those changes again.
+        // The watch may be ahead of the view. The next call reads the entries of those changes again.
         self.changed.retain(|_, sequence| *sequence > view.sequence());
         self.load(view, ids).await
     }
@@ -173,21 +173,21 @@ impl Deadlines {
         .await
     }
 
-    /// Reads the records of these leases. Each lease that has a record gets its whole time to live. Any other
-    /// lease is forgotten, unless it is a leftover. This commits if a record has a deadline to clear.
+    /// Reads the entries of these leases. Each lease that has an entry gets its whole time to live. Any other
+    /// lease is forgotten, unless it is a leftover. This commits if an entry has a deadline to clear.
     async fn load(&mut self, view: &dyn View, ids: Vec<i64>) -> Result<()> {
         let mut clear_deadlines = Batch::new();
         for id in ids {
             let Some((value, info)) = view.entry(Lookup::Key(&lease_key(id))).await? else {
-                // A known lease without a record was revoked. A leftover has no record either, but must stay,
+                // A known lease without an entry was revoked. A leftover has no entry either, but must stay,
                 // because its keys still await their deletion.
                 if self.leases.get(&id).is_some_and(|lease| lease.sequence.is_some()) {
                     self.set(id, None);
                 }
                 continue;
             };
-            // Version 0.1.0 grants and renews a lease by a time to live on its record. The store must not
-            // expire that record, because renewals here do not write it.
+            // Version 0.1.0 grants and renews a lease by a time to live on its entry. The store must not
+            // expire that entry, because renewals here do not write it.
             if info.deadline.is_some() {
                 clear_deadlines.set_expiry(lease_key(id), Expiry::Never);
             }
@@ -196,7 +196,7 @@ impl Deadlines {
             self.set(id, Some(Lease { time_to_live, deadline, sequence: Some(info.sequence) }));
         }
         if !clear_deadlines.is_empty() {
-            self.records.commit(clear_deadlines).await?;
+            self.namespace.commit(clear_deadlines).await?;
         }
         Ok(())
     }
@@ -271,12 +271,12 @@ impl Deadlines {
             && let Some((_, id)) = self.by_deadline.pop_first()
         {
             let lease = self.leases[&id];
-            let records = Arc::clone(&self.records);
-            // The task deletes nothing if the lessor or the record of the lease has changed.
+            let namespace = Arc::clone(&self.namespace);
+            // The task deletes nothing if the lessor or the entry of the lease has changed.
             let expected = [(LESSOR.into(), self.epoch), (lease_key(id), lease.sequence)];
             self.expiring.insert((id, lease.sequence));
             self.expiries.spawn(async move {
-                let outcome = revoke(&records, id, &expected).await;
+                let outcome = revoke(&namespace, id, &expected).await;
                 FinishedExpiry { id, lease, outcome }
             });
         }
@@ -300,7 +300,7 @@ impl Deadlines {
             joined.map_err(|error| Error::new(ErrorKind::Closed, error.to_string()))?;
         self.expiring.remove(&(id, lease.sequence));
         let lease_to_retry = match outcome {
-            // The task also succeeds if it gave up because the record had changed. `follow` then loads the
+            // The task also succeeds if it gave up because the entry had changed. `follow` then loads the
             // lease again.
             Ok(()) => None,
             Err(error) if error.is_outcome_unknown() || error.kind() == ErrorKind::Unavailable => {
@@ -322,7 +322,7 @@ impl Deadlines {
 
 #[cfg(test)]
 mod tests {
-    use super::super::records::NAMESPACE;
+    use super::super::layout::NAMESPACE;
     use super::*;
 
     /// While expiries are unfinished, the lessor still renews and expires other leases. The runtime of this
@@ -330,12 +330,12 @@ mod tests {
     #[tokio::test]
     async fn f33_an_unfinished_expiry_delays_no_other_lease() {
         let node = pentad_testkit_nodes::Member::start(&|builder| builder).await;
-        let records = node.keyspace().namespace(NAMESPACE, true).await.unwrap().unwrap();
+        let namespace = node.keyspace().namespace(NAMESPACE, true).await.unwrap().unwrap();
         // Three leases, of 1,000, 3,000 and 9,000 seconds.
         let mut batch = Batch::new();
         batch.put(lease_key(1), "1000").put(lease_key(2), "3000").put(lease_key(3), "9000");
-        records.commit(batch).await.unwrap();
-        let mut deadlines = Deadlines::take_over(Arc::clone(&records), 1, None).await.unwrap();
+        namespace.commit(batch).await.unwrap();
+        let mut deadlines = Deadlines::take_over(Arc::clone(&namespace), 1, None).await.unwrap();
 
         // Lease 1 is due after 2,000 seconds, and lease 2 after 4,000. Once the expiry of a lease has begun,
         // neither an extension nor a renewal gives it time again.
@@ -350,7 +350,7 @@ mod tests {
         while !deadlines.expiring.is_empty() {
             deadlines.finish_expiries().await.unwrap();
         }
-        assert_eq!(lease_ids(&*records.view(At::NOW).await.unwrap(), LEASES).await.unwrap(), [3]);
+        assert_eq!(lease_ids(&*namespace.view(At::NOW).await.unwrap(), LEASES).await.unwrap(), [3]);
         assert_eq!(deadlines.remaining(1, true), None);
         node.shutdown().await;
     }

@@ -1,4 +1,4 @@
-//! The *lessor*: the one node that keeps the deadlines of leases in its memory. A record in the store names
+//! The *lessor*: the one node that keeps the deadlines of leases in its memory. An entry in the store names
 //! that node.
 //!
 //! The file has two sides:
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::deadlines::Deadlines;
-use super::records::{LESSOR, NAMESPACE, current_view, id};
+use super::layout::{LESSOR, NAMESPACE, current_view, id};
 use super::removal::sweep;
 use crate::errors;
 use crate::member::Member;
@@ -91,7 +91,7 @@ async fn ask_until_answered(member: &Member, query: Query) -> std::result::Resul
         return Ok(Remaining::default());
     }
     loop {
-        let lessor = read_lessor_record(member).await.map_err(errors::of)?.and_then(|record| record.node);
+        let lessor = read_lessor(member).await.map_err(errors::of)?.and_then(|stored| stored.node);
         let answer = match lessor {
             Some(node) if node != member.id() => match member.ask(node, Some(query.clone())).await {
                 Ok(Some(answer)) => answer.leases,
@@ -107,19 +107,19 @@ async fn ask_until_answered(member: &Member, query: Query) -> std::result::Resul
     }
 }
 
-/// The record that names the lessor. Both fields are `None` until the first node takes over.
-struct LessorRecord {
+/// The entry that names the lessor. Both fields are `None` until the first node takes over.
+struct StoredLessor {
     node: Option<u32>,
-    /// The commit that wrote the record.
+    /// The commit that wrote the entry.
     version: Option<u64>,
 }
 
-/// The record of the lessor, as far as this node knows it; `None` before the first lease.
-async fn read_lessor_record(member: &Member) -> Result<Option<LessorRecord>> {
+/// The entry of the lessor, as far as this node knows it; `None` before the first lease.
+async fn read_lessor(member: &Member) -> Result<Option<StoredLessor>> {
     let Some(leases) = current_view(&*member.keys, Consistency::Eventual).await? else { return Ok(None) };
     let (value, info) = leases.entry(Lookup::Key(LESSOR)).await?.unzip();
     let node = value.and_then(|value| id(&value)?.try_into().ok());
-    Ok(Some(LessorRecord { node, version: info.map(|info| info.sequence) }))
+    Ok(Some(StoredLessor { node, version: info.map(|info| info.sequence) }))
 }
 
 /// Makes this node the lessor whenever that is needed. Runs as long as the node.
@@ -137,7 +137,7 @@ pub(crate) async fn run(member: &Member) {
 
 /// Becomes the lessor if this node leads, or if the leader does not serve etcd and no other lessor answers.
 async fn serve_if_needed(member: &Member, queries: &mut mpsc::Receiver<WaitingQuery>) -> Result<()> {
-    let Some(LessorRecord { node: lessor, version }) = read_lessor_record(member).await? else {
+    let Some(StoredLessor { node: lessor, version }) = read_lessor(member).await? else {
         return Ok(());
     };
     let me = member.id();
@@ -166,11 +166,11 @@ async fn serve(
     mut deadlines: Deadlines,
     queries: &mut mpsc::Receiver<WaitingQuery>,
 ) -> Result<()> {
-    let records = member.trusted.keyspace_of(NAMESPACE);
+    let namespace = member.trusted.keyspace_of(NAMESPACE);
     let mut has_leader = member.has_leader.subscribe();
     let mut term = member.trusted.status().term;
     let mut waiting = Vec::new();
-    // The sweep deletes the records of keys that have left their leases. Dropping the set aborts that task
+    // The sweep deletes the entries of keys that have left their leases. Dropping the set aborts that task
     // when this node is no longer the lessor.
     let mut sweeper = JoinSet::new();
     sweeper.spawn(sweep(member.trusted.keyspace_of(NAMESPACE)));
@@ -190,7 +190,7 @@ async fn serve(
         // `follow` checks that in the view.
         let consistency =
             if is_due || !waiting.is_empty() { Consistency::Linearizable } else { Consistency::Eventual };
-        let view = records.view(At::Now(consistency)).await?;
+        let view = namespace.view(At::Now(consistency)).await?;
         deadlines.follow(&*view).await?;
 
         // Clients could not renew during an outage, an election or a stall, so their leases get more time.

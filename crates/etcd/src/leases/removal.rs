@@ -1,6 +1,6 @@
 //! Deletes leases with their keys, and the stale attachments of living leases.
 //!
-//! A put with a lease *attaches* its key to the lease. An attachment is two records in the namespace of the
+//! A put with a lease *attaches* its key to the lease. An attachment is two entries in the namespace of the
 //! leases: a *listing* under the id of the lease, and an *attachment key* that names the lease of the key.
 //! The attachment is *current* until the key is written again or deleted, and *stale* afterwards.
 //!
@@ -20,7 +20,7 @@ use pentad_keyspace::{
 };
 use tokio::time::sleep;
 
-use super::records::{
+use super::layout::{
     Attachment, Attachments, LISTINGS, attachment_key, attachments, lease_key, listing_key, version_of,
 };
 
@@ -35,11 +35,11 @@ const SWEEP_PAUSE: Duration = Duration::from_secs(2);
 /// processor, beyond its deletes.
 const SWEEP_PAUSE_PER_KEY: Duration = Duration::from_millis(2);
 
-/// The keys of records, each with the version that it must have: the sequence of its commit, or `None` for an
-/// absent record. A removal gives up without an error as soon as one of them has another version.
+/// The keys of entries, each with the version that it must have: the sequence of its commit, or `None` for an
+/// absent entry. A removal gives up without an error as soon as one of them has another version.
 type Expected<'e> = &'e [(Bytes, Option<u64>)];
 
-/// The records that [`delete_page`] deletes.
+/// The entries that [`delete_page`] deletes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Removal {
     /// The attachments of keys that have left their lease.
@@ -57,13 +57,13 @@ struct Page {
     has_more: bool,
 }
 
-/// Deletes a lease and its keys. `records` is the namespace of the leases.
+/// Deletes a lease and its keys. `namespace` is the namespace of the leases.
 ///
 /// If the attachments are too many for one commit, this first deletes the stale ones page by page, and tries
 /// again. If there are still too many, it deletes all attachments with their keys page by page. The last
 /// commit deletes the lease.
-pub(super) async fn revoke(records: &Arc<dyn Keyspace>, id: i64, expected: Expected<'_>) -> Result<()> {
-    let begin = || Transaction::begin(Arc::clone(records));
+pub(super) async fn revoke(namespace: &Arc<dyn Keyspace>, id: i64, expected: Expected<'_>) -> Result<()> {
+    let begin = || Transaction::begin(Arc::clone(namespace));
     let listings = KeyRange::prefix(listing_key(id, b""));
     let mut transaction = begin().await?;
     let mut next_removal = Removal::StaleAttachments;
@@ -77,7 +77,7 @@ pub(super) async fn revoke(records: &Arc<dyn Keyspace>, id: i64, expected: Expec
         if !is_complete {
             let mut remaining = listings.clone();
             drop((transaction, leases));
-            while delete_page(records, &mut remaining, next_removal, expected).await?.has_more {}
+            while delete_page(namespace, &mut remaining, next_removal, expected).await?.has_more {}
             next_removal = Removal::AllWithKeys;
             transaction = begin().await?;
             continue;
@@ -97,16 +97,16 @@ pub(super) async fn revoke(records: &Arc<dyn Keyspace>, id: i64, expected: Expec
 
 /// Deletes stale attachments, again and again. A write through any interface can make an attachment stale,
 /// and the other interfaces know nothing of leases. So the writes cannot clean up by themselves.
-pub(super) async fn sweep(records: Arc<dyn Keyspace>) {
+pub(super) async fn sweep(namespace: Arc<dyn Keyspace>) {
     // The newest commit at the start of the last complete sweep. Without a later commit, nothing is to do.
     let mut swept_sequence = None;
     loop {
         sleep(SWEEP_PAUSE).await;
-        let newest_sequence = records.sequence_seen();
+        let newest_sequence = namespace.sequence_seen();
         if swept_sequence == Some(newest_sequence) {
             continue;
         }
-        match sweep_once(&records).await {
+        match sweep_once(&namespace).await {
             Ok(()) => swept_sequence = Some(newest_sequence),
             // The lessor reports an outage itself.
             Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Closed) => {}
@@ -118,10 +118,10 @@ pub(super) async fn sweep(records: Arc<dyn Keyspace>) {
 }
 
 /// Passes over the attachments of all leases, and deletes the stale ones.
-async fn sweep_once(records: &Arc<dyn Keyspace>) -> Result<()> {
+async fn sweep_once(namespace: &Arc<dyn Keyspace>) -> Result<()> {
     let mut remaining = KeyRange::prefix(LISTINGS);
     loop {
-        let page = delete_page(records, &mut remaining, Removal::StaleAttachments, &[]).await?;
+        let page = delete_page(namespace, &mut remaining, Removal::StaleAttachments, &[]).await?;
         sleep(SWEEP_PAUSE_PER_KEY * page.kept).await;
         if !page.has_more {
             return Ok(());
@@ -130,14 +130,14 @@ async fn sweep_once(records: &Arc<dyn Keyspace>) -> Result<()> {
 }
 
 /// Deletes from one page of attachments at the start of `remaining`, a range of listings. Then moves the
-/// start of `remaining` behind that page. If an expected record has changed, this reports an empty last page.
+/// start of `remaining` behind that page. If an expected entry has changed, this reports an empty last page.
 async fn delete_page(
-    records: &Arc<dyn Keyspace>,
+    namespace: &Arc<dyn Keyspace>,
     remaining: &mut KeyRange,
     removal: Removal,
     expected: Expected<'_>,
 ) -> Result<Page> {
-    let mut transaction = Transaction::begin_with(Arc::clone(records), Consistency::Eventual).await?;
+    let mut transaction = Transaction::begin_with(Arc::clone(namespace), Consistency::Eventual).await?;
     loop {
         let leases = Arc::clone(transaction.view());
         let Attachments { mut found, is_complete } =
@@ -169,7 +169,7 @@ async fn delete_page(
 }
 
 /// The batch that deletes the attachments `found`, and the keys of those that are current. Each delete has
-/// the condition that its entry is unchanged. `None` if an expected record has changed already.
+/// the condition that its entry is unchanged. `None` if an expected entry has changed already.
 async fn deletion_batch(
     leases: &dyn View,
     found: &[Attachment],
@@ -184,7 +184,7 @@ async fn deletion_batch(
     }
     for Attachment { key, listing, sequence, .. } in found {
         let lease_of_key = attachment_key(key);
-        // If the key was attached again since, this record belongs to the newer attachment, and stays.
+        // If the key was attached again since, this entry belongs to the newer attachment, and stays.
         if version_of(leases, &lease_of_key).await? == Some(*sequence) {
             batch.when(&lease_of_key, Expect::Unmodified(*sequence)).delete(&lease_of_key);
         }

@@ -1,7 +1,7 @@
 //! The calls of etcd's Lease service.
 //!
-//! A lease has a stored record, in a namespace of its own, and a deadline. Only one node, the *lessor*, has
-//! the deadlines, in its memory. So a grant, a revocation and a listing work on the records, while a renewal
+//! A lease has a stored entry, in a namespace of its own, and a deadline. Only one node, the *lessor*, has
+//! the deadlines, in its memory. So a grant, a revocation and a listing work on the entries, while a renewal
 //! and a query for the time to live also `ask` the lessor.
 //!
 //! Each call begins in the same way:
@@ -15,8 +15,8 @@
 //! The calls then use the store without token checks (`member.keys` and `member.trusted`). The KV service
 //! calls `attach` to tie the keys of its puts to their leases.
 //!
-//! Invariant: a token finds a lease only if it covers all keys of the token that granted the lease. The
-//! record keeps the granting prefix for this. For example, a token for `app/` finds a lease that a token for
+//! Invariant: a token finds a lease only if it covers all keys of the token that granted the lease. The entry
+//! keeps the granting prefix for this. For example, a token for `app/` finds a lease that a token for
 //! `app/a/` has granted, but not the other way round.
 
 use bytes::Bytes;
@@ -26,8 +26,8 @@ use pentad_keyspace::{Batch, Consistency, Expect, KeyRange, Lookup, View};
 use pentad_server::Guest;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::layout::{self, Grant, LEASES, NAMESPACE, SECONDS_MAX, current_view, lease_key};
 use super::lessor::{Query, ask};
-use super::records::{self, Grant, LEASES, NAMESPACE, SECONDS_MAX, current_view, lease_key};
 use super::removal::revoke;
 use crate::errors;
 use crate::session::{Session, header_now};
@@ -67,8 +67,8 @@ fn admit(caller: &Guest, right: Right) -> Result<Bytes, Status> {
     prefix_of(caller, right)
 }
 
-/// The record of the lease `id`, if it exists and a client with this prefix may find it. `leases` is a view
-/// of the leases' namespace, or `None` before the first grant has created that namespace.
+/// The entry of the lease `id`, if it exists and a client with this prefix may find it. `leases` is a view of
+/// the leases' namespace, or `None` before the first grant has created that namespace.
 async fn find_lease(leases: Option<&dyn View>, prefix: &[u8], id: i64) -> Result<Option<Grant>, Status> {
     let Some(leases) = leases else { return Ok(None) };
     let value = leases.get(Lookup::Key(&lease_key(id))).await.map_err(errors::of)?;
@@ -77,12 +77,12 @@ async fn find_lease(leases: Option<&dyn View>, prefix: &[u8], id: i64) -> Result
 
 /// The keys with this prefix that still have the lease `id`.
 ///
-/// Each put with the lease has left a *listing*, a record that names the lease and the key. A later write of
+/// Each put with the lease has left a *listing*, an entry that names the lease and the key. A later write of
 /// the key without this lease leaves the listing in place, but `is_current` is then false.
 async fn attached_keys(leases: &dyn View, id: i64, prefix: &[u8]) -> Result<Vec<Bytes>, Status> {
-    let listings = KeyRange::prefix(records::listing_key(id, b""));
+    let listings = KeyRange::prefix(layout::listing_key(id, b""));
     let bytes_max = usize::MAX;
-    let attachments = records::attachments(leases, listings, bytes_max).await.map_err(errors::of)?;
+    let attachments = layout::attachments(leases, listings, bytes_max).await.map_err(errors::of)?;
     let mut keys = Vec::new();
     for attachment in attachments.found {
         if attachment.is_current && attachment.key.starts_with(prefix) {
@@ -111,7 +111,7 @@ pub(crate) async fn attach(
         let leases = view.namespace(NAMESPACE).await.map_err(errors::of)?;
         let prefix = prefix_of(caller, Right::ReadAndWrite)?;
         find_lease(leases.as_deref(), &prefix, *id).await?.ok_or_else(errors::lease_not_found)?;
-        records::attach(batch, key, *id);
+        layout::attach(batch, key, *id);
     }
     Ok(())
 }
@@ -162,7 +162,7 @@ impl Lease for Session {
         find_lease(self.leases_view().await?.as_deref(), &prefix, id)
             .await?
             .ok_or_else(errors::lease_not_found)?;
-        // The empty list says that the revocation depends on the version of no record.
+        // The empty list says that the revocation depends on the version of no entry.
         revoke(&self.member.trusted.keyspace_of(NAMESPACE), id, &[]).await.map_err(errors::of)?;
         Ok(Response::new(LeaseRevokeResponse { header: header_now(&caller) }))
     }
@@ -223,7 +223,7 @@ impl Lease for Session {
         let prefix = admit(&caller, Right::Read)?;
         let mut leases = Vec::new();
         if let Some(view) = self.leases_view().await? {
-            for id in records::lease_ids(&*view, LEASES).await.map_err(errors::of)? {
+            for id in layout::lease_ids(&*view, LEASES).await.map_err(errors::of)? {
                 if find_lease(Some(&*view), &prefix, id).await?.is_some() {
                     leases.push(LeaseStatus { id });
                 }

@@ -8,7 +8,7 @@
 //! 2. Once it knows the sequence of its commit, it calls `Running::record` and drops the guard.
 //! 3. The notifier of any node sees the commit, and asks for its events by sequence: `Journal::find`.
 //!
-//! The journal holds about 16 MiB, and evicts the oldest records first. Without subscribers nobody asks, so
+//! The journal holds about 16 MiB, and evicts the oldest commits first. Without subscribers nobody asks, so
 //! the events cost no byte on a disk or on the network.
 //!
 //! Invariant: a lookup first waits for the running commits, because a replica can apply a commit before its
@@ -21,14 +21,14 @@ use tokio::sync::watch;
 
 use crate::peers::Answer;
 
-/// The memory for records.
+/// The memory for events.
 const BYTES_MAX: usize = 16 << 20;
-/// The size of the length that precedes each name and each key in a record.
+/// The size of the length that precedes each name and each key in `CommitEvents`.
 const LENGTH_BYTES: usize = size_of::<u32>();
 
 /// The events of one commit in one namespace.
 #[derive(Clone, prost::Message)]
-pub(crate) struct Record {
+pub(crate) struct CommitEvents {
     #[prost(uint64, tag = "1")]
     pub(super) sequence: u64,
     /// The name and then the key of each event. Each of the two follows its length, a big-endian `u32`.
@@ -36,7 +36,7 @@ pub(crate) struct Record {
     events: Bytes,
 }
 
-impl Record {
+impl CommitEvents {
     /// The name and the key of each event.
     pub(super) fn events(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut unread = &self.events[..];
@@ -76,10 +76,10 @@ pub(crate) struct Journal {
 #[derive(Default)]
 struct State {
     /// The encoded events, by sequence and namespace.
-    records: BTreeMap<(u64, String), Bytes>,
-    /// The memory of `records`.
+    commits: BTreeMap<(u64, String), Bytes>,
+    /// The memory of `commits`.
     bytes: usize,
-    /// The newest commit whose record was evicted.
+    /// The newest commit whose events were evicted.
     last_evicted_sequence: u64,
     /// The numbers of the running commits. The journal numbers them itself, because they have no sequence
     /// yet.
@@ -107,7 +107,7 @@ impl Journal {
         Running { journal: self, number }
     }
 
-    /// Waits for the commits that are running now, and then looks up the records of `query`.
+    /// Waits for the commits that are running now, and then looks up the events of `query`.
     pub(crate) async fn find(&self, query: &EventsQuery) -> Answer {
         let mut changes = self.state.subscribe();
         // Commits that begin during the wait get this number or a higher one, and do not prolong the wait.
@@ -116,9 +116,9 @@ impl Journal {
         let state = changes.wait_for(have_ended).await.expect("the journal owns the sender");
         let mut answer = Answer::default();
         for &sequence in &query.sequences {
-            match state.records.get(&(sequence, query.namespace.clone())) {
-                Some(events) => answer.records.push(Record { sequence, events: events.clone() }),
-                // Either the record was evicted, or the commit was not made here for a Redis client.
+            match state.commits.get(&(sequence, query.namespace.clone())) {
+                Some(events) => answer.commits.push(CommitEvents { sequence, events: events.clone() }),
+                // Either its events were evicted, or the commit was not made here for a Redis client.
                 None => answer.is_partial |= sequence <= state.last_evicted_sequence,
             }
         }
@@ -126,7 +126,7 @@ impl Journal {
     }
 }
 
-/// The events of a commit in one namespace, encoded as in a [`Record`].
+/// The events of a commit in one namespace, encoded as in a [`CommitEvents`].
 pub(crate) struct Events(Bytes);
 
 impl Events {
@@ -145,19 +145,19 @@ impl Events {
 impl Running<'_> {
     /// Records the events of the commit in one namespace.
     pub(crate) fn record(&self, sequence: u64, namespace: &str, Events(encoded): Events) {
-        // The memory of a record. Its slot counts twice, because a node of the B-tree is about half full.
+        // The memory of a commit. Its slot counts twice, because a node of the B-tree is about half full.
         let cost = |namespace: &str, events: &[u8]| {
             2 * size_of::<(u64, String, Bytes)>() + namespace.len() + events.len()
         };
         self.journal.state.send_if_modified(|state| {
             while state.bytes > BYTES_MAX
-                && let Some(((old_sequence, old_namespace), old_events)) = state.records.pop_first()
+                && let Some(((old_sequence, old_namespace), old_events)) = state.commits.pop_first()
             {
                 state.bytes -= cost(&old_namespace, &old_events);
                 state.last_evicted_sequence = state.last_evicted_sequence.max(old_sequence);
             }
             state.bytes += cost(namespace, &encoded);
-            state.records.insert((sequence, namespace.to_owned()), encoded);
+            state.commits.insert((sequence, namespace.to_owned()), encoded);
             false
         });
     }
@@ -190,9 +190,9 @@ mod tests {
         let later = journal.begin();
         drop(running);
         let answer = lookup.now_or_never().unwrap();
-        assert_eq!(Vec::from_iter(answer.records[0].events()), [(&b"incrby"[..], &b"k"[..])]);
+        assert_eq!(Vec::from_iter(answer.commits[0].events()), [(&b"incrby"[..], &b"k"[..])]);
 
-        // Record 2 overfills the journal, so record 3 evicts the older records.
+        // Commit 2 overfills the journal, so commit 3 evicts the older commits.
         later.record(2, "", Events::of([("set", &vec![0; BYTES_MAX].into())].into_iter()));
         later.record(3, "", Events::of(std::iter::empty()));
         drop(later);

@@ -5,8 +5,8 @@
 //!    periodically.
 //! 2. One task for each watch reads the commits and the expiries of the namespace, in order.
 //! 3. A commit shows which keys have changed, but not by which commands. So the task fetches the commit's
-//!    *record*, which names each event, from the in-memory journal of the node that made the commit.
-//! 4. The task delivers the events to the subscribers. A commit without a record, such as one from another
+//!    events from the in-memory journal of the node that made the commit.
+//! 4. The task delivers the events to the subscribers. A commit that no journal has, such as one from another
 //!    protocol than Redis, appears as a `set` or a `del` for each key.
 //!
 //! Invariant: if a watch cannot report every commit, its subscribers are disconnected.
@@ -21,7 +21,7 @@ use pentad_keyspace::{Commit, Consistency, Error, ErrorKind, Event, Result, Watc
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinHandle;
 
-use super::journal::{EventsQuery, Record};
+use super::journal::{CommitEvents, EventsQuery};
 use crate::peers::Request;
 use crate::server::Shared;
 
@@ -51,8 +51,8 @@ struct Watches {
 #[derive(Default)]
 struct LastCommit {
     sequence: u64,
-    /// Its record, which the journal may evict before the last part arrives.
-    record: Option<Record>,
+    /// Its events, which the journal may evict before the last part arrives.
+    named_events: Option<CommitEvents>,
 }
 
 impl Shared {
@@ -147,17 +147,17 @@ impl Shared {
         let mut sequences: Vec<_> = events.iter().filter_map(sequence_of).collect();
         sequences.dedup();
         sequences.retain(|sequence| *sequence != last_commit.sequence);
-        let records = self.find_records(namespace, sequences).await?;
+        let commits = self.find_events(namespace, sequences).await?;
         for event in &events {
             let (sequence, notifications) = match event {
                 Event::Commit(commit) => {
                     let sequence = commit.sequence;
                     let is_first_part = sequence != last_commit.sequence;
                     if is_first_part {
-                        let record = records.iter().find(|record| record.sequence == sequence).cloned();
-                        *last_commit = LastCommit { sequence, record };
+                        let named_events = commits.iter().find(|found| found.sequence == sequence).cloned();
+                        *last_commit = LastCommit { sequence, named_events };
                     }
-                    (sequence, notifications_of(commit, last_commit.record.as_ref(), is_first_part))
+                    (sequence, notifications_of(commit, last_commit.named_events.as_ref(), is_first_part))
                 }
                 // An expiry has no sequence of its own, and follows the commit `sequence`. With 1 more, it
                 // also reaches the subscriptions that began after that commit.
@@ -172,33 +172,37 @@ impl Shared {
         Ok(())
     }
 
-    /// Finds the journal records of some commits, first on this node and then on the other nodes.
-    async fn find_records(self: &Arc<Self>, namespace: &str, sequences: Vec<u64>) -> Result<Vec<Record>> {
+    /// Finds the events of some commits in the journals, first on this node and then on the other nodes.
+    async fn find_events(
+        self: &Arc<Self>,
+        namespace: &str,
+        sequences: Vec<u64>,
+    ) -> Result<Vec<CommitEvents>> {
         let commit_count = sequences.len();
         let query = EventsQuery { namespace: namespace.to_owned(), sequences };
         let mut answer = self.journal.find(&query).await;
-        if answer.records.len() < commit_count {
+        if answer.commits.len() < commit_count {
             answer.add(self.ask_others(Request::Events(query)).await?);
         }
-        // A missing record is normal for the commits of other protocols. But if a node has evicted records or
-        // failed to answer, the missing record may be lost.
-        if answer.records.len() < commit_count && answer.is_partial {
+        // No journal has the commits of other protocols. But if a node has evicted commits or failed to
+        // answer, the missing events may be lost.
+        if answer.commits.len() < commit_count && answer.is_partial {
             return Err(Error::new(ErrorKind::NotRetained, "the event names of a commit may be lost"));
         }
-        Ok(answer.records)
+        Ok(answer.commits)
     }
 }
 
-/// The event name and the key of each notification for a commit. A changed key that `record` does not mention
+/// The event name and the key of each notification for a commit. A changed key that `named_events` does not mention
 /// gets a `set` or a `del`.
 ///
 /// A commit can arrive in several parts. All its recorded events go out with the first part.
 fn notifications_of<'c>(
     commit: &'c Commit,
-    record: Option<&'c Record>,
+    named_events: Option<&'c CommitEvents>,
     is_first_part: bool,
 ) -> Vec<(&'c [u8], &'c [u8])> {
-    let recorded = || record.into_iter().flat_map(Record::events);
+    let recorded = || named_events.into_iter().flat_map(CommitEvents::events);
     let recorded_keys: HashSet<_> = recorded().map(|(_, key)| key).collect();
     let unrecorded_changes = commit.changes.iter().filter(|change| !recorded_keys.contains(&change.key[..]));
     let mut events = Vec::new();

@@ -154,9 +154,9 @@ impl Account {
         admission: impl FnOnce(&http::HeaderMap) -> Admission,
         service: impl FnOnce(Request<Body>) -> F,
     ) -> F::Output {
-        let (head, body) = request.into_parts();
-        let uri = head.uri.clone();
-        let admission = (!self.is_authenticated()).then(|| admission(&head.headers));
+        let (parts, body) = request.into_parts();
+        let uri = parts.uri.clone();
+        let admission = (!self.is_authenticated()).then(|| admission(&parts.headers));
         let cost = Cost::of_method(uri.path());
         // The body stores the reservation of each message here. It is released when this function returns.
         let latest_reservation = Arc::new(Mutex::new(self.reservation()));
@@ -168,7 +168,7 @@ impl Account {
             latest_reservation: Arc::downgrade(&latest_reservation),
         };
         let frames = stream::try_unfold(messages, Messages::next_frame);
-        let request = Request::from_parts(head, Body::new(StreamBody::new(frames)));
+        let request = Request::from_parts(parts, Body::new(StreamBody::new(frames)));
 
         let is_long =
             || latest_reservation.lock().unwrap_or_else(PoisonError::into_inner).bytes() > LONG_BYTES_MIN;

@@ -44,14 +44,14 @@ pub(super) fn check_node(host: &Host, info: &ConnectionInfo) -> Result<(), Statu
 pub(super) async fn admit(
     service: &Arc<Service>,
     info: &ConnectionInfo,
-    head: &Parts,
+    parts: &Parts,
 ) -> Result<Guest, Status> {
-    let token = head.headers.get(http::header::AUTHORIZATION).map(bearer_token);
+    let token = parts.headers.get(http::header::AUTHORIZATION).map(bearer_token);
     // Only the TLS handshake marks a connection as that of a client.
     let is_encrypted_client = info.side() == Side::Client;
     let access = service.access(token, info.identity(), is_encrypted_client, Some(info.peer())).await?;
     access
-        .check(&Effect::on_store(action_of(head.uri.path())))
+        .check(&Effect::on_store(action_of(parts.uri.path())))
         .map_err(|failure| refuse(Code::PermissionDenied, failure))?;
     Ok(Guest::admitted(service, access, &info.account))
 }

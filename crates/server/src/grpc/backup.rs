@@ -2,7 +2,7 @@
 //!
 //! 1. The caller's first request starts the backup. A node takes a snapshot for it. The server of a directory
 //!    lends its live files instead, and compaction waits meanwhile.
-//! 2. The server sends the *record* of the backup, which describes it, and then the checksum of the record.
+//! 2. The server sends the manifest of the backup, which describes it, and then the checksum of the manifest.
 //! 3. The caller requests *parts*: byte ranges of segments. The name of a segment holds a random number of 16
 //!    bytes, so the caller knows which segments it already has.
 //! 4. The server sends each part in *pieces* of one message each, until the caller closes its stream.
@@ -91,9 +91,9 @@ struct BackupSender {
 }
 
 impl BackupSender {
-    /// Sends the record, and then each part that the caller requests.
+    /// Sends the manifest, and then each part that the caller requests.
     async fn run(self, mut requests: Streaming<wire::BackupRequest>, cluster_id: Bytes) -> Result<()> {
-        self.send_record(cluster_id).await?;
+        self.send_manifest(cluster_id).await?;
         // The number of the next part.
         let mut part = 0;
         loop {
@@ -114,13 +114,13 @@ impl BackupSender {
         }
     }
 
-    /// Sends the record in pieces, and then its checksum together with the id of the cluster.
-    async fn send_record(&self, cluster_id: Bytes) -> Result<()> {
-        let record = self.files.record();
-        for piece in record.chunks(PIECE_BYTES) {
+    /// Sends the manifest in pieces, and then its checksum together with the id of the cluster.
+    async fn send_manifest(&self, cluster_id: Bytes) -> Result<()> {
+        let manifest = self.files.record();
+        for piece in manifest.chunks(PIECE_BYTES) {
             self.send_piece(Piece::Record(Bytes::copy_from_slice(piece))).await?;
         }
-        let checksum = crc32fast::hash(record);
+        let checksum = crc32fast::hash(manifest);
         self.send_piece(Piece::RecordEnd(wire::BackupRecordEnd { checksum, cluster_id })).await
     }
 

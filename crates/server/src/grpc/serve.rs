@@ -110,12 +110,12 @@ struct Router {
 
 impl Router {
     async fn answer(mut self, request: Request<Body>) -> Result<Response<Body>, Status> {
-        let (mut head, mut body) = request.into_parts();
+        let (mut parts, mut body) = request.into_parts();
         let info =
-            head.extensions.remove::<ConnectionInfo>().ok_or_else(|| Status::internal("no connection"))?;
-        if head.uri.path().starts_with("/pentad.v1.Peer/") {
+            parts.extensions.remove::<ConnectionInfo>().ok_or_else(|| Status::internal("no connection"))?;
+        if parts.uri.path().starts_with("/pentad.v1.Peer/") {
             check_node(&self.service.host, &info)?;
-            return Ok(Arc::clone(&self.service.backend).grpc(Request::from_parts(head, body)).await);
+            return Ok(Arc::clone(&self.service.backend).grpc(Request::from_parts(parts, body)).await);
         }
 
         check_client(&self.service.host, &info)?;
@@ -124,28 +124,28 @@ impl Router {
             return Err(stopped().into());
         }
         // Only health and reflection need no token. The names of both services begin with `grpc.`.
-        if !head.uri.path().starts_with("/grpc.") {
-            let guest = admit(&self.service, &info, &head).await?;
-            if head.uri.path().starts_with("/pentad.v1.Cluster/") {
-                return Ok(Box::pin(answer_cluster(guest, Request::from_parts(head, body))).await);
+        if !parts.uri.path().starts_with("/grpc.") {
+            let guest = admit(&self.service, &info, &parts).await?;
+            if parts.uri.path().starts_with("/pentad.v1.Cluster/") {
+                return Ok(Box::pin(answer_cluster(guest, Request::from_parts(parts, body))).await);
             }
             // The methods of `Keys` find their client in the extensions of the request.
-            head.extensions.insert(guest);
+            parts.extensions.insert(guest);
         }
 
         let account = &info.account;
-        if head.uri.path() == "/pentad.v1.Keys/Exchange" {
+        if parts.uri.path() == "/pentad.v1.Keys/Exchange" {
             // This stream reads its own body, so that a lack of memory refuses single calls and does not end
             // the stream. Tonic gets an empty body instead.
             let arrivals = Arrivals::new(Arc::clone(account), std::mem::take(&mut body));
-            Extension::put(&mut head.extensions, arrivals);
+            Extension::put(&mut parts.extensions, arrivals);
         }
         // `serve_grpc` runs this check only for a long request on a connection that is not authenticated.
         // Here, that can only be a request for health or reflection.
         let refuse =
             |_: &_| async { Err(Status::out_of_range("the request is too long for this service")) }.boxed();
         let Ok(response) = account
-            .serve_grpc(Request::from_parts(head, body), refuse, |request| self.routes.call(request))
+            .serve_grpc(Request::from_parts(parts, body), refuse, |request| self.routes.call(request))
             .await;
         // The response counts against the budget until the transport has written it.
         Ok(account.send(response))

@@ -21,10 +21,10 @@ use crate::transport::{Accepted, Listener, Purpose};
 
 /// Maximum number of connections; more are closed immediately.
 const CONNECTIONS_MAX: usize = 64;
-/// How long a client may take to send the head of its request: the request line and the headers.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum bytes of the head of a request.
-const HEAD_BYTES_MAX: usize = 16 << 10;
+/// How long a client may take to send the request line and the headers.
+const HEADERS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum bytes of the request line and the headers.
+const HEADERS_BYTES_MAX: usize = 16 << 10;
 /// The maximum duration of a connection, including the time for reading the response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two offers of a sample to the telemetry.
@@ -97,8 +97,8 @@ async fn answer_one_request(service: Arc<Service>, stream: TcpStream) -> hyper::
     });
     http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .max_buf_size(HEAD_BYTES_MAX)
+        .header_read_timeout(HEADERS_TIMEOUT)
+        .max_buf_size(HEADERS_BYTES_MAX)
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), handler)
         .await

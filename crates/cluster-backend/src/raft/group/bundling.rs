@@ -30,7 +30,7 @@ impl Bundling {
 impl Group {
     /// Switches bundles on if the first bundle is applied. Returns whether the leader should propose it now.
     pub(crate) fn review_bundles(&self) -> Result<bool> {
-        let has_first_bundle = has_bundles(&self.view.store())?;
+        let has_first_bundle = has_bundles(&self.replica.store())?;
         self.bundling.is_enabled.store(has_first_bundle, Relaxed);
         Ok(!has_first_bundle && self.bundling.is_wanted.load(Relaxed))
     }

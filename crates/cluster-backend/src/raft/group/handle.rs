@@ -38,7 +38,7 @@ use crate::raft::lost_entries::LostEntries;
 use crate::raft::network::addresses::Addresses;
 use crate::raft::network::followers::Followers;
 use crate::raft::network::versions::Versions;
-use crate::raft::replica::{Applier, GroupDirectory, Snapshotter, View};
+use crate::raft::replica::{Applier, GroupDirectory, ReplicaState, Snapshotter};
 use crate::raft::time::ClusterTime;
 use crate::raft::timing::Timing;
 use crate::raft::types::{LeaderId, Types};
@@ -78,7 +78,7 @@ pub(crate) struct Parts {
     pub(in crate::raft) log: LogStore,
     pub(super) log_settings: LogSettings,
     /// The readers' side of the state machine: its store, and how far it has applied the log.
-    pub(in crate::raft) view: Arc<View>,
+    pub(in crate::raft) replica: Arc<ReplicaState>,
     pub(super) snapshotter: Arc<Snapshotter>,
     pub(in crate::raft) directory: Arc<GroupDirectory>,
     /// The identity of this node.
@@ -112,14 +112,14 @@ pub(crate) struct Parts {
 }
 
 impl Group {
-    pub(crate) fn view(&self) -> &Arc<View> {
-        &self.view
+    pub(crate) fn replica(&self) -> &Arc<ReplicaState> {
+        &self.replica
     }
 
     /// The time in nanoseconds. The leader returns the time of the cluster, which it puts into new entries.
     /// Other nodes return the time of their store, which advances only when they apply an entry.
     pub(crate) fn time_now(&self) -> u64 {
-        if self.is_leader() { self.time.lead() } else { self.view.store().now().0 }
+        if self.is_leader() { self.time.lead() } else { self.replica.store().now().0 }
     }
 
     /// Like `time_now`, but a follower also uses its estimate of the leader's time, so the result advances

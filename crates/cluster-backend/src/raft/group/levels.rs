@@ -42,7 +42,7 @@ fn knows_level(member: &MemberState, recorded: KnownLevel, level: u32) -> bool {
 impl Group {
     /// Refuses a command of `level`, unless this node leads and every member knows that level.
     pub(crate) async fn require_level(&self, level: u32) -> Result<()> {
-        let recorded = known_level(&self.view.store())?;
+        let recorded = known_level(&self.replica.store())?;
         // A new leader has no reports yet. Wait until it knows enough for an answer.
         let is_decided = |state: &State| {
             let is_too_old =
@@ -82,7 +82,7 @@ impl Group {
     /// For example, level 4 is recorded up to id 5. Member 6 joins and reports level 5, and the others still
     /// have level 4. Then level 4 is recorded up to id 6.
     pub(crate) fn level_to_record(&self, state: &State) -> Result<Option<KnownLevel>> {
-        let recorded = known_level(&self.view.store())?;
+        let recorded = known_level(&self.replica.store())?;
         // `None` is the minimum, so one member with an unknown level prevents an update.
         let lowest_level = state.members.iter().map(|member| level_of(member, recorded)).min().flatten();
         let Some(level) = lowest_level else { return Ok(None) };
@@ -98,7 +98,7 @@ impl Group {
     /// Refuses a new member at `address` if its `level` is too low for the commands that the cluster has
     /// used.
     pub(crate) fn admit_level(&self, address: &str, level: u32) -> Result<()> {
-        if u64::from(level) >= used_level(&self.view.store())? {
+        if u64::from(level) >= used_level(&self.replica.store())? {
             return Ok(());
         }
         let text = format!(

@@ -39,7 +39,7 @@ use crate::raft::log_store::LogStore;
 use crate::raft::lost_entries::LostEntries;
 use crate::raft::network::outbound::Network;
 use crate::raft::network::versions::Versions;
-use crate::raft::replica::{Applier, GroupDirectory, Snapshotter, View};
+use crate::raft::replica::{Applier, GroupDirectory, ReplicaState, Snapshotter};
 use crate::raft::time::ClusterTime;
 use crate::raft::timing::Timing;
 use crate::raft::types::{Member, NodeId};
@@ -63,13 +63,13 @@ pub(crate) struct LogSettings {
 /// A node applies committed entries before they are on its own disk. After a crash its log may therefore end
 /// before the last applied entry. It may even hold uncommitted entries that the applied entries have
 /// replaced, and openraft would take those for damage.
-fn align_log_with_store(log: &LogStore, view: &View) -> io::Result<()> {
-    let Some(applied) = view.progress().applied else { return Ok(()) };
+fn align_log_with_store(log: &LogStore, replica: &ReplicaState) -> io::Result<()> {
+    let Some(applied) = replica.progress().applied else { return Ok(()) };
     if !log.lacks(applied)? || planted(Bug::ConflictingLogKept) {
         return Ok(());
     }
     // The log cannot replay the applied entries any more, so the store must have them durably.
-    view.store().sync()?;
+    replica.store().sync()?;
     log.restart_after(applied)
 }
 
@@ -90,8 +90,8 @@ async fn cover_purged_log(log: &LogStore, snapshotter: &Arc<Snapshotter>) -> Res
 }
 
 /// Warns the operator if the time of the store runs ahead of the wall clock.
-fn warn_of_clock_offset(view: &View) {
-    let seconds = view.store().clock_offset().as_secs();
+fn warn_of_clock_offset(replica: &ReplicaState) {
+    let seconds = replica.store().clock_offset().as_secs();
     if seconds > 0 {
         tracing::warn!(
             seconds,
@@ -186,21 +186,21 @@ impl Group {
             let applier = Applier::start(Arc::clone(&directory))?
                 .with_log(log.clone(), log_settings.one_copy)
                 .with_permits(permits.clone());
-            let view = Arc::clone(applier.view());
+            let replica = Arc::clone(applier.replica());
             let snapshotter = Arc::clone(applier.snapshotter());
-            align_log_with_store(&log, &view).map_err(|error| {
+            align_log_with_store(&log, &replica).map_err(|error| {
                 Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))
             })?;
             cover_purged_log(&log, &snapshotter).await?;
 
             // Start openraft.
             let id = NodeId(me.now().node_id);
-            warn_of_clock_offset(&view);
-            let time = Arc::new(ClusterTime::new(Arc::clone(&view)));
+            warn_of_clock_offset(&replica);
+            let time = Arc::new(ClusterTime::new(Arc::clone(&replica)));
             let lost_entries = LostEntries::load(log.clone())
                 .map_err(|error| Error::new(kind_of(&error), format!("cannot read the Raft log: {error}")))?;
             let network = Network {
-                versions: Arc::new(Versions::new(Arc::clone(&me), Arc::clone(&view))),
+                versions: Arc::new(Versions::new(Arc::clone(&me), Arc::clone(&replica))),
                 me,
                 time,
                 followers: Arc::default(),
@@ -229,7 +229,7 @@ impl Group {
                 permits,
                 log,
                 log_settings,
-                view,
+                replica,
                 snapshotter,
                 directory,
                 me,
@@ -287,11 +287,11 @@ impl Group {
     pub(crate) fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             // The state machine may be waiting for disk space, and must give that up.
-            self.view.begin_ending();
+            self.replica.begin_ending();
             if let Err(error) = self.raft.shutdown().await {
                 tracing::warn!(%error, "the Raft group did not stop cleanly");
             }
-            if env::timeout(CLOSE_MAX, self.view.closed()).await.is_err() {
+            if env::timeout(CLOSE_MAX, self.replica.closed()).await.is_err() {
                 tracing::warn!("the store was not closed in time");
             }
             let log = self.log.clone();

@@ -50,7 +50,7 @@ impl Group {
     /// Whether this node leads a cluster of one, and has applied an entry of its own term. Its replica then
     /// has every acknowledged write: it acknowledges a write after applying it, and no other node can lead.
     pub(crate) fn is_current_alone(&self) -> bool {
-        let applied = self.view.progress().applied;
+        let applied = self.replica.progress().applied;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.running_state.is_err() || metrics.state != ServerState::Leader {
@@ -130,7 +130,7 @@ impl Group {
     pub(crate) fn state(&self) -> State {
         let metrics = self.corrected_metrics();
         let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
-        let applied = self.view.progress().applied;
+        let applied = self.replica.progress().applied;
         let member_state = |(id, member): (&NodeId, &Member)| {
             self.member_state(&metrics, *id, member, voters.contains(id), applied)
         };

@@ -3,7 +3,7 @@
 //!
 //! The code that sends appends calls `begin_stream` for each new stream, and `note_answer` for each answer on
 //! it. The code that sends snapshots records refusals and the progress of a *catch-up*, which is the transfer
-//! of a snapshot and of the entries after it. The group reads the records, for example for its status.
+//! of a snapshot and of the entries after it. The group reads all this, for example for its status.
 //!
 //! A member is *set back* while it lacks entries that it had acknowledged, for example after a start from an
 //! older image of its disk. Suppose that it has acknowledged entry 90, and answers on a later stream with a
@@ -27,7 +27,7 @@ use crate::raft::group::state::{CatchUp, Refusal, Replication};
 use crate::raft::lost_entries::shows_loss;
 use crate::raft::types::{LeaderId, LogId};
 
-/// The records of all members that this node has led, by their ids.
+/// All members that this node has led, by their ids.
 #[derive(Debug, Default)]
 pub(in crate::raft) struct Followers(Mutex<BTreeMap<u32, Follower>>);
 
@@ -41,7 +41,7 @@ struct Follower {
     leader: Option<LeaderId>,
     /// The last entry that the member has acknowledged to `leader`.
     acknowledged: Option<LogId>,
-    /// The part of the record that the state of the group shows.
+    /// The part that the state of the group shows.
     replication: Replication,
     /// Whether a request to hand over the leadership has failed to reach the member.
     has_missed_handover: bool,
@@ -145,8 +145,8 @@ impl Followers {
     /// which the member already has `reused_bytes`.
     pub(super) fn begin_catch_up(&self, node: u32, index: u64, snapshot_bytes: u64, reused_bytes: u64) {
         let mut followers = self.lock();
-        let record = &mut followers.entry(node).or_default().replication.catch_up;
-        *record = Some(CatchUp {
+        let catch_up = &mut followers.entry(node).or_default().replication.catch_up;
+        *catch_up = Some(CatchUp {
             index,
             snapshot_bytes,
             reused_bytes,
@@ -154,11 +154,11 @@ impl Followers {
             begun: crate::env::now(),
             last_log: None,
             // If the writes have outrun an earlier transfer, the mark stays for the next transfer.
-            is_outrun: record.is_some_and(|earlier| earlier.is_outrun),
+            is_outrun: catch_up.is_some_and(|earlier| earlier.is_outrun),
         });
     }
 
-    /// Changes the record of the member's catch-up. Does nothing if the member is not catching up.
+    /// Changes the member's catch-up. Does nothing if the member is not catching up.
     pub(in crate::raft) fn update_catch_up(&self, node: u32, change: impl FnOnce(&mut CatchUp)) {
         if let Some(catch_up) = &mut self.lock().entry(node).or_default().replication.catch_up {
             change(catch_up);

@@ -128,10 +128,10 @@ impl Group {
         let id = NodeId(from.node_id);
         // A sender that the newest membership lacks still counts until its removal is applied. The next
         // leader may drop an uncommitted removal, and the sender itself may be that leader.
-        let applied_member = || self.view.membership().membership().get_node(&id).cloned();
+        let applied_member = || self.replica.membership().membership().get_node(&id).cloned();
         let Some(member) = membership.get_node(&id).cloned().or_else(applied_member) else {
             // An unknown sender may have been added while this node was away.
-            return if self.view.has_removed(from.node_id) { Err(removed(from)) } else { Ok(()) };
+            return if self.replica.has_removed(from.node_id) { Err(removed(from)) } else { Ok(()) };
         };
         if planted(Bug::UncommittedRemovalReported) && membership.get_node(&id).is_none() {
             return Err(removed(from));
@@ -258,7 +258,7 @@ impl Group {
         }
         Ok(wire::AppendResponse {
             is_full: self.space().is_full(),
-            applied_index: Some(self.view.progress().applied.map_or(0, |id| id.index)),
+            applied_index: Some(self.replica.progress().applied.map_or(0, |id| id.index)),
             version: std::mem::take(version),
             level: crate::raft::LEVEL,
             sync_ms: self.log.writes().sync_ms(),
@@ -271,7 +271,7 @@ impl Group {
     /// This happens when a member was restored from an older image of its disk, and voted before anybody
     /// could notice. openraft would take the two logs for equal.
     fn check_history(&self, request: &AppendEntriesRequest<Types>) -> Result<()> {
-        let Some(applied) = self.view.progress().applied else { return Ok(()) };
+        let Some(applied) = self.replica.progress().applied else { return Ok(()) };
         let entry_ids = request.entries.iter().map(|entry| entry.log_id);
         let mut ids_of_leader = entry_ids.chain(request.prev_log_id).chain(request.leader_commit);
         if ids_of_leader.any(|id| contradict(id, applied)) {

@@ -2,8 +2,8 @@
 //!
 //! openraft asks `Network` for a `PeerLink` to each node that it wants to reach, and sends through that link:
 //!
-//! - Appends and heartbeats travel on streams (`stream_append`). Each answer also updates the leader's record
-//!   of that follower.
+//! - Appends and heartbeats travel on streams (`stream_append`). Each answer also updates what the leader
+//!   knows of that follower.
 //! - Votes, pre-votes and handovers of the leadership are single calls (`call_in_election`).
 //! - A snapshot travels in chunks (`full_snapshot`). After a refusal, the link pauses before it reports the
 //!   failure, so that openraft does not send the snapshot again at once.
@@ -78,8 +78,8 @@ struct AnswerStream {
     messages: tonic::Streaming<wire::AppendResponse>,
     /// The number of requests that were sent and have no answer yet.
     unanswered: Arc<AtomicUsize>,
-    /// The stream as the leader's record of its followers knows it.
-    record: AppendStream,
+    /// The stream as `Followers` knows it.
+    registration: AppendStream,
 }
 
 /// Creates connections to other nodes.
@@ -276,7 +276,7 @@ impl PeerLink {
             // The node has gone back to an old version since it was verified.
             return Some(Err(self.refuse(version)));
         }
-        self.network.followers.note_answer(&mut stream.record, &message);
+        self.network.followers.note_answer(&mut stream.registration, &message);
         Some(append_answer(message))
     }
 
@@ -364,7 +364,7 @@ impl RaftNetworkV2<Types> for PeerLink {
             // front.
             let mut input = input;
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
-            let record = self.network.followers.begin_stream(self.target.0, first.vote.leader_id);
+            let registration = self.network.followers.begin_stream(self.target.0, first.vote.leader_id);
             let requests = futures_util::stream::once(std::future::ready(first)).chain(input);
 
             // Pace the requests, and turn each into a message. The pacing holds some requests back for a few
@@ -373,7 +373,7 @@ impl RaftNetworkV2<Types> for PeerLink {
             let mut client = self.verified_client().await?;
             let mut opening = wire::AppendRequest {
                 header: Some(self.header()),
-                acknowledged: record.acknowledged.as_ref().map(Wire::to_wire),
+                acknowledged: registration.acknowledged.as_ref().map(Wire::to_wire),
                 former_cluster_ids: self.network.log.former_clusters(),
                 ..Default::default()
             };
@@ -394,7 +394,7 @@ impl RaftNetworkV2<Types> for PeerLink {
 
             // Pass the answers on to openraft, and report each match to the pacing.
             let link: &'s Self = self;
-            let answers = AnswerStream { messages: responses, unanswered, record };
+            let answers = AnswerStream { messages: responses, unanswered, registration };
             let stream = link.answers_until_failure(answers, answer_max).inspect(move |answer| {
                 if let Ok(Ok(Some(matched))) = answer {
                     acknowledge(matched.index);

@@ -16,7 +16,8 @@
 //!
 //! A refused member is greeted again at each contact, so it takes part again as soon as it is upgraded.
 //!
-//! Invariant: the leader sends entries only to a member that has shown `LEVEL_MIN`, now or for the record.
+//! Invariant: the leader sends entries only to a member that has shown `LEVEL_MIN`, now or when the level was
+//! recorded.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,7 +31,7 @@ use crate::env::{self, Channel};
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::LocalNode;
 use crate::peers::{self, VERSIONS};
-use crate::raft::replica::{View, known_level};
+use crate::raft::replica::{ReplicaState, known_level};
 use crate::raft::{LEVEL, LEVEL_MIN};
 
 /// How long a member may take to answer a greeting.
@@ -84,13 +85,13 @@ struct Member {
 /// The levels that the other members have shown to this node, by their ids.
 pub(in crate::raft) struct Versions {
     me: Arc<LocalNode>,
-    view: Arc<View>,
+    replica: Arc<ReplicaState>,
     members: Mutex<BTreeMap<u32, Member>>,
 }
 
 impl Versions {
-    pub(in crate::raft) fn new(me: Arc<LocalNode>, view: Arc<View>) -> Self {
-        Self { me, view, members: Mutex::default() }
+    pub(in crate::raft) fn new(me: Arc<LocalNode>, replica: Arc<ReplicaState>) -> Self {
+        Self { me, replica, members: Mutex::default() }
     }
 
     /// The version of the member `id`, if it is known to be too old.
@@ -149,8 +150,9 @@ impl Versions {
         if let Some(level) = self.lock().get(&id).and_then(|member| member.level) {
             return level >= LEVEL_MIN;
         }
-        // Without a readable record, the member is greeted. The leader reports a damaged record elsewhere.
-        let Ok(recorded) = known_level(&self.view.store()) else { return false };
+        // If the recorded level is unreadable, the member is greeted. The leader reports that damage
+        // elsewhere.
+        let Ok(recorded) = known_level(&self.replica.store()) else { return false };
         let is_covered = recorded.level >= LEVEL_MIN && id <= recorded.highest_id;
         if is_covered {
             self.lock().entry(id).or_default().level.get_or_insert(recorded.level);

@@ -5,7 +5,7 @@
 //!
 //! 1. openraft calls `Applier`, which turns the call into *jobs* and sends them to the thread.
 //! 2. The thread runs each job with the `JobRunner`, which owns the `Machine` and so the store.
-//! 3. The runner publishes the progress in the `View` for readers, and reports the end of the job.
+//! 3. The runner publishes the progress in the `ReplicaState` for readers, and reports the end of the job.
 //!
 //! There is one shortcut. On an idle leader, the handover to the thread would be a large part of the time of
 //! a short write. So a *worker*, a thread of the async runtime, may lock the runner and apply a lone short
@@ -35,7 +35,7 @@ use super::directory::GroupDirectory;
 use super::machine::Machine;
 use super::snapshot::{SnapshotData, SnapshotFiles};
 use super::snapshotter::Snapshotter;
-use super::view::{Progress, View};
+use super::state::{Progress, ReplicaState};
 use crate::env::DiskPermits;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
@@ -87,7 +87,7 @@ pub(crate) struct Applier {
     runner: Weak<Mutex<JobRunner>>,
     /// `None` turns the shortcut off, so that every job goes to the thread.
     permits: Option<DiskPermits>,
-    view: Arc<View>,
+    replica: Arc<ReplicaState>,
     snapshotter: Arc<Snapshotter>,
     /// The Raft log. To save memory, most entries arrive with a placeholder instead of their command, and the
     /// command is loaded from this log. Without `with_log` this is `None`, and entries are applied as they
@@ -107,22 +107,26 @@ impl Applier {
             sequence: machine.store().sequence().0,
             ..Progress::default()
         };
-        let view =
-            View::new(machine.store().clone(), progress, machine.membership().clone(), machine.highest_id());
-        let snapshotter = Snapshotter::new(Arc::clone(&group), Arc::clone(&view), newest);
+        let replica = ReplicaState::new(
+            machine.store().clone(),
+            progress,
+            machine.membership().clone(),
+            machine.highest_id(),
+        );
+        let snapshotter = Snapshotter::new(Arc::clone(&group), Arc::clone(&replica), newest);
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
         let runner = JobRunner {
             machine,
             snapshotter: Arc::clone(&snapshotter),
             group,
-            view: Arc::clone(&view),
+            replica: Arc::clone(&replica),
             has_failed: false,
             was_full: false,
         };
         let runner = runner
             .start(receiver)
             .map_err(|error| Error::io("start the thread that applies entries", &error))?;
-        Ok(Self { jobs, runner, permits: None, view, snapshotter, log: None, shares_values: false })
+        Ok(Self { jobs, runner, permits: None, replica, snapshotter, log: None, shares_values: false })
     }
 
     /// Loads commands from `log`. With `shares_values`, the store need not write their long values again.
@@ -141,7 +145,7 @@ impl Applier {
         let loaded_count = log.load(&mut job).await?;
         *waiting = job.split_off(loaded_count);
         // A store that compresses its values cannot refer to the log, which holds them uncompressed.
-        if self.shares_values && self.view.store().compression() == pentad_engine::Compression::None {
+        if self.shares_values && self.replica.store().compression() == pentad_engine::Compression::None {
             log.share(job.iter_mut().map(|(entry, _)| entry)).await?;
         }
         Ok(job)
@@ -152,9 +156,8 @@ impl Applier {
         Self { permits, ..self }
     }
 
-    /// The view for readers.
-    pub(crate) fn view(&self) -> &Arc<View> {
-        &self.view
+    pub(crate) fn replica(&self) -> &Arc<ReplicaState> {
+        &self.replica
     }
 
     /// The component that takes the snapshots.
@@ -198,7 +201,7 @@ impl RaftStateMachine<Types> for Applier {
     type SnapshotBuilder = FinishedSnapshot;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        Ok((self.view.progress().applied, self.view.membership()))
+        Ok((self.replica.progress().applied, self.replica.membership()))
     }
 
     async fn apply<Strm>(&mut self, entries: Strm) -> io::Result<()>
@@ -310,9 +313,9 @@ struct JobRunner {
     machine: Machine,
     snapshotter: Arc<Snapshotter>,
     group: Arc<GroupDirectory>,
-    view: Arc<View>,
+    replica: Arc<ReplicaState>,
     /// Whether an entry could not be applied. The runner then refuses all further entries. Only `switch`
-    /// clears this flag, and the failure stays published in the view even then.
+    /// clears this flag, and the failure stays published for readers even then.
     has_failed: bool,
     /// Whether the last attempt met a full disk.
     was_full: bool,
@@ -430,19 +433,19 @@ impl JobRunner {
         let index = unapplied.first().map(|(entry, _)| entry.log_id.index);
         tracing::error!(index, %error, "cannot apply an entry; the node stops");
         self.has_failed = true;
-        self.view.fail();
+        self.replica.fail();
     }
 
     /// Closes the store after the last job.
     fn close(&mut self) {
         self.machine.uploads.drop_drafts();
         // This cancels a snapshot in progress, so that the store can be closed.
-        self.view.fail();
+        self.replica.fail();
         if let Err(error) = self.machine.store().close() {
             tracing::warn!(%error, "the store of the state machine was not closed cleanly; the Raft log will replay the \
                  missing entries");
         }
-        self.view.close();
+        self.replica.close();
     }
 
     /// Whether to repeat an attempt, because the disk was full and the caller still waits. Logs the beginning
@@ -469,7 +472,7 @@ impl JobRunner {
     /// Whether the disk was full, the group is not stopping, and the caller still waits for `done`.
     fn is_worth_repeating(&self, error: &io::Error, done: &Done<()>) -> bool {
         let is_disk_full = kind_of(error) == ErrorKind::DiskFull;
-        is_disk_full && !self.view.is_ending() && !done.is_closed()
+        is_disk_full && !self.replica.is_ending() && !done.is_closed()
     }
 
     /// Applies entries. After an error, `entries` holds those that were not applied.
@@ -491,9 +494,9 @@ impl JobRunner {
             #[cfg(test)]
             crate::simulation::observe_apply(&entry, &results, self.machine.store());
             if matches!(entry.payload, EntryPayload::Membership(_)) {
-                self.view.set_membership(self.machine.membership().clone(), self.machine.highest_id());
+                self.replica.set_membership(self.machine.membership().clone(), self.machine.highest_id());
             }
-            self.view.advance(self.machine.applied(), self.machine.store().sequence().0, bytes_of(&entry));
+            self.replica.advance(self.machine.applied(), self.machine.store().sequence().0, bytes_of(&entry));
             if let Some(responder) = responder {
                 responder.send(results);
             }
@@ -506,10 +509,10 @@ impl JobRunner {
         let Replacement { files, machine, path } = replacement;
         self.machine.uploads.drop_drafts();
         let old = std::mem::replace(&mut self.machine, machine);
-        self.view.swap(self.machine.store().clone(), self.machine.applied());
-        self.view.set_membership(self.machine.membership().clone(), self.machine.highest_id());
+        self.replica.swap(self.machine.store().clone(), self.machine.applied());
+        self.replica.set_membership(self.machine.membership().clone(), self.machine.highest_id());
         // The installed snapshot covers everything that was applied.
-        self.view.saved(u64::MAX);
+        self.replica.saved(u64::MAX);
         self.has_failed = false;
         discard(&self.group, &old);
         tracing::info!(index = files.meta.last_log_id.map(|id| id.index), store = %path.display(), "a snapshot was installed");

@@ -8,19 +8,19 @@
 //!    client in the table of requests, with all results of that client.
 //!
 //! A crash may keep only the first commits, without the closing batch. The replay must then learn their
-//! results, so commits carry *progress records*. For example, take a put, a put and an increment after commit
+//! results, so commits carry *progress notes*. For example, take a put, a put and an increment after commit
 //! 10. The first put records "sequence 11". The second put records nothing, because the replay can infer
 //! "sequence 12". The increment records its counter.
 //!
-//! A progress record is a system entry, a key that users cannot see. Its name has the *position* of its
+//! A progress note is a system entry, a key that users cannot see. Its name has the *position* of its
 //! request, which counts only the new requests of the bundle, from 0. Every bundle reuses these names, so the
-//! record also holds the index of its Raft entry. A write that changes no key takes no sequence, but its
-//! record is written all the same.
+//! note also holds the index of its Raft entry. A write that changes no key takes no sequence, but its note
+//! is written all the same.
 //!
 //! The *table of requests* keeps the results of applied requests, so that a repetition gets its first result.
 //!
 //! Invariants:
-//! - The first commit has a progress record, and so does each commit whose result says more than "applied at
+//! - The first commit has a progress note, and so does each commit whose result says more than "applied at
 //!   the next sequence", such as a counter, a delete or a refusal. So the replay finds the results of all
 //!   kept commits, and applies the rest.
 //! - Only the closing batch changes the applied position and the table of requests. So a replay judges every
@@ -35,7 +35,7 @@ use pentad_engine::{Batch, Outcome, Timestamp};
 use pentad_protocol::wire::{self, command::Kind, command_result};
 use prost::Message as _;
 
-use super::keys::{self, CLIENT_BYTES, EarlierResults, RequestKey, RequestRecord, SystemEntry};
+use super::keys::{self, CLIENT_BYTES, EarlierResults, RequestKey, StoredRequest, SystemEntry};
 use super::machine::{Machine, RequestId, Tail, fatal, level_of, request_of, result_of_write};
 use super::namespaces;
 use super::requests::{RequestStatus, Row};
@@ -136,8 +136,8 @@ impl Machine {
             let result = self.result_of(request, outcome, &mut last_sequence, entries)?;
             let can_be_inferred = position > 0 && result == put_result(last_sequence);
             if !can_be_inferred {
-                let record = RequestRecord::encode(index, last_sequence, &result);
-                entries.push((keys::progress_entry(position), Some(record)));
+                let stored = StoredRequest::encode(index, last_sequence, &result);
+                entries.push((keys::progress_entry(position), Some(stored)));
             }
             results.push(result);
             Ok(())
@@ -173,20 +173,20 @@ impl Machine {
     pub(super) fn stored_results(&self, id: LogId, count: usize) -> io::Result<CommandResults> {
         let mut results = Vec::with_capacity(count);
         // The last commit that is accounted for. The start value rules out any inference before the first
-        // progress record is found.
+        // progress note is found.
         let mut last_sequence = u64::MAX;
         while results.len() < count && !planted(Bug::BundleAppliedAgain) {
-            match self.stored_record(&keys::progress_entry(results.len()))? {
-                // A record with another index is left over from an earlier bundle. In a progress record, the
+            match self.stored_request(&keys::progress_entry(results.len()))? {
+                // A note with another index is left over from an earlier bundle. In a progress note, the
                 // field `settled_below` holds the last sequence.
-                Some(RequestRecord { index, settled_below: sequence, result }) if index == id.index => {
+                Some(StoredRequest { index, settled_below: sequence, result }) if index == id.index => {
                     last_sequence = sequence;
                     let stored = wire::CommandResult::decode(result)?;
                     results.push(stored.result.ok_or_else(|| self.damaged_result())?);
                 }
-                // This position has no record, but the store has a sequence that no earlier position
-                // explains. A crash keeps the commits in order, so this request has taken that sequence, as a
-                // plain put.
+                // This position has no note, but the store has a sequence that no earlier position explains.
+                // A crash keeps the commits in order, so this request has taken that sequence, as a plain
+                // put.
                 _ if last_sequence < self.store.sequence().0 => {
                     last_sequence += 1;
                     results.push(put_result(last_sequence));
@@ -262,7 +262,7 @@ impl Machine {
         // Bytes count from the first write of level 1 or higher on, because older nodes do not count them.
         if self.used_level > 0 && outcome.applied {
             let add = |name, value| entries.push((name, Some(value)));
-            self.offsets = self.offsets.record(*last_sequence, request.write, add);
+            self.offsets = self.offsets.advance(*last_sequence, request.write, add);
         }
         *last_sequence = outcome.sequence.map_or(*last_sequence, u64::from);
         // Only the result of a write of level 1 or higher reports the end of the log.
@@ -291,14 +291,14 @@ impl Machine {
                 .unzip();
             let key = RequestKey { client: *client_id, number: highest_number };
             let earlier = EarlierResults { numbers, results: lower_results };
-            let record = RequestRecord::encode(index, settled_below, highest_result);
+            let stored = StoredRequest::encode(index, settled_below, highest_result);
             let earlier_bytes = earlier.encode_to_vec();
             let bytes = (highest_result.encoded_len() + earlier_bytes.len()) as u64;
             let row = Row { index, settled_below, bytes };
 
             let eviction = self.requests.plan_eviction(&key, settled_below);
             entries.extend(eviction.entries());
-            entries.push((keys::request_entry(&key), Some([record, earlier_bytes].concat())));
+            entries.push((keys::request_entry(&key), Some([stored, earlier_bytes].concat())));
             self.requests.apply(&eviction, key, row);
             self.requests.add_earlier(&key, earlier.numbers);
         }

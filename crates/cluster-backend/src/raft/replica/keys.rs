@@ -5,7 +5,7 @@
 //! encodings are part of the storage format.
 //!
 //! The constants give the names, or the prefix for a family of names. Below them, each family has a function
-//! `…_entry` that builds a name, and most have a struct `…Record` for the value. Three terms recur:
+//! `…_entry` that builds a name, and most have a struct `Stored…` for the value. Three terms recur:
 //!
 //! - An *index* is the position of an entry in the Raft log, and a *sequence* is the number of a commit of
 //!   the store.
@@ -32,10 +32,10 @@ pub(super) const HIGHEST_ID: &[u8] = b"raft/highest-id";
 /// The first sequence that the batch log has to retain, u64 big-endian.
 pub(super) const RETENTION_WATERMARK: &[u8] = b"raft/batch-floor";
 /// The prefix for the results of requests, followed by the client (16 bytes) and the number of the request
-/// (u64 big-endian). The value is a [`RequestRecord`].
+/// (u64 big-endian). The value is a [`StoredRequest`].
 pub(super) const REQUESTS: &[u8] = b"raft/requests/";
 /// The prefix for clients whose old results were evicted, followed by the client (16 bytes). The value is a
-/// [`WatermarkRecord`].
+/// [`StoredWatermark`].
 pub(super) const WATERMARKS: &[u8] = b"raft/forgotten/";
 /// The level that the members understand, as a `wire::KnownLevel`. The leader records it, so that a later
 /// leader knows the level of a member that is down. `USED_LEVEL` says instead what a new member must
@@ -43,17 +43,17 @@ pub(super) const WATERMARKS: &[u8] = b"raft/forgotten/";
 pub(super) const KNOWN_LEVEL: &[u8] = b"raft/known-level";
 /// The prefix for the results within a *bundle*, which is a Raft entry with several writes. They let a replay
 /// continue a bundle after a crash. The prefix is followed by the position among the bundle's new requests
-/// (u64 big-endian). The value is a [`RequestRecord`] whose `settled_below` holds the last sequence instead.
+/// (u64 big-endian). The value is a [`StoredRequest`] whose `settled_below` holds the last sequence instead.
 const PROGRESS: &[u8] = b"raft/progress/";
 /// Present and empty after the first bundle.
 pub(super) const BUNDLES: &[u8] = b"raft/bundles";
 /// The highest level of any applied write, u64 big-endian; absent for 0.
 pub(super) const USED_LEVEL: &[u8] = b"raft/used-level";
 /// The prefix for the counts of written bytes at recent commits, followed by the sequence modulo
-/// [`OFFSET_SLOTS`] (u64 big-endian). The value is an [`OffsetRecord`].
+/// [`OFFSET_SLOTS`] (u64 big-endian). The value is a [`StoredOffset`].
 pub(super) const OFFSETS: &[u8] = b"raft/offsets/";
 /// The prefix for unfinished *uploads*, which are long values or writes that arrive in pieces. It is followed
-/// by the id (16 bytes). The value is an [`UploadRecord`].
+/// by the id (16 bytes). The value is a [`StoredUpload`].
 pub(super) const UPLOADS: &[u8] = b"raft/uploads/";
 /// The prefix for the pieces of uploads, followed by the id and the number of the piece (u64 big-endian).
 const PIECES: &[u8] = b"raft/pieces/";
@@ -101,7 +101,7 @@ pub(super) fn applied_bytes(log_id: &LogId) -> Vec<u8> {
 }
 
 /// The value of a request entry: two numbers (u64 big-endian), and then `result`.
-pub(super) struct RequestRecord {
+pub(super) struct StoredRequest {
     /// The index of the Raft entry that has applied the request.
     pub(super) index: u64,
     /// The number below which the client had settled its requests.
@@ -110,7 +110,7 @@ pub(super) struct RequestRecord {
     pub(super) result: Bytes,
 }
 
-impl RequestRecord {
+impl StoredRequest {
     /// The length of the two numbers before the result.
     const HEADER_BYTES: usize = 16;
 
@@ -134,7 +134,7 @@ impl RequestRecord {
 }
 
 /// The numbers and results of a client's lower requests in the same bundle, in ascending order. They share
-/// the record of the client's highest request.
+/// the row of the client's highest request.
 ///
 /// The tags differ from those of `wire::CommandResult`. So the two messages can be stored one after the
 /// other, and each decoder skips the fields of the other message.
@@ -153,14 +153,14 @@ pub(super) fn progress_entry(position: usize) -> Vec<u8> {
 
 /// The value of a watermark entry. Each field is a u64 big-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct WatermarkRecord {
+pub(super) struct StoredWatermark {
     /// The index of the Raft entry that had applied the last evicted request.
     pub(super) index: u64,
     /// Requests with lower numbers may have been applied, so none of them is applied any more.
     pub(super) below: u64,
 }
 
-impl WatermarkRecord {
+impl StoredWatermark {
     pub(super) fn encode(&self) -> Vec<u8> {
         [self.index.to_be_bytes(), self.below.to_be_bytes()].concat()
     }
@@ -177,13 +177,13 @@ pub(super) fn offset_entry(sequence: u64) -> Vec<u8> {
 }
 
 /// The counted bytes of keys and values before and after a commit. Each field is a u64 big-endian.
-pub(super) struct OffsetRecord {
+pub(super) struct StoredOffset {
     pub(super) sequence: u64,
     pub(super) before: u64,
     pub(super) after: u64,
 }
 
-impl OffsetRecord {
+impl StoredOffset {
     pub(super) fn encode(&self) -> Vec<u8> {
         [self.sequence, self.before, self.after].map(u64::to_be_bytes).concat()
     }
@@ -204,7 +204,7 @@ pub(super) fn piece_entry(id: &[u8], number: u64) -> Vec<u8> {
 
 /// The value of an upload entry. Each field is a u64 big-endian.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct UploadRecord {
+pub(super) struct StoredUpload {
     /// The bytes of all pieces so far.
     pub(super) length: u64,
     /// The number of pieces so far.
@@ -222,7 +222,7 @@ pub(super) enum UploadKind {
     Pack = 2,
 }
 
-impl UploadRecord {
+impl StoredUpload {
     pub(super) fn encode(&self) -> Vec<u8> {
         [self.length, self.pieces, self.time_ns, self.kind as u64].map(u64::to_be_bytes).concat()
     }
@@ -267,9 +267,9 @@ mod tests {
 
     #[test]
     fn a_watermark_survives_encoding() {
-        let watermark = WatermarkRecord { index: 7, below: 258 };
-        assert_eq!(WatermarkRecord::decode(&watermark.encode()), Some(watermark));
-        assert_eq!(WatermarkRecord::decode(b"short"), None);
+        let watermark = StoredWatermark { index: 7, below: 258 };
+        assert_eq!(StoredWatermark::decode(&watermark.encode()), Some(watermark));
+        assert_eq!(StoredWatermark::decode(b"short"), None);
         assert_eq!(parse_watermark_entry(&watermark_entry(&[7; CLIENT_BYTES])), Some([7; CLIENT_BYTES]));
         assert_eq!((parse_watermark_entry(REQUESTS), parse_request_entry(WATERMARKS)), (None, None));
     }

@@ -25,7 +25,7 @@
 //! level that the present members understand (`known_level`), which may be higher.
 //!
 //! Invariants:
-//! - The changes of an entry and the record that it was applied are one commit. After a crash, the replay
+//! - The changes of an entry and the note that it was applied are one commit. After a crash, the replay
 //!   starts from the position in the store. Only the namespaces that an entry creates exist before its
 //!   commit; a replay finds them and creates no others. A [bundle](super::bundle) has several commits.
 //! - The result of an entry and the resulting store depend only on the log up to that entry, never on a clock
@@ -41,7 +41,7 @@ use pentad_engine::{Batch, Durability, Outcome, Sequence, Store, Timestamp};
 use pentad_protocol::wire::{self, command::Kind, command_result};
 use prost::Message;
 
-use super::keys::{self, CLIENT_BYTES, EarlierResults, RequestKey, RequestRecord};
+use super::keys::{self, CLIENT_BYTES, EarlierResults, RequestKey, StoredRequest};
 use super::offsets::Offsets;
 use super::requests::{Eviction, RequestStatus, Requests, Row};
 use super::uploads::Uploads;
@@ -297,8 +297,8 @@ impl Machine {
         result: command_result::Result,
     ) -> io::Result<command_result::Result> {
         if let Some(request) = &request {
-            let record = RequestRecord::encode(entry.log_id.index, request.settled_below, &result);
-            batch.put_system(keys::request_entry(&request.key), record);
+            let stored = StoredRequest::encode(entry.log_id.index, request.settled_below, &result);
+            batch.put_system(keys::request_entry(&request.key), stored);
             request.eviction.add_to(&mut batch);
         }
         self.commit_system(entry, batch)?;
@@ -337,18 +337,18 @@ impl Machine {
     fn first_result(&self, key: &RequestKey) -> io::Result<command_result::Result> {
         // The requests of one client in a bundle share one row, which has the key of the highest number.
         let row_key = self.requests.row_of(key).unwrap_or(*key);
-        let record = self.stored_record(&keys::request_entry(&row_key))?;
-        let result = record.and_then(|record| decode_result(record, &row_key, key));
+        let stored = self.stored_request(&keys::request_entry(&row_key))?;
+        let result = stored.and_then(|stored| decode_result(stored, &row_key, key));
         result.ok_or_else(|| self.damaged_result())
     }
 
-    /// Reads the system entry `name` as the record of a request; `None` if the entry is absent.
-    pub(super) fn stored_record(&self, name: &[u8]) -> io::Result<Option<RequestRecord>> {
+    /// Reads the system entry `name` as a stored request; `None` if the entry is absent.
+    pub(super) fn stored_request(&self, name: &[u8]) -> io::Result<Option<StoredRequest>> {
         let Some(value) = self.store.get_system(name).map_err(|error| fatal(error.into()))? else {
             return Ok(None);
         };
-        let record = RequestRecord::decode(&value.into()).ok_or_else(|| self.damaged_result())?;
-        Ok(Some(record))
+        let stored = StoredRequest::decode(&value.into()).ok_or_else(|| self.damaged_result())?;
+        Ok(Some(stored))
     }
 
     pub(super) fn damaged_result(&self) -> io::Error {
@@ -372,17 +372,17 @@ impl Machine {
     }
 }
 
-/// Finds the result of the request `key` in the record of the row `row_key`; `None` if the record is damaged.
+/// Finds the result of the request `key` in the row `row_key`; `None` if the row is damaged.
 fn decode_result(
-    record: RequestRecord,
+    stored: StoredRequest,
     row_key: &RequestKey,
     key: &RequestKey,
 ) -> Option<command_result::Result> {
     if row_key == key {
-        return wire::CommandResult::decode(record.result).ok()?.result;
+        return wire::CommandResult::decode(stored.result).ok()?.result;
     }
     // The request was part of a bundle, and shares the row of a later request of its client.
-    let EarlierResults { numbers, results } = Message::decode(record.result).ok()?;
+    let EarlierResults { numbers, results } = Message::decode(stored.result).ok()?;
     let position = numbers.binary_search(&key.number).ok()?;
     results.into_iter().nth(position)?.result
 }
@@ -404,9 +404,9 @@ pub(super) fn add_bookkeeping(
     if let Some(request) = request {
         let index = entry.log_id.index;
         let settled_below = request.settled_below;
-        // The result depends on the outcome of the batch, so the store computes the record during the commit.
+        // The result depends on the outcome of the batch, so the store computes the row during the commit.
         batch.put_system_with(keys::request_entry(&request.key), move |outcome| {
-            RequestRecord::encode(index, settled_below, &result_of_write(outcome, tail))
+            StoredRequest::encode(index, settled_below, &result_of_write(outcome, tail))
         });
         request.eviction.add_to(batch);
     }
@@ -514,10 +514,10 @@ fn level_of_entry(entry: &Entry) -> u64 {
     if let EntryPayload::Normal(command) = &entry.payload { level_of(&command.message) } else { 0 }
 }
 
-/// The level that all members know, as the leader has last recorded it in the log; 0 without a record.
+/// The level that all members know, as the leader has last recorded it in the log; 0 if there is none.
 pub(in crate::raft) fn known_level(store: &Store) -> Result<wire::KnownLevel> {
-    let record = store.get_system(keys::KNOWN_LEVEL)?;
-    let known = wire::KnownLevel::decode(record.as_deref().unwrap_or_default());
+    let stored = store.get_system(keys::KNOWN_LEVEL)?;
+    let known = wire::KnownLevel::decode(stored.as_deref().unwrap_or_default());
     known.map_err(|_| damaged(store, "the level of the members cannot be read"))
 }
 

@@ -11,7 +11,7 @@
 //! For example, after three commits of which two have put 10 counted bytes each, the offset is 3 × 16 + 20 =
 //! 68.
 //!
-//! A commit that writes a value stores an `OffsetRecord` in one of 1,024 system entries, which are reused in
+//! A commit that writes a value stores a `StoredOffset` in one of 1,024 system entries, which are reused in
 //! turn. So a replica knows the offset before each of its last 1,024 commits. For an older commit,
 //! `offset_of` returns only the first part, as a lower bound. A token that is limited to a namespace or a
 //! prefix always gets that lower bound, because the full count would reveal the size of foreign values.
@@ -22,7 +22,7 @@ use pentad_engine::Store;
 use pentad_protocol::wire::{Write, operation::Kind};
 use pentad_server::backend::offset_of_commits;
 
-use super::keys::{self, OffsetRecord};
+use super::keys::{self, StoredOffset};
 
 /// The length of a key hash, which counts in place of the key of a prehashed put.
 const HASH_BYTES: u64 = 8;
@@ -34,14 +34,15 @@ pub(super) struct Offsets(u64);
 impl Offsets {
     /// Loads the count. It only grows, so the highest stored count is the latest.
     pub(super) fn load(store: &Store) -> pentad_engine::Result<Self> {
-        let records = store.system_entries(keys::OFFSETS)?;
-        let records = records.iter().filter_map(|(_, record)| OffsetRecord::decode(record));
-        Ok(Self(records.map(|record| record.after).max().unwrap_or(0)))
+        let offsets = store.system_entries(keys::OFFSETS)?;
+        let offsets = offsets.iter().filter_map(|(_, offset)| StoredOffset::decode(offset));
+        Ok(Self(offsets.map(|offset| offset.after).max().unwrap_or(0)))
     }
 
     /// Returns the count after `write`, whose commit follows the commit `last_sequence`. Passes the name and
-    /// the value of the commit's record to `add_system_entry`, unless the write has no operation that counts.
-    pub(super) fn record(
+    /// the value of the commit's system entry to `add_system_entry`, unless the write has no operation that
+    /// counts.
+    pub(super) fn advance(
         self,
         last_sequence: u64,
         write: &Write,
@@ -50,10 +51,10 @@ impl Offsets {
         let Some(bytes) = write.kinds().filter_map(written_bytes).reduce(u64::saturating_add) else {
             return self;
         };
-        let record =
-            OffsetRecord { sequence: last_sequence + 1, before: self.0, after: self.0.saturating_add(bytes) };
-        add_system_entry(keys::offset_entry(record.sequence), record.encode());
-        Self(record.after)
+        let offset =
+            StoredOffset { sequence: last_sequence + 1, before: self.0, after: self.0.saturating_add(bytes) };
+        add_system_entry(keys::offset_entry(offset.sequence), offset.encode());
+        Self(offset.after)
     }
 
     /// The offset after the commit `last_sequence`.
@@ -73,7 +74,7 @@ fn written_bytes(kind: &Kind) -> Option<u64> {
             let value_bytes = put.staged.as_ref().map_or(put.value.len() as u64, |value| value.length);
             Some(HASH_BYTES + value_bytes)
         }
-        // These count no bytes, but they write an entry, so their commit needs a record.
+        // These count no bytes, but they write an entry, so their commit needs a stored offset.
         Kind::Increment(_) | Kind::SetExpiry(_) | Kind::Rename(_) => Some(0),
         Kind::Delete(_)
         | Kind::DeleteWithHashed(_)
@@ -92,9 +93,9 @@ fn written_bytes(kind: &Kind) -> Option<u64> {
 /// lower bound [`offset_of_commits`].
 pub(crate) fn offset_of(store: &Store, sequence: u64) -> pentad_engine::Result<u64> {
     let stored = store.get_system(keys::offset_entry(sequence))?;
-    let record = stored.and_then(|bytes| OffsetRecord::decode(&bytes));
-    let bytes_before = match record {
-        Some(record) if record.sequence == sequence => record.before,
+    let offset = stored.and_then(|bytes| StoredOffset::decode(&bytes));
+    let bytes_before = match offset {
+        Some(offset) if offset.sequence == sequence => offset.before,
         // The system entry is absent, or belongs to another commit that shares it.
         _ => 0,
     };

@@ -36,7 +36,7 @@ use prost::Message as _;
 
 pub(super) use self::eviction::Eviction;
 use super::keys::{
-    CLIENT_BYTES, EarlierResults, RequestKey, RequestRecord, WatermarkRecord, parse_request_entry,
+    CLIENT_BYTES, EarlierResults, RequestKey, StoredRequest, StoredWatermark, parse_request_entry,
     parse_watermark_entry,
 };
 
@@ -58,7 +58,7 @@ impl Default for Limits {
     }
 }
 
-/// The record of an applied request.
+/// An applied request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     /// The index of the entry that applied the request.
@@ -84,7 +84,7 @@ struct Client {
     /// An eviction does not lower it, although a restart would. `lookup` answers alike in both cases, because
     /// the evicted row has left a watermark above its `settled_below`, and the watermark is checked first.
     settled_below: u64,
-    watermark: Option<WatermarkRecord>,
+    watermark: Option<StoredWatermark>,
 }
 
 /// The state of a request before it is applied.
@@ -120,8 +120,8 @@ impl Requests {
     ) -> Self {
         let mut table = Self::default();
         for (name, value) in rows {
-            if let (Some(key), Some(record)) = (parse_request_entry(&name), RequestRecord::decode(&value)) {
-                let RequestRecord { index, settled_below, result } = record;
+            if let (Some(key), Some(stored)) = (parse_request_entry(&name), StoredRequest::decode(&value)) {
+                let StoredRequest { index, settled_below, result } = stored;
                 table.insert(key, Row { index, settled_below, bytes: length(&result) });
                 if let Ok(earlier) = EarlierResults::decode(result) {
                     table.add_earlier(&key, earlier.numbers);
@@ -130,7 +130,7 @@ impl Requests {
         }
         for (name, value) in watermarks {
             if let (Some(client), Some(watermark)) =
-                (parse_watermark_entry(&name), WatermarkRecord::decode(&value))
+                (parse_watermark_entry(&name), StoredWatermark::decode(&value))
             {
                 table.set_watermark(client, watermark);
             }
@@ -233,7 +233,7 @@ impl Requests {
         self.clients.get(&key.client)?.rows.get(&key.number).copied()
     }
 
-    fn watermark(&self, client: &ClientId) -> Option<WatermarkRecord> {
+    fn watermark(&self, client: &ClientId) -> Option<StoredWatermark> {
         self.clients.get(client)?.watermark
     }
 
@@ -256,7 +256,7 @@ impl Requests {
         }
     }
 
-    fn set_watermark(&mut self, id: ClientId, watermark: WatermarkRecord) {
+    fn set_watermark(&mut self, id: ClientId, watermark: StoredWatermark) {
         let client = self.clients.entry(id).or_default();
         if let Some(replaced) = client.watermark.replace(watermark) {
             self.watermarks.remove(&(replaced.index, id));

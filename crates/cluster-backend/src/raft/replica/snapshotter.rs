@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::directory::GroupDirectory;
 use super::snapshot::SnapshotFiles;
-use super::view::View;
+use super::state::ReplicaState;
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -30,7 +30,7 @@ pub(crate) enum IfCurrent {
 /// The newest snapshot, and the means to take another.
 pub(crate) struct Snapshotter {
     group: Arc<GroupDirectory>,
-    view: Arc<View>,
+    replica: Arc<ReplicaState>,
     newest: Mutex<Option<Arc<SnapshotFiles>>>,
     /// Held while a snapshot is taken.
     taking: Arc<tokio::sync::Mutex<()>>,
@@ -39,10 +39,10 @@ pub(crate) struct Snapshotter {
 impl Snapshotter {
     pub(super) fn new(
         group: Arc<GroupDirectory>,
-        view: Arc<View>,
+        replica: Arc<ReplicaState>,
         newest: Option<Arc<SnapshotFiles>>,
     ) -> Arc<Self> {
-        Arc::new(Self { group, view, newest: Mutex::new(newest), taking: Arc::default() })
+        Arc::new(Self { group, replica, newest: Mutex::new(newest), taking: Arc::default() })
     }
 
     pub(super) fn newest(&self) -> Option<Arc<SnapshotFiles>> {
@@ -57,7 +57,7 @@ impl Snapshotter {
     /// free them.
     pub(crate) fn obsolete_bytes(&self) -> Result<u64> {
         let Some(newest) = self.newest() else { return Ok(0) };
-        let store_files = self.group.files_of(&self.view.store())?;
+        let store_files = self.group.files_of(&self.replica.store())?;
         newest.bytes_beyond(&store_files)
     }
 
@@ -108,22 +108,22 @@ impl Snapshotter {
     }
 
     fn take_blocking(&self, if_current: IfCurrent) -> Result<Arc<SnapshotFiles>> {
-        let store = self.view.store();
+        let store = self.replica.store();
         if let Some(newest) = self.newest()
             && if_current == IfCurrent::Reuse
-            && newest.meta.last_log_id == self.view.progress().applied
+            && newest.meta.last_log_id == self.replica.progress().applied
         {
             return Ok(newest);
         }
 
         // Stop if a snapshot from another node has replaced the store, or if the store has to be closed.
-        let is_wanted = || Arc::ptr_eq(&self.view.store(), &store) && !self.view.progress().failed;
-        // The view counts the bytes that were applied since the last snapshot. This snapshot covers only
+        let is_wanted = || Arc::ptr_eq(&self.replica.store(), &store) && !self.replica.progress().failed;
+        // `replica` counts the bytes that were applied since the last snapshot. This snapshot covers only
         // those up to its moment.
         let mut saved_bytes = 0;
-        let at_moment = || saved_bytes = self.view.unsaved_bytes();
+        let at_moment = || saved_bytes = self.replica.unsaved_bytes();
         let taken = SnapshotFiles::take(&store, &self.group, at_moment, is_wanted)?;
-        self.view.saved(saved_bytes);
+        self.replica.saved(saved_bytes);
         self.keep(Arc::clone(&taken));
         Ok(taken)
     }

@@ -32,7 +32,7 @@ use pentad_protocol::wire::{self, condition::Expect, operation::Kind, stage::Ste
 use pentad_protocol::{decode_pack, decode_part};
 use pentad_server::writes::join_parts;
 
-use super::keys::{self, UploadKind, UploadRecord};
+use super::keys::{self, StoredUpload, UploadKind};
 use crate::command::StagedValues;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -53,8 +53,8 @@ const PIECE_HEADER_BYTES: u64 = 64;
 /// The unfinished uploads by id.
 pub(super) struct Uploads {
     store: Store,
-    /// A copy of the records in the store.
-    records: BTreeMap<Bytes, UploadRecord>,
+    /// A copy of the uploads in the store.
+    stored: BTreeMap<Bytes, StoredUpload>,
     drafts: BTreeMap<Bytes, Draft>,
 }
 
@@ -68,40 +68,40 @@ enum Draft {
     Pack(Vec<StagedStream>),
 }
 
-/// The ids and records of the uploads in `store`.
-fn stored_records(store: &Store) -> Result<impl Iterator<Item = (Bytes, UploadRecord)> + use<>> {
+/// The ids and states of the uploads in `store`.
+fn stored_uploads(store: &Store) -> Result<impl Iterator<Item = (Bytes, StoredUpload)> + use<>> {
     let entries = store.system_entries(keys::UPLOADS)?.into_iter();
     Ok(entries.filter_map(|(name, value)| {
         let id = name.slice(keys::UPLOADS.len()..);
-        let record = UploadRecord::decode(&value)?;
-        Some((id, record))
+        let upload = StoredUpload::decode(&value)?;
+        Some((id, upload))
     }))
 }
 
 /// The uploads that have had no step since `time_ns`.
 pub(crate) fn idle_uploads(store: &Store, time_ns: u64) -> Result<Vec<Bytes>> {
-    Ok(stored_records(store)?.filter(|(_, record)| record.time_ns < time_ns).map(|(id, _)| id).collect())
+    Ok(stored_uploads(store)?.filter(|(_, upload)| upload.time_ns < time_ns).map(|(id, _)| id).collect())
 }
 
 /// The space that the unfinished uploads take in `store`, without their drafts.
 pub(crate) fn upload_bytes(store: &Store) -> Result<u64> {
-    Ok(stored_records(store)?.map(|(_, record)| record.length + record.pieces * PIECE_HEADER_BYTES).sum())
+    Ok(stored_uploads(store)?.map(|(_, upload)| upload.length + upload.pieces * PIECE_HEADER_BYTES).sum())
 }
 
 impl Uploads {
     pub(super) fn load(store: &Store) -> Result<Self> {
-        Ok(Self { store: store.clone(), records: stored_records(store)?.collect(), drafts: BTreeMap::new() })
+        Ok(Self { store: store.clone(), stored: stored_uploads(store)?.collect(), drafts: BTreeMap::new() })
     }
 
-    /// Adds the system entries of a step to `batch`. Returns the record of the upload after the step, or
+    /// Adds the system entries of a step to `batch`. Returns the state of the upload after the step, or
     /// `None` if the step discards the upload. Pass that result to [`Uploads::note_step`] after the commit.
     pub(super) fn plan_step(
         &self,
         stage: &wire::Stage,
         time_ns: u64,
         batch: &mut Batch,
-    ) -> Result<Option<UploadRecord>> {
-        let found = self.records.get(&stage.upload).copied();
+    ) -> Result<Option<StoredUpload>> {
+        let found = self.stored.get(&stage.upload).copied();
         let (bytes, kind) = match &stage.step {
             Some(Step::Piece(piece)) => (piece, UploadKind::Value),
             Some(Step::Part(part)) => (part, UploadKind::Write),
@@ -111,35 +111,35 @@ impl Uploads {
                 return Ok(None);
             }
         };
-        let mut record = match found {
-            Some(record) => UploadRecord { time_ns, ..record },
+        let mut upload = match found {
+            Some(upload) => StoredUpload { time_ns, ..upload },
             // Only a step with bytes at offset 0 begins an upload.
             None if stage.offset > 0 || bytes.is_empty() => return Err(missing_upload()),
             None => {
-                check_limit("the number of unfinished uploads", self.records.len() as u64 + 1, UPLOADS_MAX)?;
-                UploadRecord { length: 0, pieces: 0, time_ns, kind }
+                check_limit("the number of unfinished uploads", self.stored.len() as u64 + 1, UPLOADS_MAX)?;
+                StoredUpload { length: 0, pieces: 0, time_ns, kind }
             }
         };
         // A step without bytes only renews the upload.
         if !bytes.is_empty() {
-            check_fits(&record, stage.offset, kind)?;
-            batch.put_system(keys::piece_entry(&stage.upload, record.pieces), bytes);
-            record.length += bytes.len() as u64;
-            record.pieces += 1;
-            check_limit("the number of pieces of the upload", record.pieces, PIECES_MAX)?;
+            check_fits(&upload, stage.offset, kind)?;
+            batch.put_system(keys::piece_entry(&stage.upload, upload.pieces), bytes);
+            upload.length += bytes.len() as u64;
+            upload.pieces += 1;
+            check_limit("the number of pieces of the upload", upload.pieces, PIECES_MAX)?;
             if kind == UploadKind::Write {
-                check_limit("the length in bytes of the staged write", record.length, WRITE_BYTES_MAX)?;
+                check_limit("the length in bytes of the staged write", upload.length, WRITE_BYTES_MAX)?;
             }
         }
-        batch.put_system(keys::upload_entry(&stage.upload), record.encode());
-        Ok(Some(record))
+        batch.put_system(keys::upload_entry(&stage.upload), upload.encode());
+        Ok(Some(upload))
     }
 
-    /// Updates the record in memory and the draft, after the commit of a step. `record` is the result of
+    /// Updates the state in memory and the draft, after the commit of a step. `upload` is the result of
     /// [`Uploads::plan_step`].
-    pub(super) fn note_step(&mut self, stage: &wire::Stage, record: Option<UploadRecord>) {
-        let Some(record) = record else { return self.forget(&stage.upload) };
-        self.records.insert(stage.upload.clone(), record);
+    pub(super) fn note_step(&mut self, stage: &wire::Stage, upload: Option<StoredUpload>) {
+        let Some(upload) = upload else { return self.forget(&stage.upload) };
+        self.stored.insert(stage.upload.clone(), upload);
         let extended = match &stage.step {
             Some(Step::Piece(piece)) if !piece.is_empty() => self.extend_draft(stage, piece),
             Some(Step::Pack(step)) => self.extend_pack(stage, step),
@@ -196,16 +196,16 @@ impl Uploads {
 
     /// Adds the removal of an upload to `batch`. Call [`Uploads::forget`] after its commit.
     pub(super) fn add_removal(&self, id: &Bytes, batch: &mut Batch) {
-        let Some(record) = self.records.get(id) else { return };
+        let Some(upload) = self.stored.get(id) else { return };
         batch.delete_system(keys::upload_entry(id));
-        for number in 0..record.pieces {
+        for number in 0..upload.pieces {
             batch.delete_system(keys::piece_entry(id, number));
         }
     }
 
     /// Removes an upload and its draft from memory.
     pub(super) fn forget(&mut self, id: &Bytes) {
-        self.records.remove(id);
+        self.stored.remove(id);
         self.drafts.remove(id);
     }
 
@@ -220,8 +220,8 @@ impl Uploads {
     }
 
     /// The uploaded values of `write`: those that its conditions expect, read into memory, and those that it
-    /// puts, as streams. This finishes the drafts of the puts, and leaves the records as they are, so the
-    /// call can be repeated.
+    /// puts, as streams. This finishes the drafts of the puts, and leaves the stored uploads as they are, so
+    /// the call can be repeated.
     pub(super) fn staged_values(&mut self, write: &wire::Write) -> Result<StagedValues> {
         let mut values = StagedValues::default();
         let mut expected_bytes = 0_u64;
@@ -232,9 +232,9 @@ impl Uploads {
             values.expected.insert(staged.upload.clone(), pieces.concat().into());
         }
         for staged in uploads_in_puts(write) {
-            let stream = match self.records.get(&staged.upload).copied() {
-                Some(record) if record.kind == UploadKind::Pack => {
-                    self.packed_value(staged, record.length)?
+            let stream = match self.stored.get(&staged.upload).copied() {
+                Some(upload) if upload.kind == UploadKind::Pack => {
+                    self.packed_value(staged, upload.length)?
                 }
                 _ => self.finish_draft(staged)?,
             };
@@ -294,8 +294,8 @@ impl Uploads {
         staged: &wire::Staged,
         kind: UploadKind,
     ) -> Result<impl Iterator<Item = Result<Bytes>> + use<>> {
-        let record = self.records.get(&staged.upload).ok_or_else(missing_upload)?;
-        read_pieces(&self.store, record, staged, kind)
+        let upload = self.stored.get(&staged.upload).ok_or_else(missing_upload)?;
+        read_pieces(&self.store, upload, staged, kind)
     }
 }
 
@@ -303,32 +303,32 @@ impl Uploads {
 /// against the size bound before it proposes it. Where `Uploads::join_write` refuses an upload that is
 /// missing or has another length, this returns `None`, because entries are applied to `store` meanwhile.
 pub(crate) fn staged_write(store: &Store, staged: &wire::Staged) -> Result<Option<wire::Write>> {
-    let read_record = || Ok::<_, Error>(store.get_system(keys::upload_entry(&staged.upload))?);
-    let Some(record) = read_record()?.and_then(|value| UploadRecord::decode(&value)) else { return Ok(None) };
+    let read_upload = || Ok::<_, Error>(store.get_system(keys::upload_entry(&staged.upload))?);
+    let Some(upload) = read_upload()?.and_then(|value| StoredUpload::decode(&value)) else { return Ok(None) };
     // A new leader may not have applied the last parts yet, so only the state machine can refuse the length.
-    if record.length != staged.length {
+    if upload.length != staged.length {
         return Ok(None);
     }
-    let parts = read_pieces(store, &record, staged, UploadKind::Write)?;
+    let parts = read_pieces(store, &upload, staged, UploadKind::Write)?;
     match join_parts(parts.map(|part| decode_part(&part?).map_err(Error::from))) {
         // The upload has vanished during the read, for example because an earlier attempt has committed it.
-        Err(_) if read_record()?.is_none() => Ok(None),
+        Err(_) if read_upload()?.is_none() => Ok(None),
         joined => joined,
     }
 }
 
-/// Checks that the upload with this `record` has the length of `staged` and this `kind`. Returns its pieces,
-/// which are read as they are taken.
+/// Checks that `upload` has the length of `staged` and this `kind`. Returns its pieces, which are read as
+/// they are taken.
 fn read_pieces(
     store: &Store,
-    record: &UploadRecord,
+    upload: &StoredUpload,
     staged: &wire::Staged,
     kind: UploadKind,
 ) -> Result<impl Iterator<Item = Result<Bytes>> + use<>> {
-    check_fits(record, staged.length, kind)?;
+    check_fits(upload, staged.length, kind)?;
     let store = store.clone();
     let id = staged.upload.clone();
-    Ok((0..record.pieces).map(move |number| {
+    Ok((0..upload.pieces).map(move |number| {
         let lost = || {
             let text = format!("{}: piece {number} of an upload is missing", store.path().display());
             Error::new(ErrorKind::Damaged, text)
@@ -362,13 +362,13 @@ fn append(writer: &mut StreamWriter, piece: &[u8]) -> Result<()> {
 }
 
 /// Refuses an upload that is not of this `kind`, or does not have exactly this `length` so far.
-fn check_fits(record: &UploadRecord, length: u64, kind: UploadKind) -> Result<()> {
+fn check_fits(upload: &StoredUpload, length: u64, kind: UploadKind) -> Result<()> {
     let refuse = |why: &str| Err(Error::new(ErrorKind::InvalidInput, format!("{why}; nothing was written")));
-    if record.kind != kind {
+    if upload.kind != kind {
         return refuse("an upload holds either a value or a write, and this one holds the other");
     }
-    if record.length != length {
-        return refuse(&format!("the upload has {} bytes, not {length}", record.length));
+    if upload.length != length {
+        return refuse(&format!("the upload has {} bytes, not {length}", upload.length));
     }
     Ok(())
 }

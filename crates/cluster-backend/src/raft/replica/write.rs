@@ -17,7 +17,7 @@
 //!
 //! The *level* of a command says how new a node must be to understand it. Level 0 is the first protocol.
 //!
-//! Invariant: the records of the uploads and the count of bytes in memory change only after their commit, so
+//! Invariant: the states of the uploads and the count of bytes in memory change only after their commit, so
 //! an entry can be applied again after a full disk. Before the commit, `prepare` may create namespaces and
 //! finish the streams of uploaded values, and a second attempt finds and reuses both.
 
@@ -106,7 +106,7 @@ impl Machine {
         // Bytes count from the first write of level 1 or higher on, because older nodes do not count them.
         let counts_bytes = self.used_level > 0 || level_of(command) > 0;
         let offsets = if counts_bytes {
-            self.offsets.record(last_sequence, write, |name, value| {
+            self.offsets.advance(last_sequence, write, |name, value| {
                 batch.put_system(name, value);
             })
         } else {
@@ -211,14 +211,14 @@ impl Machine {
         stage: &wire::Stage,
     ) -> io::Result<command_result::Result> {
         let mut batch = empty_batch_at(command);
-        let record = match self.uploads.plan_step(stage, command.time_ns, &mut batch) {
-            Ok(record) => record,
+        let upload = match self.uploads.plan_step(stage, command.time_ns, &mut batch) {
+            Ok(upload) => upload,
             Err(error) => return self.refuse(entry, command, request, error),
         };
         let mut result = wire::WriteResult { applied: true, ..wire::WriteResult::default() };
         Tail { last: self.store.sequence().0, offsets: self.offsets }.fill(&mut result);
         let result = self.commit_result(entry, batch, request, command_result::Result::Write(result))?;
-        self.uploads.note_step(stage, record);
+        self.uploads.note_step(stage, upload);
         Ok(result)
     }
 }

@@ -97,9 +97,9 @@ pub(crate) fn observe_apply(entry: &Entry, result: &CommandResults, store: &Stor
 /// member after the faults.
 pub(in crate::simulation) fn observe_store(node: &RaftBackend) {
     let Ok(group) = node.node.group() else { return };
-    let progress = group.view().progress();
+    let progress = group.replica().progress();
     if let Some(applied) = progress.applied {
-        equal_digests::check(&mut cluster().ledger.borrow_mut(), applied.index, &group.view().store());
+        equal_digests::check(&mut cluster().ledger.borrow_mut(), applied.index, &group.replica().store());
     }
     if progress.installs > 0 {
         count("final stores from snapshots");

@@ -119,7 +119,7 @@ async fn take_snapshot_during_a_cut(leader: &Rc<Process>) {
 
 /// How many snapshots the second machine has installed.
 fn installs() -> u64 {
-    cluster().process(2).group().unwrap().view().progress().installs
+    cluster().process(2).group().unwrap().replica().progress().installs
 }
 
 /// Adds a third voter, so that the cluster stays writable while machine 2 is cut off.

@@ -88,7 +88,7 @@ fn f28_a_follower_from_an_older_image_is_noticed_and_catches_up() {
                 assert_eq!((seen.log_losses, seen.is_set_back), (1, false));
             }
             assert_eq!(
-                cluster().process(2).group().unwrap().view().progress().installs,
+                cluster().process(2).group().unwrap().replica().progress().installs,
                 u64::from(is_purged)
             );
             assert_eq!(

@@ -25,7 +25,7 @@ fn an_abandoned_upload_expires_and_a_renewed_one_stays() {
     let script = async move {
         recover().await;
         let process = cluster().process(1);
-        let store = || process.group().unwrap().view().store();
+        let store = || process.group().unwrap().replica().store();
         step(&process, 1, "abandoned").await;
         step(&process, 2, "renewed").await;
         pass(200_000 * MS).await;

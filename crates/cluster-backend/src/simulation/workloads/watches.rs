@@ -97,6 +97,6 @@ impl Watcher {
 /// The sequence of the newest commit that the node no longer retains; `None` if its Raft group does not run.
 fn last_dropped_commit(backend: &RaftBackend) -> Option<u64> {
     let group = backend.node.group().ok()?;
-    let store = group.view().store();
+    let store = group.replica().store();
     Some(store.oldest_batch().map_or(store.sequence().0, |oldest| oldest.0 - 1))
 }

@@ -24,14 +24,14 @@ use std::collections::BTreeMap;
 use pentad_engine::Batch;
 
 use super::{ClientId, Requests};
-use crate::raft::replica::keys::{RequestKey, SystemEntry, WatermarkRecord, request_entry, watermark_entry};
+use crate::raft::replica::keys::{RequestKey, StoredWatermark, SystemEntry, request_entry, watermark_entry};
 
 #[derive(Debug, Default)]
 pub(in crate::raft::replica) struct Eviction {
     /// The rows that leave, whether settled or evicted.
     rows: Vec<RequestKey>,
     /// The new watermark of each client that loses a row to the limits.
-    raised: BTreeMap<ClientId, WatermarkRecord>,
+    raised: BTreeMap<ClientId, StoredWatermark>,
     /// Clients whose watermarks are dropped because there are too many watermarks. None of them is in
     /// `raised`.
     dropped: Vec<ClientId>,
@@ -89,7 +89,7 @@ impl Eviction {
             // Requests may be applied out of order, so an earlier eviction may have set a higher watermark.
             let old_watermark = self.raised.get(&client).copied().or(table.watermark(&client));
             let below = number.saturating_add(1).max(old_watermark.map_or(0, |watermark| watermark.below));
-            self.raised.insert(client, WatermarkRecord { index: *index, below });
+            self.raised.insert(client, StoredWatermark { index: *index, below });
         }
     }
 
@@ -126,7 +126,7 @@ impl Eviction {
         &self.rows
     }
 
-    pub(super) fn raised(&self) -> impl Iterator<Item = (&ClientId, &WatermarkRecord)> {
+    pub(super) fn raised(&self) -> impl Iterator<Item = (&ClientId, &StoredWatermark)> {
         self.raised.iter()
     }
 

@@ -54,11 +54,11 @@ impl Stored {
                 None => drop(self.entries.remove(&name)),
             }
         }
-        let mut record =
-            RequestRecord::encode(self.index, settled_below, &command_result::Result::Clock(Nothing {}));
+        let mut stored =
+            StoredRequest::encode(self.index, settled_below, &command_result::Result::Clock(Nothing {}));
         // Only the length of the result matters. It follows a header of 16 bytes.
-        record.resize(16 + bytes, 0);
-        self.entries.insert(super::super::keys::request_entry(&key), record);
+        stored.resize(16 + bytes, 0);
+        self.entries.insert(super::super::keys::request_entry(&key), stored);
         let bytes = bytes.try_into().unwrap();
         self.table.apply(&eviction, key, Row { index: self.index, settled_below, bytes });
     }

@@ -53,7 +53,7 @@ async fn f21_f22_entries_are_applied_while_a_snapshot_waits_for_a_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::start(group(&dir.path().join("group"))).unwrap();
     apply(&mut applier, 0..300).await;
-    let store = applier.view().store();
+    let store = applier.replica().store();
     let snapshotter = Arc::clone(applier.snapshotter());
 
     // Start a compaction, and hold it at its first report of progress.
@@ -91,7 +91,7 @@ async fn f22_a_snapshot_that_is_taken_amid_writes_is_of_the_entry_that_it_says()
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::start(group(&dir.path().join("group"))).unwrap();
     apply(&mut applier, 0..10).await;
-    let view = Arc::clone(applier.view());
+    let replica = Arc::clone(applier.replica());
     let snapshotter = Arc::clone(applier.snapshotter());
 
     // A task applies entries until it is told to stop.
@@ -125,9 +125,13 @@ async fn f22_a_snapshot_that_is_taken_amid_writes_is_of_the_entry_that_it_says()
     assert_eq!(snapshotter.newest().and_then(|newest| newest.meta.last_log_id), last_snapshot_id);
     let snapshots_on_disk = fs::read_dir(dir.path().join("group").join("snapshots")).unwrap().count();
     assert_eq!(snapshots_on_disk, 1);
-    let behind = view.progress().applied.unwrap().index - last_snapshot_id.unwrap().index;
+    let behind = replica.progress().applied.unwrap().index - last_snapshot_id.unwrap().index;
     // An entry has less than 3,000 bytes. The bound leaves a slack of two entries.
-    assert!(view.unsaved_bytes() <= (behind + 2) * 3_000, "{} for {behind} entries", view.unsaved_bytes());
+    assert!(
+        replica.unsaved_bytes() <= (behind + 2) * 3_000,
+        "{} for {behind} entries",
+        replica.unsaved_bytes()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -135,7 +139,7 @@ async fn f33_a_snapshot_counts_the_files_that_its_store_has_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::start(group(&dir.path().join("group"))).unwrap();
     apply(&mut applier, 0..300).await;
-    let store = applier.view().store();
+    let store = applier.replica().store();
     let snapshotter = Arc::clone(applier.snapshotter());
 
     // A new snapshot has only files that the store has too.

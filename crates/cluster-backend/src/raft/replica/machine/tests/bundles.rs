@@ -239,7 +239,7 @@ fn the_stored_forms_of_a_bundle_stay() {
     apply_next(&mut machine, &wire::Command::decode(&*bytes).unwrap()).unwrap();
     let stored = |prefix| machine.store().system_entries(prefix).unwrap().remove(0).1;
 
-    // The progress record of the first put: entry 1, sequence 1, and the result "applied at sequence 1".
+    // The progress note of the first put: entry 1, sequence 1, and the result "applied at sequence 1".
     assert_eq!(
         stored("raft/progress/"),
         &b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x0a\x04\x08\x01\x10\x01"[..]

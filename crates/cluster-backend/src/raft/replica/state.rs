@@ -1,8 +1,8 @@
-//! `View`: the state machine as the rest of the node sees it: its store, its progress and its members.
+//! `ReplicaState`: the state machine as the rest of the node sees it: its store, its progress and its members.
 //!
-//! The thread that applies entries updates the view, with the `pub(super)` methods at the end of this file.
-//! Readers fetch the present store with `store`, and wait for an entry or a commit with `applied` or
-//! `sequence`. The store is not fixed, because a snapshot from another node replaces it with a new store.
+//! The thread that applies entries updates it, with the `pub(super)` methods at the end of this file. Readers
+//! fetch the present store with `store`, and wait for an entry or a commit with `applied` or `sequence`. The
+//! store is not fixed, because a snapshot from another node replaces it with a new store.
 //!
 //! Progress has two counters. The *index* numbers the entries of the Raft log. The *sequence* numbers the
 //! commits of the store, and one entry may take no sequence, one, or several.
@@ -53,7 +53,7 @@ struct AppliedMembers {
 
 /// The state that all readers share.
 #[derive(Debug)]
-pub(crate) struct View {
+pub(crate) struct ReplicaState {
     store: ArcSwap<Store>,
     progress: watch::Sender<Progress>,
     membership: Mutex<AppliedMembers>,
@@ -64,7 +64,7 @@ pub(crate) struct View {
     is_ending: AtomicBool,
 }
 
-impl View {
+impl ReplicaState {
     pub(super) fn new(
         store: Store,
         progress: Progress,

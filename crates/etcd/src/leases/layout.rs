@@ -1,17 +1,17 @@
-//! The stored records of leases and of their keys. The other files of the Lease service read and write leases
+//! The stored entries of leases and of their keys. The other files of the Lease service read and write leases
 //! through these functions.
 //!
-//! The records live in a namespace of their own. The first byte of a key says which kind of record it is. An
+//! The entries live in a namespace of their own. The first byte of a key says which kind of entry it is. An
 //! id takes 8 bytes, big-endian.
 //!
-//! | record | key | value |
+//! | entry | key | value |
 //! | --- | --- | --- |
 //! | lease | `l`, the id | the seconds in decimal; a space and the granting token's prefix, if it has one |
 //! | listing | `a`, the id, a key | empty |
 //! | attachment key | `k`, a key | the id of the key's lease |
 //! | lessor | `n` | the id of the node that keeps the deadlines |
 //!
-//! A put with a lease *attaches* its key to the lease. The same commit writes two records for this
+//! A put with a lease *attaches* its key to the lease. The same commit writes two entries for this
 //! attachment: the listing finds the keys of a lease, and the attachment key finds the lease of a key.
 //!
 //! Invariant: an attachment is *current* only while the key and the attachment were last written by the same
@@ -28,10 +28,10 @@ use pentad_keyspace::{At, Batch, Consistency, Expect, KeyRange, Keyspace, Lookup
 
 /// The namespace in which a store keeps etcd's leases.
 pub const NAMESPACE: &str = "etcd-leases";
-/// The prefix of the records of leases.
+/// The prefix of the entries of leases.
 pub(super) const LEASES: &str = "l";
 pub(super) const LISTINGS: &str = "a";
-/// The key of the record that names the lessor.
+/// The key of the entry that names the lessor.
 pub(super) const LESSOR: &[u8] = b"n";
 /// The key of a lease or of a listing begins with one letter and the 8 bytes of an id, which end here.
 const ID_END: usize = 9;
@@ -40,7 +40,7 @@ const KEY_OVERHEAD: usize = 32;
 /// The longest lease, as in etcd.
 pub(super) const SECONDS_MAX: u64 = 9_000_000_000;
 
-/// The value of a lease's record.
+/// The value of a lease's entry.
 pub(super) struct Grant {
     /// The time to live that the lease gets at its grant and at each renewal.
     pub(super) seconds: u64,
@@ -63,17 +63,17 @@ impl Grant {
     }
 }
 
-/// The key of a lease's record.
+/// The key of a lease's entry.
 pub(super) fn lease_key(id: i64) -> Bytes {
     [LEASES.as_bytes(), &id.to_be_bytes()].concat().into()
 }
 
-/// The key of the record that names a key's lease.
+/// The key of the entry that names a key's lease.
 pub(crate) fn attachment_key(key: &[u8]) -> Bytes {
     [b"k", key].concat().into()
 }
 
-/// The key of the record that lists a key under its lease.
+/// The key of the entry that lists a key under its lease.
 pub(super) fn listing_key(id: i64, key: &[u8]) -> Bytes {
     [LISTINGS.as_bytes(), &id.to_be_bytes()[..], key].concat().into()
 }
@@ -109,7 +109,7 @@ pub(super) async fn version_of(view: &dyn View, key: &[u8]) -> Result<Option<u64
 ///
 /// # Errors
 ///
-/// Fails if the view cannot read the keys or the records of the leases.
+/// Fails if the view cannot read the keys or the entries of the leases.
 pub async fn leased_keys(keys: &dyn View, range: &KeyRange, limit: usize) -> Result<HashSet<Bytes>> {
     let mut leased = HashSet::new();
     let Some(leases) = keys.namespace(NAMESPACE).await? else { return Ok(leased) };
@@ -172,13 +172,13 @@ pub(super) async fn attachments(
     Ok(Attachments { found, is_complete: true })
 }
 
-/// The distinct ids in the records with this prefix, which is `LEASES` or `LISTINGS`.
+/// The distinct ids in the entries with this prefix, which is `LEASES` or `LISTINGS`.
 pub(super) async fn lease_ids(leases: &dyn View, prefix: &str) -> Result<Vec<i64>> {
     let mut ids = Vec::new();
     let mut range = KeyRange::prefix(prefix);
     while let Some(row) = leases.scan(Scan { limit: 1, ..Scan::keys(range.clone()) }).try_next().await? {
         ids.extend(row.key.get(1..ID_END).and_then(id));
-        // A lease may have many listings. The next scan begins behind all records with this id.
+        // A lease may have many listings. The next scan begins behind all entries with this id.
         let letter_and_id = &row.key[..row.key.len().min(ID_END)];
         let Bound::Excluded(next) = KeyRange::prefix(letter_and_id).end else {
             break;
