@@ -47,7 +47,7 @@ use pentad_server::accounts::{Account, off_workers};
 pub(crate) use self::job::{Deferral, Job, Step, WatchedKey};
 use self::queue::Queue;
 use crate::commands::{Access, perform};
-use crate::databases::{Attempt, Context, ScriptTime};
+use crate::databases::{Attempt, Context, Mode, ScriptTime};
 use crate::invocation::Invocation;
 use crate::refusal::{Refusal, text_of};
 use crate::reply::Reply;
@@ -257,7 +257,8 @@ async fn transact(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
         if jobs.iter().all(|job| job.deferral.is_some()) {
             return Ok(());
         }
-        let mut attempt = Attempt::begin(context, consistency, is_read_only).await?;
+        let mode = if is_read_only { Mode::ReadOnly } else { Mode::ReadWrite };
+        let mut attempt = Attempt::begin(context, consistency, mode).await?;
         attempt.is_single = is_read_only && is_single_command(jobs);
         loop {
             for job in undeferred(jobs) {

@@ -13,5 +13,5 @@ mod empty;
 mod name;
 
 pub(crate) use attempt::{Attempt, Context, ScriptTime};
-pub(crate) use database::Database;
+pub(crate) use database::{Database, Mode};
 pub(crate) use name::{database_of, namespace_of};

@@ -114,7 +114,7 @@ impl Link {
             self.out = Vec::new();
         }
         self.backlog.tail = BytesMut::new();
-        self.memory.set_awaits_client(true);
+        self.memory.begin_awaiting_client();
         let reading = self.connection.read_buf(&mut self.received);
         let is_open = match mailbox {
             None => reading.await? > 0,
@@ -124,7 +124,7 @@ impl Link {
                 () = mailbox.filled.notified() => true,
             },
         };
-        self.memory.set_awaits_client(false);
+        self.memory.end_awaiting_client();
         Ok(is_open)
     }
 
@@ -168,7 +168,7 @@ impl Link {
         let prepaid_bytes = std::mem::take(&mut self.prepaid_bytes);
         let reply_bytes: usize = replies.iter().map(Reply::bytes).sum();
         self.reply_memory.set(reply_bytes.saturating_sub(prepaid_bytes));
-        self.reply_memory.set_awaits_client(true);
+        self.reply_memory.begin_awaiting_client();
         self.write(replies, version).await?;
         self.reply_memory.set(0);
         self.memory.set(self.memory.bytes() - prepaid_bytes);
@@ -198,7 +198,7 @@ impl Link {
         }
         let mut sent_bytes = 0;
         let mut keeps_reading = self.is_authenticated;
-        self.memory.set_awaits_client(true);
+        self.memory.begin_awaiting_client();
         loop {
             let event = poll_fn(|context| {
                 if self.poll_write(context, &mut sent_bytes)?.is_ready() {
@@ -218,7 +218,7 @@ impl Link {
             Box::pin(self.backlog.spill()).await.inspect_err(warn_of_backlog_failure)?;
         }
         self.out.clear();
-        self.memory.set_awaits_client(false);
+        self.memory.end_awaiting_client();
         Ok(())
     }
 

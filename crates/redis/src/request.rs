@@ -84,6 +84,13 @@ impl From<Vec<Bytes>> for Request {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sender {
+    Authenticated,
+    /// Its arrays have much lower limits.
+    Unauthenticated,
+}
+
 /// The request parser. It holds a partly received request.
 #[derive(Debug, Default)]
 pub(crate) struct RequestParser {
@@ -116,17 +123,13 @@ impl RequestParser {
     }
 
     /// Takes the next whole request out of `buffer`; `None` if there is none yet. Empty lines and empty
-    /// arrays are skipped. With `is_unauthenticated`, an array has much lower limits. Between calls, the
-    /// caller must keep the unparsed bytes at the start of `buffer`.
+    /// arrays are skipped. Between calls, the caller must keep the
+    /// unparsed bytes at the start of `buffer`.
     ///
     /// # Errors
     ///
     /// The text of a protocol error, after which the connection must be closed.
-    pub(crate) fn next(
-        &mut self,
-        buffer: &mut BytesMut,
-        is_unauthenticated: bool,
-    ) -> Result<Option<Request>, String> {
+    pub(crate) fn next(&mut self, buffer: &mut BytesMut, sender: Sender) -> Result<Option<Request>, String> {
         loop {
             if self.missing_words == 0 {
                 let Some((line, line_end)) = self.first_line(buffer)? else { return Ok(None) };
@@ -138,7 +141,7 @@ impl RequestParser {
                     }
                     return Ok(Some(words.into()));
                 };
-                let count = array_length(digits, is_unauthenticated)?;
+                let count = array_length(digits, sender)?;
                 buffer.advance(line_end);
                 self.missing_words = count;
                 self.announced_bytes = 0;
@@ -149,7 +152,7 @@ impl RequestParser {
                 Some(length) => length,
                 None => {
                     let Some((line, line_end)) = self.first_line(buffer)? else { return Ok(None) };
-                    let length = self.announce_word(line, is_unauthenticated)?;
+                    let length = self.announce_word(line, sender)?;
                     buffer.advance(line_end);
                     length
                 }
@@ -166,14 +169,14 @@ impl RequestParser {
 
     /// Parses the line `$LENGTH`, checks the limits, and returns the length.
     #[inline(always)]
-    fn announce_word(&mut self, line: &[u8], is_unauthenticated: bool) -> Result<usize, String> {
+    fn announce_word(&mut self, line: &[u8], sender: Sender) -> Result<usize, String> {
         let Some(digits) = line.strip_prefix(b"$") else {
             let found = line.first().map_or('\r', |byte| char::from(*byte));
             return Err(format!("Protocol error: expected '$', got '{}'", found.escape_default()));
         };
         let length = parse_number(digits).ok_or("Protocol error: invalid bulk length")?;
         self.announced_bytes += length;
-        if is_unauthenticated && self.announced_bytes > UNAUTHENTICATED_BYTES_MAX {
+        if sender == Sender::Unauthenticated && self.announced_bytes > UNAUTHENTICATED_BYTES_MAX {
             return Err("Protocol error: unauthenticated bulk length".to_owned());
         }
         if self.announced_bytes > BYTES_MAX {
@@ -221,13 +224,13 @@ impl RequestParser {
 
 /// Parses the count after `*`, and checks the limits.
 #[inline(always)]
-fn array_length(digits: &[u8], is_unauthenticated: bool) -> Result<usize, String> {
+fn array_length(digits: &[u8], sender: Sender) -> Result<usize, String> {
     // `*-1` is an empty request, which is ignored; clients send it to keep a connection open.
     if digits == b"-1" {
         return Ok(0);
     }
     let count = parse_number(digits).ok_or("Protocol error: invalid multibulk length")?;
-    if is_unauthenticated && count > UNAUTHENTICATED_ARGUMENTS_MAX {
+    if sender == Sender::Unauthenticated && count > UNAUTHENTICATED_ARGUMENTS_MAX {
         return Err("Protocol error: unauthenticated multibulk length".to_owned());
     }
     if count > ARGUMENTS_MAX {
@@ -337,10 +340,9 @@ mod tests {
         let mut parser = RequestParser::default();
         let mut buffer = BytesMut::new();
         let mut found = Vec::new();
-        let is_unauthenticated = false;
         for part in bytes.chunks(step) {
             buffer.extend_from_slice(part);
-            while let Some(request) = parser.next(&mut buffer, is_unauthenticated)? {
+            while let Some(request) = parser.next(&mut buffer, Sender::Authenticated)? {
                 let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
                 let mut words = vec![match &request.name {
                     Name::Known(command) => command.name.to_uppercase(),
@@ -409,8 +411,7 @@ mod tests {
 
         // One word more than an unauthenticated client may send.
         let mut buffer = BytesMut::from(&b"*11\r\n"[..]);
-        let is_unauthenticated = true;
-        let error = RequestParser::default().next(&mut buffer, is_unauthenticated).unwrap_err();
+        let error = RequestParser::default().next(&mut buffer, Sender::Unauthenticated).unwrap_err();
         assert!(error.contains("unauthenticated"));
     }
 }

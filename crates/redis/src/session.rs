@@ -63,7 +63,7 @@ use crate::permission;
 use crate::pubsub::{Mailbox, Message, SubscriptionKind};
 use crate::refusal::{Refusal, overloaded, wrong};
 use crate::reply::{Reply, Version};
-use crate::request::{HTTP_REFUSAL, Request, RequestParser};
+use crate::request::{HTTP_REFUSAL, Request, RequestParser, Sender};
 use crate::server::Shared;
 
 mod block;
@@ -215,7 +215,8 @@ impl Session {
         let mut request_count = 0;
         while request_count < GROUP_MAX && !self.has_ended {
             link.is_authenticated = self.caller.is_some();
-            match parser.next(&mut link.received, self.caller.is_none()) {
+            let sender = if link.is_authenticated { Sender::Authenticated } else { Sender::Unauthenticated };
+            match parser.next(&mut link.received, sender) {
                 Ok(Some(request)) => match self.admit(request) {
                     Ok(invocation) if self.is_ordinary(&invocation) => {
                         group.steps.push(Step::Command(invocation));

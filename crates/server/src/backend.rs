@@ -344,11 +344,8 @@ pub async fn reply_to<F: Future<Output = Result<reply::Kind>>>(
 /// Awaits `read`, and fails with `TimedOut` after `limit`. Without a limit, this needs no Tokio runtime.
 pub(crate) async fn within<T>(limit: Option<Duration>, read: impl Future<Output = Result<T>>) -> Result<T> {
     // A read changes nothing, so its outcome is known even after a timeout.
-    let outcome_unknown = false;
     match limit {
-        Some(limit) => {
-            Box::pin(tokio::time::timeout(limit, read)).await.map_err(|_| timed_out(outcome_unknown))?
-        }
+        Some(limit) => Box::pin(tokio::time::timeout(limit, read)).await.map_err(|_| timed_out())?,
         None => read.await,
     }
 }
@@ -435,7 +432,7 @@ mod tests {
             let mut passed_limit = None;
             wait(reply_to(wire::Call { number: 0, timeout_ms, kind }, |_, limit| {
                 passed_limit = Some(limit);
-                async { Err(timed_out(false)) }
+                async { Err(timed_out()) }
             }));
             assert_eq!(passed_limit, Some(expected_limit));
         }

@@ -36,10 +36,14 @@ pub fn stopped() -> Failure {
     failure(FailureKind::Stopped, "the node was shut down")
 }
 
-/// The failure of a call that has reached its time limit. Set `outcome_unknown` if the call is a write that
-/// may still be applied.
-pub fn timed_out(outcome_unknown: bool) -> Failure {
-    Failure { outcome_unknown, ..failure(FailureKind::TimedOut, "the call timed out") }
+/// The failure of a call that has reached its time limit, and has changed nothing.
+pub fn timed_out() -> Failure {
+    failure(FailureKind::TimedOut, "the call timed out")
+}
+
+/// The failure of a write that has reached its time limit, and may still be applied.
+pub fn write_timed_out() -> Failure {
+    Failure { outcome_unknown: true, ..timed_out() }
 }
 
 /// The failure for a namespace that does not exist. Callers recognise it by the kind `KeyNotFound`.

@@ -41,3 +41,4 @@ pub use handle::Guest;
 pub(crate) use held_turns::HeldTurns;
 pub(crate) use held_views::{HeldViews, ViewLimits};
 pub(crate) use keyspace::GuestKeyspace;
+pub use watch::Progress;

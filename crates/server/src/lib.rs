@@ -53,6 +53,8 @@ pub mod writes;
 pub use bucket::BucketRole;
 pub use builder::ServerBuilder;
 pub use guest::Guest;
+#[doc(hidden)]
+pub use guest::Progress;
 pub use pentad_protocol::Security;
 pub use protocols::{Connection, Gateway, Protocol};
 pub use relay::Relay;

@@ -27,6 +27,6 @@ pub use check::{check_write, join_parts, unknown};
 pub use long::is_long;
 pub use request_ids::{OpenRequest, RequestIds};
 pub use timers::{Timers, TokioTimers};
-pub use turns::{Protection, Turns};
+pub use turns::{IfHeldBack, Protection, Turns};
 pub use waiting_room::{Seat, WaitingRoom};
 pub(crate) use writer::Writer;

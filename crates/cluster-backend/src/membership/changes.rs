@@ -47,6 +47,22 @@ const BEHIND_MAX: u64 = 1_000;
 /// The length of the two random ids that identify the directory of a node: its store id and its incarnation.
 const RANDOM_ID_BYTES: usize = 16;
 
+/// How a new learner becomes a voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Promotion {
+    /// The leader promotes it when it has caught up.
+    Automatic,
+    /// It stays a learner until an operator promotes it.
+    Manual,
+}
+
+impl Promotion {
+    /// The choice in the field `becomes_voter` of a request.
+    pub(super) fn from_wire(becomes_voter: bool) -> Self {
+        if becomes_voter { Self::Automatic } else { Self::Manual }
+    }
+}
+
 impl Membership {
     /// The Raft group and its state, if this node is the leader.
     pub(super) fn as_leader(&self) -> Result<(Group, State)> {
@@ -107,22 +123,22 @@ impl Membership {
     }
 
     /// Admits a node that asks to join, as a learner. `level` is the highest level of commands that its
-    /// version knows. With `becomes_voter`, the leader promotes the learner by itself when it has caught up.
+    /// version knows.
     pub(crate) async fn admit_node(
         self: &Arc<Self>,
         node: wire::NodeIdentity,
         level: u32,
-        becomes_voter: bool,
+        promotion: Promotion,
     ) -> Result<wire::JoinResponse> {
         let membership = Arc::clone(self);
-        self.run_locked(async move { membership.admit_node_locked(node, level, becomes_voter).await }).await
+        self.run_locked(async move { membership.admit_node_locked(node, level, promotion).await }).await
     }
 
     async fn admit_node_locked(
         &self,
         node: wire::NodeIdentity,
         level: u32,
-        becomes_voter: bool,
+        promotion: Promotion,
     ) -> Result<wire::JoinResponse> {
         let (group, state) = self.as_confirmed_leader().await?;
         let cluster_id = self.node.me.now().cluster_id.clone();
@@ -133,7 +149,7 @@ impl Membership {
             );
             return Err(Error::new(ErrorKind::Mismatch, text));
         }
-        let id = self.ensure_member(&group, &state, node, level, becomes_voter).await?;
+        let id = self.ensure_member(&group, &state, node, level, promotion).await?;
         Ok(wire::JoinResponse { cluster_id, node_id: id })
     }
 
@@ -145,7 +161,7 @@ impl Membership {
         state: &State,
         node: wire::NodeIdentity,
         level: u32,
-        becomes_voter: bool,
+        promotion: Promotion,
     ) -> Result<u32> {
         if let Some(id) = existing_id(state, &node)? {
             return Ok(id);
@@ -161,18 +177,18 @@ impl Membership {
         // This check reads from the store which commands the cluster has used. So it must follow `next_id`,
         // which waits until the store has applied the log.
         group.admit_level(&node.address, level)?;
-        group.add_learner(as_member(id, node, becomes_voter)).await?;
+        group.add_learner(as_member(id, node, promotion)).await?;
         Ok(id)
     }
 
     /// Adds the waiting node at `address` as a learner, and then sends it an invitation with its id.
-    pub(crate) async fn add(self: &Arc<Self>, address: &str, becomes_voter: bool) -> Result<()> {
+    pub(crate) async fn add(self: &Arc<Self>, address: &str, promotion: Promotion) -> Result<()> {
         let membership = Arc::clone(self);
         let address = address.to_owned();
-        self.run_locked(async move { membership.add_locked(&address, becomes_voter).await }).await
+        self.run_locked(async move { membership.add_locked(&address, promotion).await }).await
     }
 
-    async fn add_locked(&self, address: &str, becomes_voter: bool) -> Result<()> {
+    async fn add_locked(&self, address: &str, promotion: Promotion) -> Result<()> {
         let (group, state) = self.as_confirmed_leader().await?;
         let (node, greeting) = self.greeting_of(address).await?;
         let cluster_id = self.node.me.now().cluster_id.clone();
@@ -185,8 +201,8 @@ impl Membership {
         if node.address != address {
             return Err(address_mismatch(address, &node.address));
         }
-        let id = self.ensure_member(&group, &state, node, greeting.level, becomes_voter).await?;
-        self.invite(address, id, becomes_voter).await.map(drop)
+        let id = self.ensure_member(&group, &state, node, greeting.level, promotion).await?;
+        self.invite(address, id, promotion).await.map(drop)
     }
 
     /// Promotes a learner to a voter when it has caught up.
@@ -275,9 +291,9 @@ async fn check_voter_removal(
 }
 
 /// The entry of `node` in the membership.
-fn as_member(id: u32, node: wire::NodeIdentity, becomes_voter: bool) -> wire::MemberInfo {
+fn as_member(id: u32, node: wire::NodeIdentity, promotion: Promotion) -> wire::MemberInfo {
     let wire::NodeIdentity { address, store_id, incarnation, .. } = node;
-    wire::MemberInfo { id, address, store_id, incarnation, becomes_voter }
+    wire::MemberInfo { id, address, store_id, incarnation, becomes_voter: promotion == Promotion::Automatic }
 }
 
 /// The id of `node` if it is a member already; `None` if it is new. Refuses a node that shares the store, the

@@ -18,6 +18,7 @@ use pentad_protocol::wire;
 use tonic::{Request, Status};
 
 use super::Membership;
+use super::changes::Promotion;
 use crate::error::{Error, ErrorKind, Result};
 use crate::raft::check_version;
 use crate::{env, peers};
@@ -150,11 +151,11 @@ impl Membership {
         let unnamed = || Error::new(ErrorKind::InvalidInput, "the request does not name the joining node");
         let node = request.node.ok_or_else(unnamed)?;
         check_version(format_args!("the node at {}", node.address), request.level)?;
-        self.admit_node(node, request.level, request.becomes_voter).await
+        self.admit_node(node, request.level, Promotion::from_wire(request.becomes_voter)).await
     }
 
     async fn add_here(self: &Arc<Self>, request: wire::AddLearnerRequest) -> Result<wire::MembersResponse> {
-        self.add(&request.address, request.becomes_voter).await?;
+        self.add(&request.address, Promotion::from_wire(request.becomes_voter)).await?;
         self.health.members().await
     }
 

@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use pentad_protocol::wire;
 
+use super::changes::Promotion;
 use super::claims::LISTEN_TIME;
 use super::seeds::Seeds;
 use crate::error::{Error, ErrorKind, Result};
@@ -129,7 +130,7 @@ impl Membership {
             // The reason why this round has failed, for the warning.
             let mut why = "--join names no other node".to_owned();
             for address in seeds.addresses.iter().filter(|address| **address != own_address) {
-                match self.ask_to_join(address, seeds.becomes_voter).await {
+                match self.ask_to_join(address, seeds).await {
                     Ok(answer) => return self.enter(&answer.cluster_id, answer.node_id).await,
                     Err(error) if is_final(&error) => return Err(error),
                     Err(error) => why = format!("{address}: {error}"),
@@ -174,12 +175,15 @@ impl Membership {
     }
 
     /// Asks the node at `address` once to admit this node to its cluster.
-    async fn ask_to_join(&self, address: &str, becomes_voter: bool) -> Result<wire::JoinResponse> {
+    async fn ask_to_join(&self, address: &str, seeds: &Seeds) -> Result<wire::JoinResponse> {
         // A node that is too old would admit this one. Only its greeting shows its version.
         self.greeting_of(address).await?;
         let mut client = peers::cluster_client(self.node.channel(address)?);
-        let request =
-            wire::JoinRequest { node: Some(self.node.me.now().to_wire()), becomes_voter, level: LEVEL };
+        let request = wire::JoinRequest {
+            node: Some(self.node.me.now().to_wire()),
+            becomes_voter: seeds.becomes_voter,
+            level: LEVEL,
+        };
         match env::timeout(GREETING_MAX * 2, client.join(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(crate::error::error_of(&status)),
@@ -306,14 +310,13 @@ impl Membership {
                 continue;
             }
             let id = founder_id(position);
-            let becomes_voter = true;
-            let node = self.invite(address, id, becomes_voter).await?;
+            let node = self.invite(address, id, Promotion::Automatic).await?;
             members.push(wire::MemberInfo {
                 id,
                 address: node.address,
                 store_id: node.store_id,
                 incarnation: node.incarnation,
-                becomes_voter,
+                becomes_voter: true,
             });
         }
         Ok(members)
@@ -338,9 +341,10 @@ impl Membership {
         &self,
         address: &str,
         id: u32,
-        becomes_voter: bool,
+        promotion: Promotion,
     ) -> Result<wire::NodeIdentity> {
         let mut client = peers::client(self.node.channel(address)?);
+        let becomes_voter = promotion == Promotion::Automatic;
         // The invited node may have no id yet, so the header names the receiver 0.
         let request =
             wire::InviteRequest { header: Some(self.node.me.header(0)), node_id: id, becomes_voter };

@@ -6,6 +6,7 @@ use pentad_server::host::Host;
 use tokio::runtime::{Builder, Runtime};
 
 use super::builder::NodeBuilder;
+use super::start::Port;
 use crate::backend::RaftBackend;
 use crate::env::DiskPath;
 use crate::error::Result;
@@ -27,7 +28,6 @@ impl NodeBuilder {
         let host = Host::new(IDLE.handle().clone(), Default::default(), self.server.limits);
         let raft = self.backend(host, group, me)?;
         listen(Arc::clone(&raft));
-        let has_own_port = true;
-        self.enter(raft, has_own_port).await
+        self.enter(raft, Port::Fixed).await
     }
 }

@@ -39,6 +39,14 @@ use crate::{env, peers};
 /// How long a node that is its own cluster may take to become the leader.
 const START_MAX: Duration = Duration::from_secs(30);
 
+/// Whether other nodes may know the port of this node from an earlier start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Port {
+    Fixed,
+    /// The node has no port, or the system chooses a new one at each start.
+    Unknown,
+}
+
 impl NodeBuilder {
     /// Starts the node on threads of its own, and blocks the calling thread until it has started.
     ///
@@ -70,8 +78,10 @@ impl NodeBuilder {
         for address in &self.join {
             peers::check_address(address).map_err(Failure::invalid)?;
         }
-        // With port 0, the system chooses a new port at each start.
-        let has_fixed_port = self.server.listen.as_ref().is_some_and(|address| !address.ends_with(":0"));
+        let port = match &self.server.listen {
+            Some(address) if !address.ends_with(":0") => Port::Fixed,
+            _ => Port::Unknown,
+        };
         let options = self.store_options();
         let lock = || Ok(DataDirectory::open(&self.dir)?);
         // The server takes the backend as a trait object. The node needs its concrete type too.
@@ -82,7 +92,7 @@ impl NodeBuilder {
                 GroupDirectory::open_with(directory.group(), self.retention, self.segment_bytes, options)?;
             let me = self.identity(&directory.identity(), &address)?;
             let raft = self.backend(host, group, me)?;
-            let entering = self.clone().enter(Arc::clone(&raft), has_fixed_port).err_into().boxed();
+            let entering = self.clone().enter(Arc::clone(&raft), port).err_into().boxed();
             raft_backend = Some(Arc::clone(&raft));
             // The server runs `entering` as the last step of its start, and waits for it.
             Ok((raft as _, Some(entering)))
@@ -125,11 +135,11 @@ impl NodeBuilder {
     }
 
     /// Founds, joins or resumes a cluster, and starts the background tasks.
-    pub(super) async fn enter(self, raft: Arc<RaftBackend>, has_fixed_port: bool) -> Result<()> {
+    pub(super) async fn enter(self, raft: Arc<RaftBackend>, port: Port) -> Result<()> {
         let RaftBackend { membership, health, .. } = &*raft;
         // An existing cluster may know this address as that of a member whose disk is lost. No cluster can
         // know a port that the system has chosen just now.
-        let may_be_known = has_fixed_port && !self.is_new_cluster;
+        let may_be_known = port == Port::Fixed && !self.is_new_cluster;
         self.enter_cluster(membership, may_be_known).await?;
         self.settle_address(membership).await?;
 

@@ -111,8 +111,7 @@ impl Reads {
             }
             if check_at == deadline {
                 // A read changes nothing.
-                let is_outcome_unknown = false;
-                return Err(timed_out(is_outcome_unknown).into());
+                return Err(timed_out().into());
             }
             if self.node.host.is_closing() {
                 return Err(stopped().into());

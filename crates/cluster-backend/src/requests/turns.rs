@@ -33,6 +33,7 @@ use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::Group;
+use pentad_server::writes::IfHeldBack;
 
 /// Gives the queue of turns the timers of [`env`](mod@env), which the simulation can replace.
 pub(super) struct NodeTimers;
@@ -117,8 +118,12 @@ impl Writes {
         }
         if !ticket.is_ready() {
             let term = group.term();
-            Box::pin(in_term(group, term, self.turns.wait(&ticket, change.can_wait, deadline).err_into()))
-                .await?;
+            Box::pin(in_term(
+                group,
+                term,
+                self.turns.wait(&ticket, IfHeldBack::from_wire(change.can_wait), deadline).err_into(),
+            ))
+            .await?;
         }
         self.propose_within_bound(group, change).await
     }

@@ -30,7 +30,7 @@ use futures_util::TryFutureExt as _;
 use pentad_protocol::keyspace::lock_waiters::is_turned_away;
 use pentad_protocol::wire::{self, call, command, reply};
 use pentad_server::accounts::off_workers;
-use pentad_server::error::timed_out;
+use pentad_server::error::{timed_out, write_timed_out};
 use pentad_server::peers::{AGAIN as RETRY_DELAY, forward};
 use pentad_server::writes::{RequestIds, Seat, Turns, WaitingRoom, check_write, is_long};
 use prost::Message as _;
@@ -201,7 +201,7 @@ impl Writes {
 
 /// The error for a write that has reached its deadline. Its outcome is unknown.
 fn out_of_time() -> Error {
-    timed_out(!planted(Bug::TimeoutCalledRefusal)).into()
+    if planted(Bug::TimeoutCalledRefusal) { timed_out().into() } else { write_timed_out().into() }
 }
 
 /// A command for the Raft log, with the details of its request.

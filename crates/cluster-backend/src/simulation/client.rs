@@ -158,26 +158,31 @@ pub(super) async fn ask(process: &Rc<Process>, kind: call::Kind) -> Option<reply
     reply_if_alive?.kind
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TurnKind {
+    Plain,
+    Lock,
+}
+
 /// The request for a turn on `keys`. Its random ticket keeps its place in the queue when it is repeated.
-pub(super) fn turn_request(keys: &[Bytes], wants_lock: bool) -> call::Kind {
+pub(super) fn turn_request(keys: &[Bytes], kind: TurnKind) -> call::Kind {
     let ranges = keys.iter().map(|key| KeyRange::only(key.clone()).into()).collect();
     call::Kind::Turn(wire::TurnRequest {
         ranges,
-        lock: wants_lock,
+        lock: kind == TurnKind::Lock,
         ticket: Some(below(u64::MAX)),
         ..Default::default()
     })
 }
 
 /// Asks up to three times for a turn of one second. After `None` the ticket may stay in the queue.
-pub(super) async fn take_turn(keys: &[Bytes], wants_lock: bool) -> Option<wire::TurnResponse> {
-    ask_for_turn(turn_request(keys, wants_lock)).await
+pub(super) async fn take_turn(keys: &[Bytes], kind: TurnKind) -> Option<wire::TurnResponse> {
+    ask_for_turn(turn_request(keys, kind)).await
 }
 
 /// Asks up to three times for an exclusive turn, whose holder may be idle for one second.
 pub(super) async fn take_exclusive_turn(keys: &[Bytes]) -> Option<wire::TurnResponse> {
-    let wants_lock = true;
-    let call::Kind::Turn(request) = turn_request(keys, wants_lock) else {
+    let call::Kind::Turn(request) = turn_request(keys, TurnKind::Lock) else {
         unreachable!("it asks for a turn")
     };
     ask_for_turn(call::Kind::Turn(wire::TurnRequest { exclusive: true, ..request })).await

@@ -95,15 +95,13 @@ async fn an_old_node_can_neither_greet_nor_join_nor_be_added() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::builder(directory.path()).listen("127.0.0.1:0").threads(2).start().unwrap();
     set(&node, "a", "1").await;
-    let client = pentad_client::Client::connect([node.address().unwrap().to_string()]).await.unwrap();
     for (level, version) in [(0, "0.1.0"), (2, "0.1.1"), (LEVEL_OF_0_1_2, "0.1.2")] {
         let old = MockNode::start(level).await;
         let greeted = PeerClient::new(channel_to(&node)).greet(old.greeting()).await;
         assert_refusal(greeted.unwrap_err().message(), version);
         assert_refusal(old.join(&node, level).await.unwrap_err().message(), version);
-        let becomes_voter = false;
-        let added = client.cluster().add(&old.identity.address, becomes_voter).await;
-        assert_refusal(&added.unwrap_err().message, version);
+        let added = node.add(&old.identity.address, false).await;
+        assert_refusal(&added.unwrap_err().to_string(), version);
     }
     assert_eq!(node.members().await.unwrap().members.len(), 1);
     node.shutdown().await;

@@ -180,14 +180,14 @@ async fn receive(session: &Session, token: Option<&HeaderValue>, body: Incoming)
         let length = text.len() + piece.len();
         // The budget tracks whether the server or the client holds the request up. It is the server while
         // this loop checks the token and waits for memory, and the client while it waits for a piece.
-        memory.set_awaits_client(false);
+        memory.end_awaiting_client();
         let becomes_long = text.len() <= UNCHECKED_BYTES_MAX && length > UNCHECKED_BYTES_MAX;
         if becomes_long {
             let header = token.map(|token| (http::HeaderName::from_static("token"), token.clone()));
             session.admit(&MetadataMap::from_headers(header.into_iter().collect())).await?;
         }
         memory.resize(length).await.map_err(errors::of)?;
-        memory.set_awaits_client(true);
+        memory.begin_awaiting_client();
         text.extend_from_slice(&piece);
     }
     Ok(text)

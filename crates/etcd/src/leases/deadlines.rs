@@ -9,7 +9,7 @@
 //!
 //! 1. `finish_expiries` collects the results of earlier expiries.
 //! 2. `follow` learns which leases clients have granted or revoked.
-//! 3. `remaining` answers a query, and renews the lease if the query asks for that.
+//! 3. `remaining` or `renew` answers a query.
 //! 4. `expire` starts a task for each lease that is due. The task deletes the lease and its keys.
 //!
 //! A lease in `leases` is either *waiting*, and then in `by_deadline`, or *expiring*, and then in `expiring`.
@@ -243,20 +243,32 @@ impl Deadlines {
         }
     }
 
-    /// The remaining seconds of a lease, rounded down, after a renewal if `renews`. Returns 0, and renews
-    /// nothing, if its expiry has begun. Returns `None` for a leftover, and if there is no such lease.
-    pub(super) fn remaining(&mut self, id: i64, renews: bool) -> Option<u64> {
-        let mut lease = *self.leases.get(&id).filter(|lease| lease.sequence.is_some())?;
+    /// The remaining seconds of a lease, rounded down; 0 if its expiry has begun. Returns `None` for a
+    /// leftover, and if there is no such lease.
+    pub(super) fn remaining(&self, id: i64) -> Option<u64> {
+        self.remaining_at(id, Instant::now())
+    }
+
+    /// Renews a lease, and returns its `remaining` seconds. A passed deadline does not prevent a renewal.
+    /// Only the beginning of the expiry does.
+    pub(super) fn renew(&mut self, id: i64) -> Option<u64> {
+        let lease = self.existing(id)?;
         let now = Instant::now();
-        if self.expiring.contains(&(id, lease.sequence)) {
-            return Some(0);
+        if !self.expiring.contains(&(id, lease.sequence)) {
+            self.set(id, Some(Lease { deadline: now + lease.time_to_live, ..lease }));
         }
-        // A passed deadline does not prevent a renewal. Only the beginning of the expiry does.
-        if renews {
-            lease.deadline = now + lease.time_to_live;
-            self.set(id, Some(lease));
-        }
-        Some((lease.deadline - now).as_secs())
+        self.remaining_at(id, now)
+    }
+
+    fn remaining_at(&self, id: i64, now: Instant) -> Option<u64> {
+        let lease = self.existing(id)?;
+        let is_expiring = self.expiring.contains(&(id, lease.sequence));
+        Some(if is_expiring { 0 } else { (lease.deadline - now).as_secs() })
+    }
+
+    /// The lease `id`, unless it is a leftover.
+    fn existing(&self, id: i64) -> Option<Lease> {
+        self.leases.get(&id).copied().filter(|lease| lease.sequence.is_some())
     }
 
     /// Whether a deadline has passed at `now`, and there is room for another expiry.
@@ -342,7 +354,7 @@ mod tests {
         for (later, expected) in [(2_000, [0, 3_000, 9_000]), (4_000, [0, 0, 9_000])] {
             deadlines.expire(Instant::now() + Duration::from_secs(later));
             deadlines.extend_all();
-            assert_eq!([1, 2, 3].map(|id| deadlines.remaining(id, true).unwrap()), expected);
+            assert_eq!([1, 2, 3].map(|id| deadlines.renew(id).unwrap()), expected);
         }
         assert_eq!(deadlines.expiries.len(), 2);
 
@@ -351,7 +363,7 @@ mod tests {
             deadlines.finish_expiries().await.unwrap();
         }
         assert_eq!(lease_ids(&*namespace.view(At::NOW).await.unwrap(), LEASES).await.unwrap(), [3]);
-        assert_eq!(deadlines.remaining(1, true), None);
+        assert_eq!(deadlines.renew(1), None);
         node.shutdown().await;
     }
 }

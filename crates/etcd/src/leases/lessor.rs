@@ -216,7 +216,7 @@ async fn serve(
 
 /// Renews the leases of a query if it asks for that, and returns their remaining times.
 fn answer_query(deadlines: &mut Deadlines, Query { ids, renews }: Query) -> Remaining {
-    let seconds =
-        ids.into_iter().map(|id| deadlines.remaining(id, renews).map_or(NO_SUCH_LEASE, u64::cast_signed));
+    let mut seconds_of = |id| if renews { deadlines.renew(id) } else { deadlines.remaining(id) };
+    let seconds = ids.into_iter().map(|id| seconds_of(id).map_or(NO_SUCH_LEASE, u64::cast_signed));
     Remaining { seconds: seconds.collect() }
 }

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use pentad_keyspace::{self as keyspace, ErrorKind, Event, KeyRange, Watch};
-use pentad_server::Guest;
+use pentad_server::{Guest, Progress};
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -204,10 +204,11 @@ async fn open_log(
     }
     let keys = caller.keyspace();
     let start_sequence = revisions.sequence(watch.start_revision);
+    let progress = if watch.progress_notify { Progress::Reported } else { Progress::Silent };
     loop {
         let request =
             keyspace::WatchRequest { filter: filter_of(range), from: Some(from), ..Default::default() };
-        let opened = caller.watch_range(request, range.clone(), watch.progress_notify).await;
+        let opened = caller.watch_range(request, range.clone(), progress).await;
         // The store refuses to start a watch beyond its next commit.
         let latest_from = start_sequence.min(keys.sequence_seen() + 1);
         match opened {

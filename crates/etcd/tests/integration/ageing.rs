@@ -46,7 +46,7 @@ async fn f33_only_the_present_keys_of_a_lease_split_its_revocation() {
         async |id| LeaseClient::new(served.channel.clone()).lease_revoke(LeaseRevokeRequest { id }).await;
     lease(&served, 1, long().chain(["a".into(), "z".into()])).await;
     served.kv().delete_range(DeleteRangeRequest { range_end: end_of("k"), ..delete("k") }).await.unwrap();
-    let mut watching = Watching::open(&served.channel, everything(), false).await.unwrap();
+    let mut watching = Watching::open(&served.channel, everything()).await.unwrap();
     assert!(watching.next().await.unwrap().created);
     revoke(1).await.unwrap();
     assert_eq!(watching.next().await.unwrap().events.len(), 2);
@@ -73,7 +73,7 @@ async fn f33_a_large_delete_keeps_the_retained_revisions() {
     let old = served.kv().range(RangeRequest { revision, ..get("k") }).await.unwrap();
     assert_eq!(old.get_ref().kvs[0].value, "old");
     let request = WatchCreateRequest { key: "k".into(), start_revision, prev_kv: true, ..Default::default() };
-    let mut watching = Watching::open(&served.channel, request, false).await.unwrap();
+    let mut watching = Watching::open(&served.channel, request).await.unwrap();
     assert!(watching.next().await.unwrap().created);
     assert_eq!(watching.next().await.unwrap().events[0].prev_kv.as_ref().unwrap().value, "old");
     served.node.shutdown().await;
@@ -83,7 +83,7 @@ async fn f33_a_large_delete_keeps_the_retained_revisions() {
 #[tokio::test]
 async fn f33_a_full_connection_refuses_streams_and_answers_calls() {
     let served = Served::serve(Member::start(&|node| node.streams_max(65)).await).await;
-    let (open, mut streams) = (|| Watching::open(&served.channel, Default::default(), false), Vec::new());
+    let (open, mut streams) = (|| Watching::open(&served.channel, Default::default()), Vec::new());
     for _ in 0..65 {
         for mut stream in timeout(PATIENCE, try_join_all((0..16).map(|_| open()))).await.unwrap().unwrap() {
             assert!(stream.next().await.unwrap().created);

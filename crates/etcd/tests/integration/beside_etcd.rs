@@ -216,7 +216,7 @@ async fn answers_are_those_of_etcd() {
 /// The events of a watch up to the key `a/last`, or its cancellation.
 async fn watch(channel: &Channel, request: &WatchCreateRequest) -> Vec<String> {
     let (mut watching, mut lines) =
-        (Watching::open(channel, request.clone(), false).await.unwrap(), Vec::<String>::new());
+        (Watching::open(channel, request.clone()).await.unwrap(), Vec::<String>::new());
     while !lines.last().is_some_and(|line| line.contains("a/last")) {
         let mut response = watching.next().await.unwrap();
         if response.canceled {

@@ -100,7 +100,7 @@ impl History {
     /// Continues the log for a while.
     async fn watch(&self, channel: &Channel, asks_for_progress: bool) -> Result<(), Status> {
         let request = WatchCreateRequest { start_revision: self.watched.get() + 1, ..everything() };
-        let mut watching = Watching::open(channel, request, false).await?;
+        let mut watching = Watching::open(channel, request).await?;
         for _ in 0..200 {
             let Some(response) = watching.responses.message().await? else { break };
             assert!(!response.canceled, "{response:?} after {}", self.watched.get());

@@ -16,6 +16,7 @@ use pentad_testkit_nodes::Member;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
@@ -80,17 +81,29 @@ pub(crate) struct Watching {
 }
 
 impl Watching {
-    pub(crate) async fn open(
+    pub(crate) async fn open(channel: &Channel, first: WatchCreateRequest) -> Result<Self, Status> {
+        Self::open_with(channel, first, MetadataMap::new()).await
+    }
+
+    /// Opens a stream that fails while the node knows no leader.
+    pub(crate) async fn open_with_leader(
         channel: &Channel,
         first: WatchCreateRequest,
-        requires_leader: bool,
+    ) -> Result<Self, Status> {
+        let mut metadata = MetadataMap::new();
+        metadata.insert("hasleader", "true".parse().unwrap());
+        Self::open_with(channel, first, metadata).await
+    }
+
+    async fn open_with(
+        channel: &Channel,
+        first: WatchCreateRequest,
+        metadata: MetadataMap,
     ) -> Result<Self, Status> {
         let (requests, sent) = mpsc::unbounded_channel();
         requests.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(first)) }).unwrap();
         let mut request = Request::new(UnboundedReceiverStream::new(sent));
-        if requires_leader {
-            request.metadata_mut().insert("hasleader", "true".parse().unwrap());
-        }
+        *request.metadata_mut() = metadata;
         Ok(Self { requests, responses: WatchClient::new(channel.clone()).watch(request).await?.into_inner() })
     }
 

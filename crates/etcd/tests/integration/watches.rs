@@ -17,7 +17,7 @@ async fn progress_is_current_and_follows_the_events_and_the_start() {
         served.kv().put(put(key, "")).await.unwrap();
     }
     let from = |start_revision| WatchCreateRequest { key: "a".into(), start_revision, ..Default::default() };
-    let mut watching = Watching::open(&served.channel, from(2), false).await.unwrap();
+    let mut watching = Watching::open(&served.channel, from(2)).await.unwrap();
     watching.ask_for_progress();
     watching.create(from(9));
     watching.ask_for_progress();
@@ -37,7 +37,7 @@ async fn a_large_revision_comes_in_fragments() {
     }
     served.kv().delete_range(DeleteRangeRequest { range_end: "d".into(), ..delete("a") }).await.unwrap();
     let request = WatchCreateRequest { start_revision: 5, fragment: true, ..everything() };
-    let mut watching = Watching::open(&served.channel, request, false).await.unwrap();
+    let mut watching = Watching::open(&served.channel, request).await.unwrap();
     for expected in [(0, false), (2, true), (1, false)] {
         let response = watching.next().await.unwrap();
         assert_eq!((response.events.len(), response.fragment), expected);
@@ -69,7 +69,7 @@ async fn only_the_last_response_of_a_revision_is_complete() {
         let filters = vec![FilterType::Noput.into()];
         let request =
             WatchCreateRequest { start_revision: 3, prev_kv: false, fragment, filters, ..everything() };
-        let mut watching = Watching::open(&served.channel, request, false).await.unwrap();
+        let mut watching = Watching::open(&served.channel, request).await.unwrap();
         assert!(watching.next().await.unwrap().created);
         let mut events = 0;
         for is_fragment in expected {
@@ -92,14 +92,14 @@ async fn a_node_without_a_majority_ends_the_streams_that_require_a_leader() {
             ClusterClient::new(nodes[2].channel.clone()).member_list(MemberListRequest::default()).await;
         Vec::from_iter(list.unwrap().into_inner().members.into_iter().flat_map(|member| member.client_ur_ls))
     };
-    let mut watching = Watching::open(&nodes[2].channel, everything(), true).await.unwrap();
+    let mut watching = Watching::open_with_leader(&nodes[2].channel, everything()).await.unwrap();
     assert!(watching.next().await.unwrap().created);
     let expected = Vec::from_iter(nodes.iter().map(|served| format!("http://{}", served.address)));
     eventually("all members are listed", async || urls().await == expected).await;
     nodes[1].node.shutdown().await;
     nodes[0].node.shutdown().await;
     assert_eq!(watching.next().await.unwrap_err().message(), "etcdserver: no leader");
-    assert!(Watching::open(&nodes[2].channel, everything(), true).await.is_err());
+    assert!(Watching::open_with_leader(&nodes[2].channel, everything()).await.is_err());
     assert_eq!(urls().await, expected);
     assert_eq!(crate::gateway::http(&nodes[2].address, "GET /health", "", "").0, 503);
     nodes[2].node.shutdown().await;
@@ -113,7 +113,7 @@ async fn a_compaction_before_its_start_does_not_cancel_a_watch() {
     let unread = Channel::from_shared(format!("http://{}", served.address)).unwrap();
     let unread = unread.initial_stream_window_size(16_384).connect().await.unwrap();
     let future = WatchCreateRequest { start_revision: 6, ..everything() };
-    let mut watching = Watching::open(&unread, future, false).await.unwrap();
+    let mut watching = Watching::open(&unread, future).await.unwrap();
     assert!(watching.next().await.unwrap().created);
     // The events of these watches fill the stream, so that the first watch falls behind.
     for _ in 0..100 {
@@ -141,7 +141,7 @@ async fn f35_progress_waits_for_a_watch_that_catches_up() {
         served.kv().put(put(key, &"x".repeat(100_000))).await.unwrap();
     }
     let request = WatchCreateRequest { key: "a".into(), start_revision: 2, ..Default::default() };
-    let mut watching = Watching::open(&served.channel, request, false).await.unwrap();
+    let mut watching = Watching::open(&served.channel, request).await.unwrap();
     watching.ask_for_progress();
     for expected in [(0, 5), (0, 2), (0, 4), (-1, 5)] {
         let response = watching.next().await.unwrap();

@@ -20,6 +20,7 @@ use std::time::Duration;
 use pentad_keyspace::{Batch, Consistency, ErrorKind, Keyspace, Result, Transaction, View};
 use pentad_server::Guest;
 
+use super::Mode;
 use super::database::Database;
 use super::empty::Empty;
 use crate::peers::Request;
@@ -68,8 +69,7 @@ pub(crate) struct Attempt {
     /// The time of the cluster when the attempt began. Times to live use it, because the time of a view
     /// stands still while nothing is written or expires.
     pub(crate) now_ns: u64,
-    /// Whether no command of the attempt writes.
-    is_read_only: bool,
+    mode: Mode,
     /// Whether the attempt holds only one command, which is a read and no script, and has no watched keys.
     pub(crate) is_single: bool,
     /// The databases that the commands have used, in the order of their first use.
@@ -83,11 +83,7 @@ pub(crate) struct Attempt {
 
 impl Attempt {
     /// Begins the first attempt, on a new view.
-    pub(crate) async fn begin(
-        context: &Arc<Context>,
-        consistency: Consistency,
-        is_read_only: bool,
-    ) -> Result<Self> {
+    pub(crate) async fn begin(context: &Arc<Context>, consistency: Consistency, mode: Mode) -> Result<Self> {
         let view = context.caller.view(consistency).await?;
         let now_ns = context.caller.time()?;
         Ok(Self {
@@ -95,7 +91,7 @@ impl Attempt {
             view,
             view_namespace: None,
             now_ns,
-            is_read_only,
+            mode,
             is_single: false,
             databases: Vec::new(),
             messages: Vec::new(),
@@ -146,7 +142,7 @@ impl Attempt {
         // A missing namespace reads as empty. Only the commit creates it.
         let view = view.unwrap_or_else(|| Arc::new(Empty(Arc::clone(&self.view))));
         let transaction = Transaction::on_view(keyspace, view).with_partial_ranges();
-        let mut database = Database::new(Arc::clone(namespace), transaction, self.is_read_only, self.now_ns);
+        let mut database = Database::new(Arc::clone(namespace), transaction, self.mode, self.now_ns);
         database.exists = exists;
         Ok(self.databases.push_mut(database))
     }
@@ -227,8 +223,7 @@ impl Attempt {
                 self.now_ns = caller.time()?;
                 self.held_bytes = 0;
                 self.messages.clear();
-                let is_read_only = false;
-                self.databases.push(Database::new(namespace, transaction, is_read_only, self.now_ns));
+                self.databases.push(Database::new(namespace, transaction, Mode::ReadWrite, self.now_ns));
                 Ok(false)
             }
             Err(error) => Err(error),

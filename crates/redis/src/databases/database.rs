@@ -17,13 +17,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pentad_keyspace::{Batch, Capabilities, Expiry, Items, Lookup, Pending, Result, Row, Scan, Transaction};
 
+/// Whether a command of the transaction may write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// The reads need not be checked for conflicts.
+    ReadOnly,
+    ReadWrite,
+}
+
 pub(crate) struct Database {
     pub(super) namespace: Arc<str>,
     pub(super) transaction: Transaction,
     /// Whether the namespace exists. A database without a namespace reads as empty.
     pub(crate) exists: bool,
-    /// Whether no command of the transaction writes. The reads then need not be checked for conflicts.
-    is_read_only: bool,
+    mode: Mode,
     /// The time of the cluster when the attempt began.
     pub(crate) now_ns: u64,
     /// The name and the key of each event.
@@ -39,17 +46,12 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    pub(super) fn new(
-        namespace: Arc<str>,
-        transaction: Transaction,
-        is_read_only: bool,
-        now_ns: u64,
-    ) -> Self {
+    pub(super) fn new(namespace: Arc<str>, transaction: Transaction, mode: Mode, now_ns: u64) -> Self {
         Self {
             namespace,
             transaction,
             exists: true,
-            is_read_only,
+            mode,
             now_ns,
             events: Vec::new(),
             transient: BTreeMap::new(),
@@ -77,7 +79,11 @@ impl Database {
     /// The value of a key, for a plain read such as GET. It counts as a hit or a miss.
     pub(crate) async fn read(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
         // Unlike `get`, `peek` does not make the commit depend on the value.
-        let value = if self.is_read_only { self.transaction.peek(key).await? } else { self.get(key).await? };
+        let value = if self.mode == Mode::ReadOnly {
+            self.transaction.peek(key).await?
+        } else {
+            self.get(key).await?
+        };
         self.count_read(value.is_some());
         Ok(value)
     }
@@ -85,7 +91,7 @@ impl Database {
     /// The values of several keys, for a plain read. In a read-only transaction, the lookups count as one
     /// call against the rate of the token.
     pub(crate) async fn read_many(&mut self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
-        let values = if self.is_read_only {
+        let values = if self.mode == Mode::ReadOnly {
             let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
             self.transaction.view().get_many(&lookups).await?
         } else {

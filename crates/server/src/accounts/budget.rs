@@ -168,15 +168,21 @@ impl Reservation {
         self.bytes
     }
 
-    /// Says whether only the client can free the memory, by sending or by reading. The server may disconnect
-    /// a client that stalls with such memory.
-    pub fn set_awaits_client(&mut self, awaits_client: bool) {
-        match (self.awaits_client, awaits_client) {
-            (false, true) => replace_term(&self.account.awaited_bytes, 0, self.bytes),
-            (true, false) => replace_term(&self.account.awaited_bytes, self.bytes, 0),
-            _ => {}
+    /// Says that only the client can free the memory, by sending or by reading. The server may disconnect a
+    /// client that stalls with such memory.
+    pub fn begin_awaiting_client(&mut self) {
+        if !self.awaits_client {
+            replace_term(&self.account.awaited_bytes, 0, self.bytes);
         }
-        self.awaits_client = awaits_client;
+        self.awaits_client = true;
+    }
+
+    /// Says that the memory no longer depends on the client.
+    pub fn end_awaiting_client(&mut self) {
+        if self.awaits_client {
+            replace_term(&self.account.awaited_bytes, self.bytes, 0);
+        }
+        self.awaits_client = false;
     }
 
     /// Sets the size without a check: to shrink, or to count memory that exists already. Shrinking is also

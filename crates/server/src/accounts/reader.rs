@@ -29,6 +29,13 @@ const OUTLINE_FIELD_BYTES_MAX: usize = 320;
 /// The longest outline. It takes memory that the budget has just refused.
 const OUTLINE_BYTES_MAX: usize = 256 << 10;
 
+/// Whether an outline gets a short field that is no number.
+#[derive(PartialEq, Eq)]
+enum ShortField {
+    Keep,
+    Skip,
+}
+
 pub(super) struct Reader {
     frames: BodyDataStream<Body>,
     /// The unread part of the last frame.
@@ -94,8 +101,7 @@ impl Reader {
                 outline.append(&mut item);
             } else {
                 // Outside of the list, every short field is kept.
-                let is_kept = true;
-                self.copy_field(key, is_kept, &mut outline).await?;
+                self.copy_field(key, ShortField::Keep, &mut outline).await?;
             }
             if outline.len() > OUTLINE_BYTES_MAX {
                 return Ok(None);
@@ -113,14 +119,20 @@ impl Reader {
         while self.unread > unread_after_item && item.len() <= OUTLINE_BYTES_MAX {
             let key = self.varint().await?;
             let is_kept = kept_fields.contains(&(key >> WIRE_TYPE_BITS));
-            self.copy_field(key, is_kept, &mut item).await?;
+            let short_field = if is_kept { ShortField::Keep } else { ShortField::Skip };
+            self.copy_field(key, short_field, &mut item).await?;
         }
         Ok(item)
     }
 
     /// Reads the value of the field whose `key` was just read. Appends the field to `copy` if it is a varint,
-    /// or if it is short and `is_kept`. Skips any other field.
-    async fn copy_field(&mut self, key: u64, is_kept: bool, copy: &mut Vec<u8>) -> Result<(), Status> {
+    /// or if it is short and is to be kept. Skips any other field.
+    async fn copy_field(
+        &mut self,
+        key: u64,
+        short_field: ShortField,
+        copy: &mut Vec<u8>,
+    ) -> Result<(), Status> {
         // A message can have millions of fields, so the loop over them has to yield to other tasks.
         tokio::task::coop::consume_budget().await;
         let skipped_bytes = match WireType::try_from(key & WIRE_TYPE_MASK).map_err(|_| malformed())? {
@@ -131,7 +143,7 @@ impl Reader {
             }
             WireType::LengthDelimited => {
                 let length = self.field_length().await?;
-                if is_kept && length <= OUTLINE_FIELD_BYTES_MAX {
+                if short_field == ShortField::Keep && length <= OUTLINE_FIELD_BYTES_MAX {
                     encode_varint(key, copy);
                     encode_varint(length as u64, copy);
                     return self.read(length, |bytes| copy.extend_from_slice(bytes)).await;

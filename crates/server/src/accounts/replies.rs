@@ -73,7 +73,7 @@ impl AsRef<[u8]> for ReservedBytes {
 impl Reservation {
     /// Keeps the reservation until the last clone of these outgoing bytes is dropped.
     pub fn attach(mut self, bytes: Bytes) -> Bytes {
-        self.set_awaits_client(true);
+        self.begin_awaiting_client();
         Bytes::from_owner(ReservedBytes { bytes, _reservation: self })
     }
 

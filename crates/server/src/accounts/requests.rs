@@ -119,9 +119,9 @@ impl Reservation {
     /// Appends the message for which this memory is reserved to `message`. Meanwhile the memory is marked as
     /// waiting for the client, so that the server can notice a client that stalls.
     pub(super) async fn fill(&mut self, reader: &mut Reader, message: &mut Vec<u8>) -> Result<(), Status> {
-        self.set_awaits_client(true);
+        self.begin_awaiting_client();
         reader.finish(message).await?;
-        self.set_awaits_client(false);
+        self.end_awaiting_client();
         Ok(())
     }
 }

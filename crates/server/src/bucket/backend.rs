@@ -36,7 +36,9 @@ use tonic::body::Body;
 use super::store::BucketServer;
 use super::takeover::{self, Claim};
 use crate::backend::{Backend, Members, Place, Read, Source, plain_members, plain_status, reply_to, within};
-use crate::error::{Failure, FailureKind, Result, failure, failure_of, no_cluster, timed_out};
+use crate::error::{
+    Failure, FailureKind, Result, failure, failure_of, no_cluster, timed_out, write_timed_out,
+};
 use crate::grpc::unary;
 use crate::host::{Host, random_id};
 use crate::peers::{AGAIN as RETRY_DELAY, STATUS_MAX, forward};
@@ -224,7 +226,8 @@ impl Backend for BucketServer {
             let failure = match timeout(time_left, self.attempt_write(kind.clone(), time_left)).await {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(failure)) => failure,
-                Err(_elapsed) => return Err(timed_out(kind.is_write())),
+                Err(_elapsed) if kind.is_write() => return Err(write_timed_out()),
+                Err(_elapsed) => return Err(timed_out()),
             };
             outcome_unknown |= failure.outcome_unknown;
             let is_transient = matches!(

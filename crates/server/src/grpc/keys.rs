@@ -37,7 +37,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::exchange::{Handler, exchange};
-use super::long_changes::fit_into_messages;
+use super::long_changes::{LongChanges, fit_into_messages};
 use crate::accounts::{Arrivals, Extension, Priority};
 use crate::error::failure;
 use crate::guest::{Guest, HeldTurns, HeldViews, ViewLimits};
@@ -169,16 +169,16 @@ impl KeysService {
         guest.account().read(read).await
     }
 
-    /// Starts a watch of `namespace`. With `in_pieces`, a long change is split over several messages.
+    /// Starts a watch of `namespace`.
     async fn watch_in(
         &self,
         guest: Guest,
         namespace: String,
         request: WatchRequest,
-        in_pieces: bool,
+        long_changes: LongChanges,
     ) -> Result<Response<Responses<WatchResponse>>, Status> {
         let permit = acquire_permit(&self.watches, "watches", self.watches_max)?;
-        let stream = fit_into_messages(guest.watch(&namespace, request).await?, in_pieces);
+        let stream = fit_into_messages(guest.watch(&namespace, request).await?, long_changes);
         Ok(respond(&guest, stream, permit))
     }
 
@@ -273,8 +273,7 @@ impl Keys for KeysService {
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let guest = guest_of(&request);
         let main_keyspace = String::new();
-        let in_pieces = false;
-        self.watch_in(guest, main_keyspace, request.into_inner(), in_pieces).await
+        self.watch_in(guest, main_keyspace, request.into_inner(), LongChanges::Whole).await
     }
 
     async fn watch_within(
@@ -283,7 +282,8 @@ impl Keys for KeysService {
     ) -> Result<Response<Self::WatchWithinStream>, Status> {
         let guest = guest_of(&request);
         let WatchWithinRequest { namespace, watch, in_pieces } = request.into_inner();
-        self.watch_in(guest, namespace, watch.unwrap_or_default(), in_pieces).await
+        let long_changes = if in_pieces { LongChanges::InPieces } else { LongChanges::Whole };
+        self.watch_in(guest, namespace, watch.unwrap_or_default(), long_changes).await
     }
 
     async fn newest_first(

@@ -12,21 +12,28 @@ use prost::Message as _;
 
 use crate::reads::check_answer;
 
+/// How a client wants a change that is longer than a page.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LongChanges {
+    Whole,
+    InPieces,
+}
+
 pub(super) fn fit_into_messages(
     messages: impl Stream<Item = Result<WatchResponse, Failure>>,
-    in_pieces: bool,
+    long_changes: LongChanges,
 ) -> impl Stream<Item = Result<WatchResponse, Failure>> {
     messages
-        .map(move |message| Ok::<_, Failure>(stream::iter(split(message?, in_pieces)?).map(Ok)))
+        .map(move |message| Ok::<_, Failure>(stream::iter(split(message?, long_changes)?).map(Ok)))
         .try_flatten()
 }
 
 /// Splits the message of a long change, which is always the only change in its message. The pieces of its values
 /// come first, in messages with the sequence 0. The change itself follows with empty values.
-fn split(mut message: WatchResponse, in_pieces: bool) -> Result<Vec<WatchResponse>, Failure> {
+fn split(mut message: WatchResponse, long_changes: LongChanges) -> Result<Vec<WatchResponse>, Failure> {
     let bytes = message.encoded_len();
     let mut messages = Vec::new();
-    if !in_pieces {
+    if long_changes == LongChanges::Whole {
         check_answer("a change", bytes)?;
     } else if bytes > PAGE_BYTES_MAX
         && let Some(Event::Commit(commit)) = &mut message.event

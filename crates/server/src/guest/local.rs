@@ -19,7 +19,7 @@ use pentad_keyspace::{Batch, Content, Error, ErrorKind, KeyRange, Outcome, Resul
 
 use super::handle::Guest;
 use crate::backend::{CALL_MAX, LocalWriter, offset_of_commits};
-use crate::error::{Failure, failure_of, stopped, timed_out};
+use crate::error::{Failure, failure_of, stopped, write_timed_out};
 use crate::telemetry::CallKind;
 
 impl Guest {
@@ -81,8 +81,7 @@ impl Guest {
                 return Err(Error::from(Failure { outcome_unknown: true, ..stopped() }));
             };
             let Ok(committed) = in_time else {
-                let outcome_unknown = true;
-                return Err(Error::from(timed_out(outcome_unknown)));
+                return Err(Error::from(write_timed_out()));
             };
             match committed {
                 Ok(outcome) => Ok(Ok(outcome)),

@@ -62,6 +62,15 @@ struct Resumption {
     large_commits: LargeCommits,
 }
 
+/// Whether an idle watch reports how far it has read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// It sends an event every few seconds.
+    Reported,
+    /// It sends only changes.
+    Silent,
+}
+
 impl Guest {
     /// A watch for the port of a protocol. It reports its progress, and a large commit in several events.
     /// [`Watch::resume_at`] moves past that commit only with the last of them.
@@ -76,18 +85,18 @@ impl Guest {
     /// Like [`Guest::watch_in_parts`] for the main keyspace, but it may leave out the commits that change no
     /// key of `range`.
     ///
-    /// Without `reports_progress` the watch has no timer, so it notices nothing while no event arrives. The
+    /// With `Progress::Silent` the watch has no timer, so it notices nothing while no event arrives. The
     /// caller must then call [`Guest::check_watches`] every few seconds.
     #[doc(hidden)]
     pub async fn watch_range(
         &self,
         request: WatchRequest,
         range: KeyRange,
-        reports_progress: bool,
+        progress: Progress,
     ) -> Result<Box<dyn Watch>> {
         let guest = Arc::new(self.clone());
         let watch = GuestWatch::open(&guest, "", request, range, LargeCommits::InParts).await?;
-        Ok(Box::new(if reports_progress { watch.with_progress() } else { watch }))
+        Ok(Box::new(if progress == Progress::Reported { watch.with_progress() } else { watch }))
     }
 
     /// Fails if the node will get no further commits, or the token is no longer valid.

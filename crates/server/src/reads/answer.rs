@@ -51,8 +51,7 @@ pub(crate) async fn answer(
             Reply::Describe(describe(keyspace, &request.key, request.at_sequence).await?)
         }
         Read::Range(request) => {
-            let is_restricted = restriction.is_some();
-            Reply::Range(Box::pin(answer_range(threads, keyspace, &request, is_restricted)).await?)
+            Reply::Range(Box::pin(answer_range(threads, keyspace, &request, restriction.as_ref())).await?)
         }
         Read::Extent(_) => Reply::Extent(extent(threads, keyspace, restriction).await?),
         Read::Batch(request) => Reply::Batch(pairs_of_commit(keyspace, request.sequence).await?),

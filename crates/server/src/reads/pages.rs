@@ -113,12 +113,12 @@ async fn view_of_page(
 
 /// Answers a request for a range: with its count, its estimate, or one page of its rows.
 ///
-/// `is_restricted` says that the client may read only some keys, so an estimate must not reveal the others.
+/// A client with a `restriction` may read only that prefix, so an estimate must not reveal other keys.
 pub(super) async fn answer_range(
     threads: &ReadThreads,
     keyspace: &dyn Keyspace,
     request: &wire::RangeRequest,
-    is_restricted: bool,
+    restriction: Option<&bytes::Bytes>,
 ) -> Result<wire::RangeResponse> {
     let mut range = range_of(request.bounds.as_ref())?;
     let token = page_token::decode(request, &range)?;
@@ -128,7 +128,7 @@ pub(super) async fn answer_range(
         return Ok(wire::RangeResponse { count: threads.count(&view, range).await?, ..empty });
     }
     if request.estimate_only {
-        let Estimate { keys, bytes } = if is_restricted {
+        let Estimate { keys, bytes } = if restriction.is_some() {
             sampled_estimate(threads, &view, range).await?
         } else {
             view.estimate(range).await?

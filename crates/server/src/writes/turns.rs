@@ -56,6 +56,22 @@ use crate::reads::range_of;
 /// The only epoch of a `Writer`, which has no Raft terms.
 pub(super) const WRITER_EPOCH: u64 = 0;
 
+/// What a write does when turns have held it back for most of its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfHeldBack {
+    /// It fails as overloaded, and its sender repeats it.
+    Fail,
+    /// It goes ahead of the turns.
+    Overtake,
+}
+
+impl IfHeldBack {
+    /// The choice in the field `can_wait` of a request, which says that the sender has time for another call.
+    pub fn from_wire(can_wait: bool) -> Self {
+        if can_wait { Self::Fail } else { Self::Overtake }
+    }
+}
+
 /// The turns of one server. `T` supplies the clock and the timers.
 #[derive(Debug)]
 pub struct Turns<T> {
@@ -375,19 +391,19 @@ impl<T: Timers> Turns<T> {
     /// Waits until the turns on the keys of a write let it go on.
     ///
     /// 1. The write waits for three quarters of its remaining time.
-    /// 2. If the client has time for another call (`can_wait`), the write then fails with an overload.
+    /// 2. With `IfHeldBack::Fail`, the write then fails with an overload.
     /// 3. Otherwise it overtakes the turns, which breaks them. It cannot overtake an exclusive turn, or a
     ///    commit whose fence was lifted. It waits for these for half of the time that is left, and then
     ///    fails.
     ///
     /// The write is *impatient*, because it holds resources of the server: an exclusive transaction that is
     /// older than 250 ms *turns it away*, and the write fails at once.
-    pub async fn wait(&self, ticket: &Ticket, can_wait: bool, deadline: Instant) -> Result<()> {
+    pub async fn wait(&self, ticket: &Ticket, if_held_back: IfHeldBack, deadline: Instant) -> Result<()> {
         ticket.make_impatient();
         if Self::within(Self::time_left(deadline) * 3 / 4, ticket.ready()).await.is_some() {
             return check_not_turned_away(ticket);
         }
-        if can_wait {
+        if if_held_back == IfHeldBack::Fail {
             return Err(held_back());
         }
         ticket.overtake();

@@ -32,6 +32,7 @@ use pentad_protocol::keyspace::lock_waiters::is_turned_away;
 use pentad_protocol::wire::{self, call, operation::Kind, reply};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::IfHeldBack;
 use super::admission::Admission;
 use super::batch::Plan;
 use super::check::check_write;
@@ -42,7 +43,7 @@ use super::uploads::Uploads;
 use super::waiting_room::WaitingRoom;
 use crate::accounts::off_workers;
 use crate::backend::{CALL_MAX, LocalWriter};
-use crate::error::{Failure, failure_of, timed_out};
+use crate::error::{Failure, failure_of, timed_out, write_timed_out};
 use crate::host::blocking;
 use crate::reads::check_answer;
 
@@ -101,10 +102,9 @@ impl Writer {
     /// Answers a write, a prune or a request for a turn within `limit`.
     pub(crate) async fn answer(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind, Failure> {
         let deadline = Instant::now() + limit;
-        // A write that times out may still be committed.
-        let outcome_unknown = kind.is_write();
+        let is_write = kind.is_write();
         let Ok(result) = timeout_at(deadline, self.execute(kind, deadline)).await else {
-            return Err(timed_out(outcome_unknown));
+            return Err(if is_write { write_timed_out() } else { timed_out() });
         };
         result.map_err(failure_of)
     }
@@ -169,7 +169,7 @@ impl Writer {
         let (ticket, store_turn) =
             self.turns.enter_store(request.write.get_or_insert_default(), request.turn);
         if !ticket.is_ready() {
-            Box::pin(self.turns.wait(&ticket, request.can_wait, deadline)).await?;
+            Box::pin(self.turns.wait(&ticket, IfHeldBack::from_wire(request.can_wait), deadline)).await?;
         }
         // The client knows the id of its turn in the server's queue. The commit needs that of the turn in the
         // store.
@@ -186,8 +186,7 @@ impl Writer {
             && !ticket.is_ready()
         {
             // Nobody repeats the batch, so it overtakes the turns before its time is up.
-            let can_wait = false;
-            Box::pin(self.turns.wait(ticket, can_wait, deadline)).await?;
+            Box::pin(self.turns.wait(ticket, IfHeldBack::Overtake, deadline)).await?;
         }
         let patience = sleep_half_of_time_left(deadline);
         let _admitted = match batch.turn {

@@ -153,9 +153,9 @@ async fn f23_who_asks_while_the_cluster_begins_is_let_in() {
             address: "127.0.0.1:7".to_owned(),
             ..wire::NodeIdentity::default()
         };
-        let becomes_voter = false;
         let membership = &node.raft().unwrap().membership;
-        let answer = membership.admit_node(joining_node, crate::raft::LEVEL, becomes_voter).await.unwrap();
+        let answer =
+            membership.admit_node(joining_node, crate::raft::LEVEL, super::Promotion::Manual).await.unwrap();
         assert_eq!(answer.node_id, 2, "round {round}");
         node.shutdown().await;
     }

@@ -26,7 +26,7 @@ async fn f23_a_node_that_was_stopped_amid_a_bootstrap_goes_on_with_the_same_memb
         Ok(())
     });
     begun.unwrap();
-    first.raft().unwrap().membership.invite(&addresses[1], 2, true).await.unwrap();
+    first.raft().unwrap().membership.invite(&addresses[1], 2, super::Promotion::Automatic).await.unwrap();
     third.shutdown().await;
     first.shutdown().await;
 

@@ -36,19 +36,26 @@ fn entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {
     indexes.map(|index| Entry { log_id: id(term, index), payload: EntryPayload::Blank }).collect()
 }
 
-/// The options of a log on `disk`, with small segments. With `background`, the log has a thread of its own.
-fn options(disk: &SimDisk, background: bool) -> RecordLogOptions {
+/// The thread that writes the log.
+#[derive(PartialEq)]
+enum Writer {
+    Caller,
+    OwnThread,
+}
+
+/// The options of a log on `disk`, with small segments.
+fn options(disk: &SimDisk, writer: Writer) -> RecordLogOptions {
     let environment = Environment {
         disk: Arc::new(disk.clone()),
         clock: Arc::new(SimClock::new(1 << 60)),
         random: Arc::new(SimRandom::new(disk.operations())),
-        background,
+        background: writer == Writer::OwnThread,
     };
     RecordLogOptions::new().segment_bytes(4096).environment(environment)
 }
 
 fn open(disk: &SimDisk) -> LogStore {
-    LogStore::open_with(Path::new(LOG), &options(disk, false)).unwrap()
+    LogStore::open_with(Path::new(LOG), &options(disk, Writer::Caller)).unwrap()
 }
 
 /// Appends, and returns the result that the callback gets.
@@ -142,7 +149,7 @@ async fn f07_f20_after_a_failed_sync_nothing_is_acknowledged_any_more() {
 #[tokio::test]
 async fn f09_f20_a_full_disk_is_waited_for_and_ends_nothing() {
     let disk = SimDisk::new(1);
-    let waiting = options(&disk, true).wait_for_room(true);
+    let waiting = options(&disk, Writer::OwnThread).wait_for_room(true);
     let mut store = LogStore::open_with(Path::new(LOG), &waiting).unwrap();
     append(&mut store, entries(1, 0..5)).await.unwrap();
     let mut next = 5;
@@ -177,7 +184,8 @@ async fn f09_f20_a_full_disk_is_waited_for_and_ends_nothing() {
 #[tokio::test]
 async fn f20_a_log_that_has_gone_is_missed() {
     let disk = SimDisk::new(1);
-    let error = LogStore::open_with(Path::new(LOG), &options(&disk, false).create(false)).unwrap_err();
+    let error =
+        LogStore::open_with(Path::new(LOG), &options(&disk, Writer::Caller).create(false)).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::StoreNotFound);
 }
 
@@ -196,7 +204,7 @@ async fn f20_corruption_of_acknowledged_entries_is_refused_with_its_position() {
     for at in 128..bytes.len() {
         let corrupted = SimDisk::from_image(2, &image);
         corrupted.edit(segment, |bytes| bytes[at] ^= 4);
-        let error = LogStore::open_with(Path::new(LOG), &options(&corrupted, false)).unwrap_err();
+        let error = LogStore::open_with(Path::new(LOG), &options(&corrupted, Writer::Caller)).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
         let text = error.to_string();
         assert!(text.contains(".log") && text.contains("offset") && text.contains("join again"), "{text}");

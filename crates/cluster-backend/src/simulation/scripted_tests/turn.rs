@@ -15,7 +15,9 @@ use pentad_protocol::wire::{self, call, reply};
 
 use super::{check, run};
 use crate::planted::Bug;
-use crate::simulation::client::{ask, fence, put, renew, take_exclusive_turn, take_turn, turn_request};
+use crate::simulation::client::{
+    TurnKind, ask, fence, put, renew, take_exclusive_turn, take_turn, turn_request,
+};
 use crate::simulation::cluster::cluster;
 use crate::simulation::executor::{MS, fail, time_ns};
 use crate::simulation::process::Process;
@@ -33,8 +35,7 @@ async fn commit_under_lock(process: &Rc<Process>, lock: wire::TurnResponse) -> b
 }
 
 async fn take_lock() -> wire::TurnResponse {
-    let wants_lock = true;
-    take_turn(&["probe".into()], wants_lock).await.expect("the cluster is calm")
+    take_turn(&["probe".into()], TurnKind::Lock).await.expect("the cluster is calm")
 }
 
 #[test]
@@ -62,8 +63,7 @@ fn f35_abandoned_tickets_together_cost_less_than_a_turn() {
         // Twenty requests queue up behind a lock, and never come back for their turns.
         let first = take_lock().await;
         let follower = cluster().process(2);
-        let wants_lock = false;
-        join_all((0..20).map(|_| ask(&follower, turn_request(&["probe".into()], wants_lock)))).await;
+        join_all((0..20).map(|_| ask(&follower, turn_request(&["probe".into()], TurnKind::Plain)))).await;
         assert!(commit_under_lock(&leader, first).await);
 
         let began_ns = time_ns();

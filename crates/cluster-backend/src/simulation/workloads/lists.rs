@@ -18,7 +18,7 @@ use pentad_protocol::wire::{Consistency, TurnResponse};
 use pentad_traits::conformance::history::{Transaction, Value, check_list_append};
 
 use crate::simulation::client::{
-    Client, Outcome, fence, holds, put, read, read_surely, renew, take_exclusive_turn, take_turn,
+    Client, Outcome, TurnKind, fence, holds, put, read, read_surely, renew, take_exclusive_turn, take_turn,
 };
 use crate::simulation::cluster::cluster;
 use crate::simulation::executor::{MS, below, chance, count, fail, pick, time_ns};
@@ -55,8 +55,8 @@ async fn maybe_take_turn(lists: [u64; 2], turns_per_mille: u64) -> TurnResponse 
     let turn = if chance(300) {
         take_exclusive_turn(&keys).await
     } else {
-        let wants_lock = chance(700);
-        take_turn(&keys, wants_lock).await
+        let kind = if chance(700) { TurnKind::Lock } else { TurnKind::Plain };
+        take_turn(&keys, kind).await
     };
     turn.unwrap_or_default()
 }

@@ -94,8 +94,7 @@ impl Backend for Local {
         drop(self.behavior.gate.read().await);
         let reply = self.backend.write(kind, pentad_testkit::PATIENCE).await?;
         if count_down(&self.behavior.lost_replies) {
-            let outcome_unknown = true;
-            return Err(crate::error::timed_out(outcome_unknown));
+            return Err(crate::error::write_timed_out());
         }
         Ok(reply)
     }

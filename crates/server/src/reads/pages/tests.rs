@@ -15,9 +15,7 @@ use crate::reads::ReadThreads;
 fn range(store: &Store, request: &RangeRequest) -> Result<RangeResponse> {
     let threads = ReadThreads::default();
     let keyspace = Directory::new(store.clone());
-    let is_restricted = false;
-    pentad_keyspace::wait(super::answer_range(&threads, &keyspace, request, is_restricted))
-        .map_err(failure_of)
+    pentad_keyspace::wait(super::answer_range(&threads, &keyspace, request, None)).map_err(failure_of)
 }
 
 fn store() -> (tempfile::TempDir, Store) {

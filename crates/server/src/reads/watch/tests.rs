@@ -18,6 +18,7 @@ use pentad_engine::{Batch, Durability, Options, Retention, Sequence, Store};
 use pentad_keyspace::{self as keyspace, KeyRange, Watch, WatchFilter};
 use pentad_protocol::wire::{WatchRequest, WatchResponse, watch_request, watch_response::Event};
 
+use crate::Progress;
 use crate::error::{Failure, FailureKind, Result};
 use crate::standalone::owner_of;
 
@@ -225,7 +226,6 @@ async fn f33_a_commit_wakes_only_the_watches_of_its_keys() {
 
     // Each key gets three watches: of the key, of its prefix, and of the range from it up to "bb". The first
     // `drain` finds no commit, and registers the waker.
-    let reports_progress = false;
     let mut watches = Vec::new();
     let keys = ["a", "aa", "aab", "ab", "abc", "b", "ba"];
     for key in keys {
@@ -236,7 +236,7 @@ async fn f33_a_commit_wakes_only_the_watches_of_its_keys() {
         ] {
             let request = keyspace::WatchRequest { filter, from: Some(1), ..Default::default() };
             let mut watch =
-                guest.watch_range(request.clone(), range.clone(), reports_progress).await.unwrap();
+                guest.watch_range(request.clone(), range.clone(), Progress::Silent).await.unwrap();
             let wakes = Arc::default();
             let seen = drain(&mut watch, &wakes);
             watches.push((seen, watch, wakes, request, range));
@@ -244,7 +244,7 @@ async fn f33_a_commit_wakes_only_the_watches_of_its_keys() {
     }
 
     // Each put wakes exactly the watches whose range has its key, yet all watches move past its commit.
-    let mut all = guest.watch_range(Default::default(), KeyRange::ALL, reports_progress).await.unwrap();
+    let mut all = guest.watch_range(Default::default(), KeyRange::ALL, Progress::Silent).await.unwrap();
     for (sequence, key) in (1..).zip(keys.into_iter().chain(["0", "aaa", "abd", "ac", "c", "a"])) {
         store.put(key, "").unwrap();
         assert_eq!(drain(&mut all, &Arc::default()), [sequence]);
@@ -258,7 +258,7 @@ async fn f33_a_commit_wakes_only_the_watches_of_its_keys() {
 
     // A watch that begins afterwards finds the same commits in the log.
     for (seen, _, wakes, request, range) in watches {
-        let mut replay = guest.watch_range(request, range, reports_progress).await.unwrap();
+        let mut replay = guest.watch_range(request, range, Progress::Silent).await.unwrap();
         assert_eq!(drain(&mut replay, &wakes), seen);
     }
 }
@@ -276,7 +276,8 @@ async fn f35_a_watch_catches_up_on_other_threads() {
 
     // `steps::take` returns and resets the number of commits that this thread has read.
     steps::take();
-    let mut watch = owner_of(&store).watch_range(request, KeyRange::only("a".into()), false).await.unwrap();
+    let mut watch =
+        owner_of(&store).watch_range(request, KeyRange::only("a".into()), Progress::Silent).await.unwrap();
     for sequence in (1..=2_001).step_by(2) {
         // Commit 2,001 is written only when the watch has caught up.
         if sequence == 2_001 {

@@ -107,8 +107,7 @@ struct Simulated;
 
 impl StoreBuilder<Types, LogStore, Machine> for Simulated {
     async fn build(&self) -> Result<((), LogStore, Machine), StorageError<Types>> {
-        let has_background_threads = false;
-        let store = LogStore::open_with(Path::new(LOG), &options(&SimDisk::new(1), has_background_threads));
+        let store = LogStore::open_with(Path::new(LOG), &options(&SimDisk::new(1), super::Writer::Caller));
         Ok(((), store.expect("a new log on a sound disk"), Machine::default()))
     }
 }
