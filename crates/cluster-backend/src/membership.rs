@@ -1,5 +1,8 @@
 //! Decides which nodes are members of the cluster.
 //!
+//! The *seeds* of a node are the addresses of its option `join`. Nodes learn each other's identity from a
+//! *greeting*, a call that needs no cluster.
+//!
 //! | file | contents |
 //! | --- | --- |
 //! | `join` | founds a cluster, joins one, or accepts an invitation |

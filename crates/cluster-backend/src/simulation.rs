@@ -1,5 +1,8 @@
 //! A whole cluster in one thread, driven by one seed. `docs/internals/fault-injection.md` is the manual.
 //!
+//! A *machine* has a number, a disk and a clock. A *process* is one life of a node on a machine. The *ledger*
+//! has everything that any node has appended or applied in a run.
+//!
 //! | real | simulated |
 //! | --- | --- |
 //! | openraft, with its assertions but without its validation at every access | tasks and timers: the seed picks the next ready task |

@@ -1,7 +1,7 @@
 //! `NodeState`: the identity, the settings and the Raft group, which every part of a node shares.
 //!
-//! The *group* is this node's running instance of Raft. A new node has none until it founds a cluster, joins
-//! one or is invited by one. `start_group` then starts the group, and `group` hands it out.
+//! A new node has no Raft group until it founds a cluster, joins one or is invited by one. `start_group` then
+//! starts the group, and `group` hands it out.
 //!
 //! Invariant: after the node has failed, every request for the Raft group returns that error.
 

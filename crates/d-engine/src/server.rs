@@ -1,8 +1,8 @@
 //! `DEngine`: serves d-engine's two gRPC services on the connections that Pentad's server accepts.
 //!
 //! The server calls `serve` for each connection, with a `Gateway`: the way to check tokens and to reach the
-//! keys. `serve` runs HTTP/2 on the connection. Each request passes the connection's *account*, which counts
-//! its memory against the server's budget, and then goes to the service that it names.
+//! keys. `serve` runs HTTP/2 on the connection. Each request passes the connection's account, and then goes
+//! to the service that it names.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! The Lease service.
 //!
+//! The *lessor* is the one node that keeps the deadlines of leases in its memory, and that renews and expires
+//! them.
+//!
 //! | file | contents |
 //! | --- | --- |
 //! | `service` | the calls, and the rights of their clients |

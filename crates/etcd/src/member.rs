@@ -3,7 +3,7 @@
 //!
 //! There is one kind of message. `Member::ask` sends a `Question`, and the other node's `Relay::answer`
 //! returns an `Answer`. Every answer has the URL for etcd's clients, and says whether the node is full. A
-//! question may also carry a query for the *lessor*, the one node that keeps the deadlines of leases.
+//! question may also carry a query for the lessor.
 //!
 //! `Member::monitor_leader` runs in the background, and notes whether the cluster has a working leader.
 

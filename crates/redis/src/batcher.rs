@@ -17,8 +17,8 @@
 //! lock, so that no other job waits for it. A job may also come back with replies for only its first steps,
 //! or for none, because its batch was full. The connection then submits the remaining steps.
 //!
-//! An *attempt* is one run of a transaction: a view of the store, and the buffered writes. It cannot undo a
-//! single command. So commands run again in three cases, and each run replaces their replies:
+//! An `Attempt` cannot undo a single command. So commands run again in three cases, and each run replaces
+//! their replies:
 //!
 //! | cause | where | what runs again |
 //! | --- | --- | --- |

@@ -48,7 +48,7 @@
 //! # Concurrent writes
 //!
 //! A node runs the waiting writes of its clients as one transaction, called a *batch*. If the batch conflicts
-//! with a write of another node, the node queues at the leader for a *turn* on the keys, and runs the batch
+//! with a write of another node, the node queues at the leader for a turn on the keys, and runs the batch
 //! again (`docs/guide/transactions.md`). So the clients of all nodes get similar shares of a hot key.
 //!
 //! If one write waits for a turn, its whole batch waits too. Later writes go on after half a second.

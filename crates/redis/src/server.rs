@@ -59,8 +59,7 @@ pub(crate) struct Shared {
     pub(crate) backlog_files: Arc<Mutex<BacklogFiles>>,
     /// Bounds the memory of the writes that wait for the lock of an exclusive transaction.
     pub(crate) waiting_room: WaitingRoom,
-    /// A *batcher* runs the commands of many connections in one transaction. It ends with its last
-    /// connection.
+    /// A batcher ends with its last connection.
     batchers: Mutex<HashMap<BatcherKey, Weak<Batcher>>>,
 }
 

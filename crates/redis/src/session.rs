@@ -4,11 +4,11 @@
 //! The loop in `Session::serve` repeats these steps:
 //!
 //! 1. It parses the requests that have arrived, and checks each against the client's token.
-//! 2. It collects them in a *group*. A *step* of the group is the work for one reply: a command on keys, a
+//! 2. It collects them in a `Group`. A step of the group is the work for one reply: a command on keys, a
 //!    whole `MULTI` block, or a reply that is known already and only waits for the earlier replies.
 //! 3. A request that cannot join the group, such as `SELECT`, `KEYS` or the `EXEC` after a `WATCH`, first
 //!    makes the group run. The session then answers that request alone.
-//! 4. It hands the steps to the *batcher* as one *job*, and sends the replies.
+//! 4. It hands the steps to the batcher as one job, and sends the replies.
 //! 5. It waits for more bytes, or for a published message if the client is a subscriber.
 //!
 //! A `Link` is the socket with its buffers. The kind of a request decides its way:
@@ -28,7 +28,7 @@
 //! - A job that only reads runs at once, on one view. A job of plain `GET` commands needs no transaction
 //!   (`batcher/gets.rs`), and a single `GET` needs no view either.
 //! - A job that may write joins a queue (`batcher/queue.rs`), unless the queue is idle or the job has to run
-//!   alone. All waiting jobs form a *batch*, which has one transaction and one commit. A batch of plain `SET`
+//!   alone. All waiting jobs form a batch, which has one transaction and one commit. A batch of plain `SET`
 //!   commands and increments needs no transaction (`batcher/puts.rs`). After half a second the next batch
 //!   begins beside a slow batch; up to eight slow batches run at once.
 //!
@@ -458,7 +458,7 @@ impl Session {
     }
 
     /// Repeats a job that the lock of an exclusive transaction has turned away, for at most `WAIT_MAX`. The
-    /// job holds a seat in the *waiting room*, which bounds the memory of all such jobs and says when to try
+    /// job holds a seat in the waiting room, which bounds the memory of all such jobs and says when to try
     /// again.
     async fn run_after_lock(&mut self, job: &mut Job, link: &mut Link) {
         let shared = Arc::clone(&self.shared);

@@ -86,8 +86,7 @@
 //! times.
 //!
 //! - The clients of Redis, etcd and d-engine count as one client in the queue before the log.
-//! - A *turn*, with which a transaction makes other writers of its keys wait, begins only after the earlier
-//!   writes to those keys, even if they are still in that queue.
+//! - A turn begins only after the earlier writes to its keys, even if they are still in that queue.
 //! - The calls of one client share a stream. If one call waits for memory, the later calls wait behind it.
 //! - Three steps occupy a thread that answers calls: the first checksum of a long value, skipping the dead or
 //!   newer versions between two rows, and reading one commit of the batch log.

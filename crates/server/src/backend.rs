@@ -13,12 +13,7 @@
 //! methods suit a store with one copy. The functions after the trait are shared by the backends and the
 //! server.
 //!
-//! Terms:
-//!
-//! - A *turn* is a transaction's short lease on keys, during which other writes to them wait. A *lock* is a
-//!   turn on which the commit may rely in place of conditions. An exclusive transaction locks whole
-//!   namespaces.
-//! - A *sequence* numbers a commit. An *offset* is a position in the log, in bytes.
+//! An *offset* is a position in the log, in bytes.
 //!
 //! Several methods tell the health of a server:
 //!

@@ -1,7 +1,7 @@
 //! `ServerBuilder`: the options of a server, and its start.
 //!
 //! The servers of a directory, of a bucket and of a cluster node all start through `start_backend`. They
-//! differ only in their *backend*, which holds the data. The steps are:
+//! differ only in their backend. The steps are:
 //!
 //! 1. Load the certificates, and check the addresses.
 //! 2. Get the guard that keeps a second server away from the store, if the backend needs one.
@@ -302,7 +302,7 @@ fn check_servable(keyspace: &dyn Keyspace) -> Result<()> {
 }
 
 /// Starts the background tasks and the ports, and waits for the last step of the backend's start. Returns the
-/// *owner*: the client with all rights that stands for the program itself. Call this within the runtime.
+/// guest with all rights, which stands for the program itself. Call this within the runtime.
 fn serve(
     host: &Arc<Host>,
     opened: Opened,

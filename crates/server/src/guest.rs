@@ -1,5 +1,9 @@
 //! The keyspace as one client may use it: over the wire, through another protocol, or in the server's own program.
 //!
+//! The program that runs the server has a guest with all rights, the *owner*. A write goes straight to the
+//! store if the backend has a *local writer*, that is, if the store is a plain directory in this process.
+//! Otherwise it becomes a message of the wire protocol, which a Raft log can store and a server can forward.
+//!
 //! | file | contents |
 //! | --- | --- |
 //! | `handle` | [`Guest`] and its public methods |

@@ -3,8 +3,8 @@
 //! Each method unwraps the request, hands it to the right part of the node, and wraps the answer. Most go to
 //! the `Group`, this node's part in Raft, which exists once the node belongs to a cluster.
 //!
-//! A message between members has a *header*, which names its sender and the receiver that the sender expects.
-//! The node uses the header in two ways:
+//! A message between members has a `PeerHeader`, which names its sender and the receiver that the sender
+//! expects. The node uses the header in two ways:
 //!
 //! - `Membership::note_sender` records it if another cluster takes this address for one of its members. That
 //!   shows, for example, that a member has lost its directory. This works without a group too.

@@ -1,8 +1,8 @@
 //! Prepares a write on the leader, so that all replicas apply it alike.
 //!
 //! A client gives an expiry as a time on the wall clock (`AtNs`), or as a duration (`AfterNs`). Replicas
-//! compare deadlines with *store time*, a clock that never runs backwards and may differ from the wall clock
-//! by an offset. Before it proposes a write, the leader calls these functions in order:
+//! compare deadlines with store time, which may differ from the wall clock by an offset. Before it proposes a
+//! write, the leader calls these functions in order:
 //!
 //! 1. `convert_deadlines` converts each `AtNs` to store time.
 //! 2. `fix_times` turns each `AfterNs` into an `AtNs` in store time. It comes second, so that its results are

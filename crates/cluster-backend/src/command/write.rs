@@ -5,9 +5,9 @@
 //! operations, and then sets the options of the write. Each list begins in the main keyspace. An item
 //! `Within` selects another namespace for the items after it in its list.
 //!
-//! A value that is too long for one log entry is *staged*: earlier entries carry it as an *upload*, and the
-//! write names only the id of that upload. A whole write can be uploaded in parts too. The replica joins
-//! those parts first, and passes the joined write to `batch_of`.
+//! A value that is too long for one log entry arrives as an upload in earlier entries, and the write names
+//! only the id of that upload. A whole write can be uploaded in parts too. The replica joins those parts
+//! first, and passes the joined write to `batch_of`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

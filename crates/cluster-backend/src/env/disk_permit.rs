@@ -5,8 +5,8 @@
 //! a write of up to 64 KiB that finds the log idle. Only a leader applies it on the worker. On a node of one,
 //! this gives `SET` by one client 1.17 times the rate (`cargo xtask bench --rows redis`).
 //!
-//! The tasks of Raft run in a `TaskSet`. A *turn* is a task of Tokio that polls them, and that can also run
-//! one blocking *job*. A lone write takes these steps:
+//! The tasks of Raft run in a `TaskSet`, whose header explains its turns and their jobs. A lone write takes
+//! these steps:
 //!
 //! 1. The log or the state machine asks for the node's only *permit*, with `try_take`. Without it, the work
 //!    goes to the usual thread.

@@ -1,8 +1,8 @@
 //! `Differences`: the replicas that a leader has found to differ, for its log and its status.
 //!
-//! `maintenance/replica_check.rs` compares the replicas, in *rounds* through all keys. Usually a majority of
-//! them agrees, and the others are *outvoted*. An outvoted node stays in the list until it is removed, or this
-//! node restarts.
+//! `maintenance/replica_check.rs` compares the replicas, in rounds through all keys. Usually a majority of
+//! them agrees, and the others are *outvoted*. An outvoted node stays in the list until it is removed, or
+//! this node restarts.
 //!
 //! Without a majority, for example while one of three members is down, all compared replicas are *suspects*.
 //! Some of them may be healthy, so a suspect leaves the list again when:

@@ -1,8 +1,7 @@
 //! Describes the condition of each member for operators: its version, its lag, and its problem.
 //!
 //! Two nodes know something about a member. The leader knows how the member follows the log. Only the member
-//! itself reports that its disk is nearly full, or that it is *stalled*: its log or store finishes no work.
-//! So there are two steps:
+//! itself reports that its disk is nearly full, or that it is stalled. So there are two steps:
 //!
 //! 1. Each node puts what it knows into its status, with `Health::member_health`.
 //! 2. A node that lists the members asks each of them for its status, and merges the reports with

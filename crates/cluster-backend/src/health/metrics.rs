@@ -1,8 +1,6 @@
 //! The metrics of Raft and of the disk. The server adds them to its own when it is scraped.
 //!
-//! `Exposition` writes the text format of Prometheus. `gauge` and `counter` write a metric with one value.
-//! `gauges` and `counters` begin a *family*, which gets one `sample` for each set of labels. The help text of
-//! each metric says what it means.
+//! The help text of each metric says what it means.
 //!
 //! Invariant: a published name never changes its meaning.
 

@@ -14,8 +14,7 @@
 //! nothing, and `/readyz` fails on all nodes, in three cases. `silent_max` is three seconds by default.
 //!
 //! - No majority has answered for `silent_max`.
-//! - The majority that answers depends on voters that are *behind*: they lack committed entries, and were
-//!   rolled back, refuse a snapshot, or have lacked an entry for `silent_max`.
+//! - The majority that answers depends on voters that are behind, as `members.rs` defines it.
 //! - Entries have waited for `silent_max`, and the leader has applied none in that time.
 //!
 //! An idle cluster writes no probes, so a hung disk shows only `silent_max` after the next write.

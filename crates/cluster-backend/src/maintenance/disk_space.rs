@@ -1,10 +1,10 @@
 //! The background task that watches the disk of a node. It frees space before puts have to be refused, and
 //! reserves some blocks for the next start.
 //!
-//! A node keeps a reserve of free space. Its disk is *scarce* below twice the reserve, and *low* below the
-//! reserve. On a low disk, a put waits for this task to free space. If the task has tried in vain, it calls
-//! `set_reclaiming(false)`: the disk is then *full*, and puts are refused at once. The *ballast* is a file
-//! that holds blocks for the next start. Every 100 ms the task does this:
+//! `disk/space.rs` says when a disk is scarce, low or full. On a low disk, a put waits for this task to free
+//! space. If the task has tried in vain, it calls `set_reclaiming(false)`: the disk is then full, and puts
+//! are refused at once. The *ballast* is a file that holds blocks for the next start. Every 100 ms the task
+//! does this:
 //!
 //! 1. It measures the free space. On the leader, it also checks whether a majority of the voters has space.
 //! 2. If the disk is scarce, it tries to free space, at most every two seconds.

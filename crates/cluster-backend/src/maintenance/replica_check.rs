@@ -56,8 +56,8 @@ fn digest_part(
     end: Option<&Bytes>,
     bytes_max: usize,
 ) -> Result<(Digest, Option<Bytes>)> {
-    // The *history* is the recent commits that the store can read without a replay of its log. At an older
-    // commit, the time of a view depends on the replica, so equal replicas could disagree about expired keys.
+    // Before the history, the time of a view depends on the replica, so equal replicas could disagree about
+    // expired keys.
     let check_history = || match store.oldest_readable() {
         Some(oldest) if oldest <= Sequence(sequence) => Ok(()),
         _ => Err(Error::new(ErrorKind::Unavailable, "the history of this replica begins after that commit")),

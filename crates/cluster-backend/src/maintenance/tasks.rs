@@ -2,13 +2,11 @@
 //!
 //! - `advance_time` acts on the leader. Only log entries move the time of a replica, so in an idle cluster no
 //!   key would expire. When a deadline has passed, the task proposes a *clock entry*, which holds only the
-//!   time. It also records the *level* of the members: the newest set of commands that all of them
-//!   understand.
+//!   time. It also records the level of the members.
 //! - `sweep_uploads` acts on the leader. It discards the pieces of long values whose upload was abandoned.
 //! - `run_rounds`, which other files call the *maintenance loop*, acts on every node. It detects a failed
 //!   Raft group and the removal of this node, starts snapshots, and checks members that have moved. On the
-//!   leader it also completes half-done membership changes, promotes learners, and enables *bundles*: log
-//!   entries that several writes share.
+//!   leader it also completes half-done membership changes, promotes learners, and enables bundles.
 //!
 //! Invariant: these tasks never wait for a membership change in progress. They try again in the next round.
 
@@ -195,8 +193,8 @@ fn enable_bundles(group: &Group, task: &mut Option<env::JoinHandle<()>>) -> Resu
 /// Starts at most one membership change: completes a half-done change, or else promotes a learner. The task
 /// of the change holds the lock of membership changes.
 ///
-/// Older versions change the voters in two steps. The first commits a *joint configuration*, which has both
-/// the old and the new set of voters. The change is half done if its leader was lost before the second.
+/// Older versions change the voters in two steps. The first commits a joint configuration. The change is half
+/// done if its leader was lost before the second.
 fn advance_membership(membership: &Membership, group: &Group) {
     // A membership change in progress comes first.
     let Ok(change_guard) = Arc::clone(&membership.changing).try_lock_owned() else { return };

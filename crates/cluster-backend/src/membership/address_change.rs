@@ -1,9 +1,8 @@
 //! Changes the address of a member that was restarted elsewhere with its directory and the option `moved`.
 //!
 //! 1. The member checks that no node answers in its name at the old address (`move_from`).
-//! 2. It sends *greetings*, messages with its identity and its new address, to the other members until the
-//!    membership has that address. Each receiver notes the new address as an unchecked *claim*
-//!    (`note_greeting`).
+//! 2. It sends greetings with its identity and its new address to the other members until the membership has
+//!    that address. Each receiver notes the new address as an unchecked *claim* (`note_greeting`).
 //! 3. The maintenance loop of each receiver checks the claim (`settle_moves`): the member must answer at the
 //!    new address, and not at the old address. The receiver then keeps the move in memory, in
 //!    `Group::addresses`, and uses the new address from then on.

@@ -1,13 +1,12 @@
 //! `Membership`, and the ways in which a node gets into a cluster.
 //!
-//! A node stores its *identity* in a file: its ids, its address and its `Stage`. A new node is `Waiting`, and
-//! goes one of these ways:
+//! A node stores its `Stage` in its identity file. A new node is `Waiting`, and goes one of these ways:
 //!
 //! | way | method | stages |
 //! | --- | --- | --- |
 //! | It founds a cluster alone. | `found` | `Founding`, `Member` |
 //! | It founds a cluster with other waiting nodes, and invites them. | `bootstrap` | `Founding`, `Member` |
-//! | It asks the *seeds*, the addresses of its option `join`, to admit it. | `join` | `Joined`, `Member` |
+//! | It asks the seeds to admit it. | `join` | `Joined`, `Member` |
 //! | A founder or a leader invites it. | `enter` | `Joined`, `Member` |
 //!
 //! A `Joined` node has its ids. The maintenance loop makes it a `Member` when its log shows it among the
@@ -15,8 +14,7 @@
 //! cluster admits a node in `join`, and all its seeds are waiting too, the first voter among them calls
 //! `bootstrap`.
 //!
-//! Nodes learn each other's identity from a *greeting*, a call that needs no cluster. `greet` names the
-//! sender, and `greeting_of` does not.
+//! `greet` names the sender of a greeting, and `greeting_of` does not.
 //!
 //! Invariants:
 //! - The identity names the cluster before the log has any entry of that cluster.

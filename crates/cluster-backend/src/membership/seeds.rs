@@ -1,8 +1,7 @@
-//! Asks the *seeds* which cluster they belong to, so that there is never a second cluster.
+//! Asks the seeds which cluster they belong to, so that there is never a second cluster.
 //!
-//! The seeds are the addresses of the option `join`. All nodes of a cluster may have the same list, with the
-//! addresses of all. A node asks a seed with a *greeting*; the answer has the seed's identity and its own
-//! list. There are two cases:
+//! All nodes of a cluster may have the same list of seeds, with the addresses of all. A node asks a seed with
+//! a greeting; the answer has the seed's identity and its own list. There are two cases:
 //!
 //! - An *empty* node, which belongs to no cluster, calls `founders` while no cluster admits it. If all seeds
 //!   are empty too, the first voter in the list founds the cluster. It does so together with the other

@@ -1,6 +1,6 @@
 //! `Node::grow`: turns a closed store into the first node of a new cluster, in the same directory.
 //!
-//! A store and a node each have an *identity* file, which makes the directory a store or a node. The constant
+//! A store and a node each have an identity file, which makes the directory a store or a node. The constant
 //! `IDENTITY` names that of the node, and `ClosedStore::IDENTITY` that of the store. The *marker* is the
 //! empty file `growing`.
 //!

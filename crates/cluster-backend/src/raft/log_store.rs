@@ -17,8 +17,8 @@
 //! - After the first failure every later write fails.
 //!
 //! No call blocks the tasks of a running group on the disk. In one case another thread than the log's does
-//! the work: if the log is idle and a *permit* is free, a worker thread of the node writes and syncs a single
-//! short entry. That entry still goes through the queue, so the order stays.
+//! the work: if the log is idle and the disk permit is free, a worker thread of the node writes and syncs a
+//! single short entry. That entry still goes through the queue, so the order stays.
 
 use std::io;
 use std::path::Path;

@@ -1,5 +1,8 @@
 //! The state machine: a store of the engine, and the thread that applies entries to it.
 //!
+//! A *bundle* is a Raft entry that holds several short writes. The *table of requests* keeps the result of
+//! each applied request under the id that the client gave it, so that a repetition gets its first result.
+//!
 //! | file | contents |
 //! | --- | --- |
 //! | `machine` | applies one entry as a commit |

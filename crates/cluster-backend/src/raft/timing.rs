@@ -1,9 +1,9 @@
 //! `Timing`: the timeouts of the consensus. A group derives its other time limits and the configuration of
 //! openraft from them when it starts.
 //!
-//! A follower that hears from its leader promises not to vote for another node for a while. These promises
-//! are the leader's *lease*: while it lasts, the leader can serve reads without asking a majority. A follower
-//! stands for election only after its promise has ended and a further, random wait has passed.
+//! A follower promises its leader not to vote for another node for a while, which gives that leader its
+//! lease. The follower stands for election only after its promise has ended and a further, random wait has
+//! passed.
 //!
 //! The defaults suit three nodes that share two processor cores. The cluster replaces a leader only after it
 //! was silent for longer than such a machine stalls, and works again within three seconds after the leader's

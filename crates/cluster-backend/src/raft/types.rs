@@ -138,7 +138,7 @@ pub(crate) type Entry = openraft::Entry<LeaderId, Payload>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
 pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData>;
 
-/// Whether this entry is a *bundle*, which several short writes share.
+/// Whether this entry is a bundle.
 pub(super) fn is_bundle(entry: &Entry) -> bool {
     let Payload::Normal(command) = &entry.payload else { return false };
     matches!(command.message.kind, Some(wire::command::Kind::Commands(_)))

@@ -2,7 +2,7 @@
 //! come through `propose`.
 //!
 //! 1. A client's write waits for admission, which limits the writes that are under way.
-//! 2. A write with very many operations is *staged*: its parts go into the log as an upload, one entry each,
+//! 2. A write with very many operations is staged: its parts go into the log as an upload, one entry each,
 //!    and a last entry commits them (`append_staged`). Every other change takes one entry.
 //! 3. For each entry, `append` checks that all members understand the command, and reserves disk space. It
 //!    fixes the time of the entry, proposes it, and converts the result once this node has applied the entry.
@@ -50,8 +50,7 @@ pub(crate) async fn propose(group: &Group, change: Box<Change>) -> Result<reply:
     let Change { kind, request, turn, deadline, .. } = *change;
     let command::Kind::Write(write) = kind else { return append(group, kind, request).await };
     // Only the write of a client has a deadline, and it waits for admission for at most half of its time. A
-    // write that holds a *turn*, the right of a transaction to commit next, skips the wait, because other
-    // writes are waiting for it.
+    // write that holds a turn skips the wait, because other writes are waiting for it.
     let _admitted = match deadline {
         Some(deadline) if turn.is_none() => {
             let patience = async { env::sleep((deadline - env::now()) / 2).await };

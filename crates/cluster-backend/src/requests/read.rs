@@ -2,7 +2,7 @@
 //!
 //! An eventual read gets the store at once. A linearizable read or a lease read takes two steps:
 //!
-//! 1. It asks the leader for the *read index*, the last entry of the log that the read has to see.
+//! 1. It asks the leader for the read index.
 //! 2. It waits until this replica has applied that entry.
 //!
 //! `store` takes both steps, and repeats them until a deadline if there is no leader. `store_at_once` is the

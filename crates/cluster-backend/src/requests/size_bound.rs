@@ -1,6 +1,5 @@
-//! Keeps a cluster within its *size bound*, the most bytes that its store may hold. At the bound, a store
-//! either refuses writes or evicts its oldest entries. The leader does both in `SizeAdmission::admit`, before
-//! it proposes a write:
+//! Keeps a cluster within its size bound. The leader refuses writes or evicts the oldest entries in
+//! `SizeAdmission::admit`, before it proposes a write:
 //!
 //! 1. Some namespaces, such as that of the tokens, are *protected* from eviction. If the store evicts, the
 //!    leader first checks that they stay within their share of the bound (`reserve_protected`).
@@ -250,8 +249,8 @@ impl SizeAdmission {
     }
 
     /// Whether evictions can make space for `write`, which takes the store `excess` bytes beyond its bound.
-    /// The protected entries have to stay, and so do the keys with a *lease*, which removes its keys when it
-    /// expires. `leases_leave` says whether the other keys have at least `excess` bytes.
+    /// The protected entries have to stay, and so do the keys with a lease of etcd, which removes its keys
+    /// when it expires. `leases_leave` says whether the other keys have at least `excess` bytes.
     async fn can_eviction_help(
         &self,
         group: &Group,

@@ -1,17 +1,15 @@
 //! Grants turns on the leader, and proposes each write in the order that the turns demand. `Writes`, which
 //! executes the writes of a node, calls these methods.
 //!
-//! A *turn* is the right of a transaction to commit next on its keys. A transaction asks for one after it has
-//! lost a conflict, so that it does not starve.
+//! A transaction asks for a turn after it has lost a conflict, so that it does not starve.
 //!
 //! 1. Any node takes the request for a turn, and forwards it to the leader (`turn`).
 //! 2. The leader grants the turn when all earlier turns and writes on those keys have ended
 //!    (`turn_as_leader`).
 //! 3. The leader holds back later writes to those keys until the turn ends (`propose_in_order`).
 //!
-//! A turn may also be a *lock*. The commit under a lock replaces conditions on its keys by a *fence*: a
-//! condition that is always false. The leader removes the fence if no other write has changed those keys
-//! since the grant. Otherwise the fence stays, and the commit fails as a conflict.
+//! The fence of a commit under a lock is always false. The leader removes it if the lock is intact. Otherwise
+//! the fence stays, and the commit fails as a conflict.
 //!
 //! Invariant: a write that relies on a lock enters the log in the term of that lock, or not at all. For any
 //! other write, a turn only delays the proposal, or fails the write before it is proposed.

@@ -8,9 +8,8 @@
 //!    takes it in `answer_as_leader`.
 //! 4. If the attempt finds no leader or times out, the node tries again until the deadline of the call.
 //!
-//! A *turn* is the right of a transaction to commit next on its keys, and holds back other writes to those
-//! keys. An exclusive transaction may keep its turn for long, so the leader *turns away* the writes behind it
-//! with an error. Such a write waits in its client, or else in the waiting room of this node, and then tries
+//! An exclusive transaction may keep its turn for long, so the leader *turns away* the writes behind it with
+//! an error. Such a write waits in its client, or else in the waiting room of this node, and then tries
 //! again.
 //!
 //! Exactly one party repeats a write that was turned away: the client if it has set `waits_for_locks`, and

@@ -2,10 +2,6 @@
 //!
 //! `ask` sends one call to one node. The other functions build on it, and mostly pick a random node, which
 //! may be cut off or removed. All random draws come from the seed, and `chance` counts in thousandths.
-//!
-//! A *turn* is the right of a transaction to commit next on its keys. A turn that is a *lock* also lets the
-//! commit replace its conditions by a *fence*, which the leader removes only while the lock is intact. No
-//! write overtakes an *exclusive* turn, whose holder keeps it by renewals.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,8 +1,7 @@
 //! `Cluster`: the machines of one simulated run, and a supervisor that restarts their nodes. Every part of
 //! the simulation reaches it through `cluster()`.
 //!
-//! A *machine* has a number, a disk and a clock. A *process* is one life of a node on a machine. Machines
-//! count from 1, and the first `plan.nodes` of them are the *founders* of the cluster.
+//! Machines count from 1, and the first `plan.nodes` of them are the founders of the cluster.
 //!
 //! 1. `add_machine` starts a process on an empty disk, and a task that supervises the machine.
 //! 2. The supervisor checks the node every 100 ms, and fails the run if the node misbehaves.

@@ -1,5 +1,5 @@
 //! The async executor of the simulation. It runs the tasks of all processes on one thread, in simulated time.
-//! A *process* is one life of a node on a machine, and each task belongs to one process.
+//! Each task belongs to one process.
 //!
 //! `run` repeats these steps until the main task ends or a check fails:
 //!

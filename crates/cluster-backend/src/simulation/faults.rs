@@ -5,8 +5,8 @@
 //! the nodes that a fault has ended. Scripts cut links directly, with `cut` and `cut_only`.
 //!
 //! Overlapping faults do not add up: the first fault that ends takes back a setting or a cut link that both
-//! share. The victim is a *process*, one life of a node. So a restart ends a pause and a slow or hung disk
-//! early, while the faults of links and clocks stay with the machine.
+//! share. The victim is a process, so a restart ends a pause and a slow or hung disk early, while the faults
+//! of links and clocks stay with the machine.
 //!
 //! All random draws come from the seed. `below(n)` is a number below `n`, and `chance` counts in thousandths.
 //! `pass` waits in simulated time.

@@ -14,7 +14,7 @@ use super::faults::Fault;
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) seed: u64,
-    /// The number of *founders*, the first members of the cluster.
+    /// The number of first members of the cluster.
     pub(super) nodes: usize,
     /// The kinds from which the run picks each fault.
     pub(super) faults: Vec<Fault>,

@@ -11,8 +11,8 @@
 //! 5. In a few runs, slow down all disks and links, and demand that writes still go on.
 //!
 //! The writes include prehashed entries, conditions on ranges, uploads and staged writes. Some transactions
-//! take a *turn*, the right to commit next on their keys. They may stall in it, or abandon their place in the
-//! queue. If the turn is a lock, the commit relies on the lock alone, so a wrong lock breaks serializability.
+//! take a turn. They may stall in it, or abandon their place in the queue. If the turn is a lock, the commit
+//! relies on the lock alone, so a wrong lock breaks serializability.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -6,8 +6,8 @@
 //! 4. It converts the response to JSON: one object, or one line for each message of a stream.
 //!
 //! The conversions use the descriptors of the protocol, so no message type needs code of its own. There are
-//! two exceptions. An alarm gets its name by hand. And the rows of a *long range*, which are too many to hold
-//! in memory, come beside the gRPC message, so `long_range` streams them into the JSON object.
+//! two exceptions. An alarm gets its name by hand. And the rows of a long range come beside the gRPC message,
+//! so `long_range` streams them into the JSON object.
 //!
 //! Invariant: the gateway has no access to keys of its own, so every check of the services applies.
 

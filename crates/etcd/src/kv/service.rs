@@ -7,9 +7,6 @@
 //! - Every other put, and every delete, runs as a transaction of one operation.
 //! - A compaction prunes the batch log, which is the history that etcd's clients read.
 //!
-//! etcd numbers commits by *revisions*, and the store numbers them by *sequences*. `Revisions` converts
-//! between the two.
-//!
 //! The node has a memory budget for replies. A `Reservation` is a share of that budget, and `cover` attaches
 //! the reservation to a response.
 

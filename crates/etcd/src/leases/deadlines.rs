@@ -1,8 +1,7 @@
-//! `Deadlines`: the deadlines of all leases, in the memory of the *lessor*, the one node that renews and
-//! expires leases.
+//! `Deadlines`: the deadlines of all leases, in the memory of the lessor.
 //!
 //! The store has an entry for each lease with its time to live, and one entry that names the lessor. It has
-//! no deadlines, so a renewal writes nothing. The *version* of an entry is the sequence of the commit that
+//! no deadlines, so a renewal writes nothing. The version of an entry is the sequence of the commit that
 //! wrote it.
 //!
 //! A node calls `take_over` to become the lessor. Its loop in `lessor.rs` then repeats these calls:

@@ -1,5 +1,4 @@
-//! The *lessor*: the one node that keeps the deadlines of leases in its memory. An entry in the store names
-//! that node.
+//! Chooses the lessor, and passes queries to it. An entry in the store names that node.
 //!
 //! The file has two sides:
 //!

@@ -1,8 +1,6 @@
 //! Deletes leases with their keys, and the stale attachments of living leases.
 //!
-//! A put with a lease *attaches* its key to the lease. An attachment is two entries in the namespace of the
-//! leases: a *listing* under the id of the lease, and an *attachment key* that names the lease of the key.
-//! The attachment is *current* until the key is written again or deleted, and *stale* afterwards.
+//! `layout.rs` explains the attachments of keys to leases, and when one is stale.
 //!
 //! - `revoke` deletes a lease, its attachments, and the keys of its current attachments. It runs when a
 //!   client revokes the lease, and when the lease expires.
@@ -57,7 +55,7 @@ struct Page {
     has_more: bool,
 }
 
-/// Deletes a lease and its keys. `namespace` is the namespace of the leases.
+/// Deletes a lease and its keys. `namespace` is that of the leases.
 ///
 /// If the attachments are too many for one commit, this first deletes the stale ones page by page, and tries
 /// again. If there are still too many, it deletes all attachments with their keys page by page. The last

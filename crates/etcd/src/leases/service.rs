@@ -1,8 +1,8 @@
 //! The calls of etcd's Lease service.
 //!
-//! A lease has a stored entry, in a namespace of its own, and a deadline. Only one node, the *lessor*, has
-//! the deadlines, in its memory. So a grant, a revocation and a listing work on the entries, while a renewal
-//! and a query for the time to live also `ask` the lessor.
+//! A lease has a stored entry, in a namespace of its own, and a deadline. Only the lessor has the deadlines.
+//! So a grant, a revocation and a listing work on the entries, while a renewal and a query for the time to
+//! live also `ask` the lessor.
 //!
 //! Each call begins in the same way:
 //!
@@ -77,8 +77,8 @@ async fn find_lease(leases: Option<&dyn View>, prefix: &[u8], id: i64) -> Result
 
 /// The keys with this prefix that still have the lease `id`.
 ///
-/// Each put with the lease has left a *listing*, an entry that names the lease and the key. A later write of
-/// the key without this lease leaves the listing in place, but `is_current` is then false.
+/// Each put with the lease has left a listing. A later write of the key without this lease leaves the listing
+/// in place, but `is_current` is then false.
 async fn attached_keys(leases: &dyn View, id: i64, prefix: &[u8]) -> Result<Vec<Bytes>, Status> {
     let listings = KeyRange::prefix(layout::listing_key(id, b""));
     let bytes_max = usize::MAX;

@@ -6,9 +6,6 @@
 //! - A cursor that has not read that far is behind. The read waits for it, and the log wakes the task.
 //! - A cursor that has reached the limit is idle. The read returns at once, and leaves a `Readiness` with the
 //!   log as its waker. When the log has more, the `Readiness` sends the id of the watch to the task.
-//!
-//! etcd numbers commits by revisions, and the store numbers them by sequences. `Revisions` converts
-//! between the two.
 
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -1,8 +1,5 @@
 //! [`Job`]: the commands that one connection hands to a batch, and their replies.
 //!
-//! A *batch* is the jobs of many connections that run in one transaction. A job is a list of [`Step`]s, and
-//! each step gets one reply.
-//!
 //! 1. The connection builds the job, and gives it an empty reservation in the server's memory budget.
 //! 2. The batcher runs the steps, collects their replies, and grows the reservation to the size of the
 //!    replies.
@@ -175,9 +172,9 @@ impl Job {
     }
 }
 
-/// Describes the job to the server's *waiting room*, where it waits for the end of a lock. The room needs
-/// only the namespaces and the size of a job. So each command counts as a write of its whole namespace, and
-/// each argument as a value.
+/// Describes the job to the server's waiting room, where it waits for the end of a lock. The room needs only
+/// the namespaces and the size of a job. So each command counts as a write of its whole namespace, and each
+/// argument as a value.
 impl Effects for Job {
     fn visit(&self, visitor: Visitor<'_>) {
         for Invocation { namespace, arguments, .. } in self.commands() {

@@ -1,15 +1,14 @@
 //! The fast path for jobs of plain SET commands and increments, the most frequent writes. It needs no
 //! transaction.
 //!
-//! A *job* is the commands that one connection has sent together. The batcher calls [`answer`] with the jobs
-//! that it wants to commit at once:
+//! The batcher calls [`answer`] with the jobs that it wants to commit at once:
 //!
 //! 1. `mix_of` checks that every command is such a put.
-//! 2. `fill_draft` runs the commands in order, and sets their replies. It collects the writes in a *draft*, a
-//!    buffer of the writes and of the counters that the increments have read.
+//! 2. `fill_draft` runs the commands in order, and sets their replies. It collects the writes in a draft,
+//!    with the counters that the increments have read.
 //! 3. The draft is committed. A store with *direct* access, which is a local directory, takes the buffer of
 //!    the draft over. Any other store gets a batch with a condition for each counter that was read.
-//! 4. The *events* of the commit, the names for keyspace notifications, are recorded in the journal.
+//! 4. The events of the commit are recorded in the journal.
 //!
 //! Invariant: the replies, the events and the changes of the commit are those that a transaction would
 //! produce. A transaction takes over after a conflict, and if a read fails.

@@ -1,7 +1,6 @@
 //! [`Queue`]: decides which jobs share a batch, and when it begins.
 //!
-//! A *job* is the commands that one connection has sent together, and a *batch* is the jobs that share a
-//! commit. Only the holder of the [`Runner`] starts a batch. A job takes one of two ways:
+//! Only the holder of the [`Runner`] starts a batch. A job takes one of two ways:
 //!
 //! - If the runner is free and the last batch had a single job, the connection takes the runner and runs its
 //!   job itself.

@@ -1,7 +1,7 @@
 //! The commands on a whole database: DBSIZE, FLUSHDB, FLUSHALL, KEYS, RANDOMKEY and SCAN.
 //!
-//! The dispatcher calls `perform` inside an *attempt*, which is one try of a transaction. Each command
-//! works on the namespace of the selected database only, even FLUSHALL.
+//! The dispatcher calls `perform` inside an `Attempt`. Each command works on the namespace of the selected
+//! database only, even FLUSHALL.
 //!
 //! Keys are stored in order, so KEYS and SCAN examine only the keys that begin with the literal prefix of
 //! their pattern. A SCAN cursor is a random number, under which a node remembers the last key of a page.

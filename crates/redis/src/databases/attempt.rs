@@ -1,9 +1,8 @@
 //! One attempt of a transaction, which may span several Redis databases.
 //!
-//! The batcher runs the commands of its *jobs* here. A job is the commands that one connection has sent
-//! together.
+//! The batcher runs the commands of its jobs here.
 //!
-//! 1. `Attempt::begin` takes a *view*, which is a snapshot of the store.
+//! 1. `Attempt::begin` takes a view.
 //! 2. Each command calls `Attempt::database`. The first call for a namespace opens a keyspace transaction
 //!    on the view, which buffers the writes.
 //! 3. `Attempt::commit` joins these transactions into one commit, and then publishes the messages of

@@ -3,7 +3,7 @@
 //! `Database` wraps the keyspace transaction of one namespace, which buffers the writes. It adds three
 //! things:
 //!
-//! - the *event* of each write, such as `set` or `del`, for keyspace notifications;
+//! - the event of each write, such as `set` or `del`, for keyspace notifications;
 //! - the counts of hits and misses, for INFO;
 //! - the *transient* keys, which the transaction has created and then deleted. Their writes cancel out, so
 //!   `Database::add_transient` adds them to the commit again.

@@ -193,8 +193,8 @@ impl Shared {
     }
 }
 
-/// The event name and the key of each notification for a commit. A changed key that `named_events` does not mention
-/// gets a `set` or a `del`.
+/// The event name and the key of each notification for a commit. A changed key that `named_events` does not
+/// mention gets a `set` or a `del`.
 ///
 /// A commit can arrive in several parts. All its recorded events go out with the first part.
 fn notifications_of<'c>(

@@ -1,8 +1,8 @@
 //! The commands EVAL, EVALSHA and SCRIPT.
 //!
-//! The batcher calls `perform` inside an *attempt*, which is one try of a transaction. EVAL brings the source
-//! of its script. EVALSHA names a cached script by its *digest*, the SHA-1 of the source, and a node that
-//! lacks the script asks the other nodes. An interpreter thread then runs the script within the attempt.
+//! The batcher calls `perform` inside an `Attempt`. EVAL brings the source of its script. EVALSHA names a
+//! cached script by its *digest*, the SHA-1 of the source, and a node that lacks the script asks the other
+//! nodes. An interpreter thread then runs the script within the attempt.
 //!
 //! Invariant: the cache holds only scripts that compile.
 

@@ -5,8 +5,8 @@
 //! 1. It fails if a command of the block was refused.
 //! 2. It checks the watched keys that were absent at WATCH. Such a key may have been created and deleted
 //!    since, which only the log of commits shows.
-//! 3. It runs the commands on keys as one job of the batcher, and so in one transaction. The job fails if the
-//!    *version* of a watched key has changed, which is the sequence of the key's last write.
+//! 3. It runs the commands on keys as one job of the batcher, and so in one transaction. The job fails if a
+//!    watched key has been written since.
 //! 4. It runs the connection commands, such as PUBLISH, and puts all replies in the order of the commands.
 //!
 //! As in Redis, EXEC answers with a null array if a watched key has changed.

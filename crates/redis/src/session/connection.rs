@@ -5,9 +5,8 @@
 //! That function dispatches all of them. This file implements SELECT, AUTH, HELLO, COMMAND and CONFIG.
 //!
 //! `Invocation` has already checked the number of arguments and the name of any subcommand, so this file
-//! indexes the arguments without a check. The *caller* is the client with the rights of its token. The
-//! *batcher* runs the commands on keys for one token and one database, so AUTH and SELECT reset it, and the
-//! session looks up another on first use.
+//! indexes the arguments without a check. A batcher runs the commands on keys for one token and one database,
+//! so AUTH and SELECT reset it, and the session looks up another on first use.
 
 use std::sync::Arc;
 

@@ -3,7 +3,6 @@
 //! The reply is text. Each section has a line `# Title`, and then a line `name:value` for each field.
 //! Features of Redis that Pentad lacks get fixed values, so that monitors see a healthy standalone server.
 //! Only the section `Keyspace` reads keys: it counts them in each database, and samples their deadlines.
-//! A *database* of Redis is a namespace. Database 0 is the main keyspace, whose name is empty.
 //!
 //! Invariant: a token that is limited to a namespace or a prefix gets no figure that depends on other keys.
 //! For such a token `covers_all_keys` is false, and the sections `Clients` and `Stats` are empty.

@@ -3,10 +3,10 @@
 //! Authentication gives each request an `Access`, which is either full or limited by a `Bearer`. A bearer
 //! names a token or a client certificate, but holds no rights itself. Each check takes these steps anew:
 //!
-//! 1. It reads the token's *record* from this node's store. The record has the hash of the secret, the
-//!    expiry, the scopes, and optionally a namespace and a prefix of keys.
+//! 1. It reads the token's record from this node's store. The record has the hash of the secret, the expiry,
+//!    the scopes, and optionally a namespace and a prefix of keys.
 //! 2. It refuses the call if the record is missing, has another secret, or has expired.
-//! 3. It compares the record with the call's *effects*: the list of the keys that the call uses, and how.
+//! 3. It compares the record with the call's effects.
 //!
 //! A *scope* is `read`, `write` or `admin`. A token is *restricted* if it has a namespace or a prefix, and
 //! lacks the scope `admin`. `Access` has these kinds of methods:

@@ -1,8 +1,8 @@
 //! Decides whether a token may do something. [`Rights::check`] is the only place that does.
 //!
-//! Every call lists its [effects](pentad_keyspace::effects), whatever protocol it came by. An *effect* is an
-//! action, such as a read, on a target, such as a key or a range in a namespace. A token with the scope
-//! `admin` may do everything. For any other token, each effect has to pass three checks:
+//! Every call lists its [effects](pentad_keyspace::effects), whatever protocol it came by. Each is an action,
+//! such as a read, on a target, such as a key or a range in a namespace. A token with the scope `admin` may
+//! do everything. For any other token, each effect has to pass three checks:
 //!
 //! 1. The token has the scope for the action.
 //! 2. The token's namespace and prefix, if it has any, cover the target.

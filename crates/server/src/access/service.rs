@@ -46,8 +46,7 @@ pub(crate) struct Service {
     pub(crate) scan_threads: Opaque<ReadThreads>,
     /// The threads for watches. Watches work in short steps, which must not wait behind long scans.
     pub(crate) watch_threads: Opaque<Arc<ReadThreads>>,
-    /// The turns of the transactions that run in this process. A *turn* makes other writers of some keys
-    /// wait.
+    /// The turns of the transactions that run in this process.
     pub(crate) own_turns: Opaque<OwnTurns>,
     /// The unsent bytes of the streams that this process writes.
     pub(crate) spool: Arc<pentad_protocol::Spool>,

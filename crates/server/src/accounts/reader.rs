@@ -16,7 +16,7 @@ use prost::encoding::{WireType, decode_varint, encode_varint};
 use tonic::Status;
 use tonic::body::Body;
 
-/// The *prefix* of a message: one byte that says whether it is compressed, and its length as a big-endian
+/// The prefix of a message: one byte that says whether it is compressed, and its length as a big-endian
 /// `u32`.
 pub(super) const PREFIX_BYTES: usize = 5;
 const VARINT_BYTES_MAX: usize = 10;
@@ -80,7 +80,7 @@ impl Reader {
         self.read(self.unread, |bytes| message.extend_from_slice(bytes)).await
     }
 
-    /// Discards the current message, and returns its *outline*, or `None` if the outline is too long.
+    /// Discards the current message, and returns its outline, or `None` if the outline is too long.
     ///
     /// The outline is a copy of the message without its bulk. `list_field` is the number of a repeated field.
     /// Each of its items keeps only its varints, and those short fields whose numbers are in `kept_fields`.

@@ -1,7 +1,7 @@
 //! `Accounts`: the open connections of a server, and the memory budget that they share.
 //!
 //! A port registers each new connection here, and gets its `Account`. The background task `Accounts::sweep`
-//! frees the memory of clients that *stall*. Every `SWEEP_INTERVAL` it takes these steps:
+//! frees the memory of clients that stall. Every `SWEEP_INTERVAL` it takes these steps:
 //!
 //! 1. It finds the clients with *awaited* memory: half-received requests and unread replies, which only the
 //!    client can free.
@@ -187,7 +187,7 @@ impl Accounts {
         }
     }
 
-    /// Whether the account has the *overdraft*: the one reservation that may lie outside of the budget.
+    /// Whether the account has the overdraft.
     fn is_overdrawn_by(&self, account: &Account) -> bool {
         self.budget.overdrawn_by.load(SeqCst) == account.id()
     }

@@ -3,7 +3,7 @@
 //! The tests rely on these rules:
 //! - Large calls may fill three quarters of the budget. The last quarter is for *light* connections, which
 //!   hold at most 4 MiB.
-//! - One reservation at a time may lie outside of the budget. It is called the *overdraft*.
+//! - One reservation at a time, the overdraft, may lie outside of the budget.
 //! - A reservation of up to 4 KiB always succeeds, and every connection may hold 64 KiB.
 
 use std::sync::Arc;

@@ -5,17 +5,16 @@
 //!
 //! | server | role | a write that it receives |
 //! | --- | --- | --- |
-//! | the *writer* | leader | is committed here |
-//! | a *standby*, which takes over when the writer stops | follower | is forwarded to the writer |
+//! | the writer | leader | is committed here |
+//! | a standby | follower | is forwarded to the writer |
 //! | a read-only server | learner | is refused |
 //!
 //! During a takeover, a standby repeats the write until a writer answers or the time is up. The module
-//! `takeover` chooses the writer, through *claims* that the servers add to the bucket.
+//! `takeover` chooses the writer.
 //!
-//! A *request id* lets the writer apply a repeated write once. Each server keeps the records of the tokens in
+//! A request id lets the writer apply a repeated write once. Each server keeps the records of the tokens in
 //! memory, and `reload` reads them again. `self.leader()` is the writer according to the list of members, and
-//! may be outdated. `self.writer()` is present only if this server is the writer and has its *lease*, the
-//! time in which no other server takes over.
+//! may be outdated. `self.writer()` is present only if this server is the writer and has its lease.
 //!
 //! Invariants: only the writer commits. A standby forwards a write, and repeats it only under its request id.
 //! A read-only server refuses writes, and names the writer.

@@ -5,8 +5,7 @@
 //! is in one of three states:
 //!
 //! - Open as a *reader*. Every server begins in this state.
-//! - Open as the *writer*. A server becomes the writer by adding a *claim* to the bucket. Each time it finds
-//!   no newer claim there, it gets a *lease*: for [`LEASE`] it may assume that it is still the only writer.
+//! - Open as the writer. The lease then lasts for [`LEASE`] after each check of the claims.
 //! - Closed, after the server has stopped writing or has shut down.
 //!
 //! Invariant: the writer answers a linearizable read only while it has its lease. Its successor opens the

@@ -1,17 +1,14 @@
 //! Chooses the writer among the servers of a bucket. Each server runs [`run`] as a task until it shuts down.
 //!
-//! A *claim* is a numbered object in the bucket, and the newest claim names the writer. Each time the writer
-//! finds no newer claim, it renews its *lease*: the time in which it may assume that it is still the writer.
-//! The other servers send it heartbeats. If it stops answering, a *standby* (a server that may write) adds
-//! the next claim, waits until the old lease has ended, and opens the store.
+//! The other servers send the writer heartbeats. If it stops answering, a standby adds the next claim, waits
+//! until the old lease has ended, and opens the store.
 //!
 //! A *vacancy* is a claim that names no writer. The first claim of a bucket is one, and a writer adds one
 //! when it shuts down. A vacancy has no lease, so a standby takes over at once. A read-only server sends
 //! heartbeats and reads the claims too, but never takes over.
 //!
-//! Invariants: opening the store *fences* all earlier writers: they can commit no more. So no write depends
-//! on a clock. A server answers as the writer only after it has opened the store and then found no newer
-//! claim.
+//! Invariants: opening the store fences all earlier writers: they can commit no more. So no write depends on
+//! a clock. A server answers as the writer only after it has opened the store and then found no newer claim.
 //!
 //! # When the writer stops
 //!
@@ -73,8 +70,7 @@ const SILENT_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Claim {
     /// Claims are numbered from 1 on, without gaps.
     number: u64,
-    /// The server that has added the claim. An identity without an address is a *vacancy*: it says that there
-    /// is no writer and no lease.
+    /// The server that has added the claim. An identity without an address is a vacancy.
     pub(crate) writer: wire::NodeIdentity,
 }
 
@@ -161,8 +157,8 @@ struct Candidate {
     roster: Arc<Roster>,
     /// The newest claim that this server has seen.
     claim: Claim,
-    /// The number of rounds in a row in which the writer of `claim` has not answered. A *round* is one call
-    /// of `run_round`, and has at most one heartbeat.
+    /// The number of rounds in a row in which the writer of `claim` has not answered. A round is one call of
+    /// `run_round`, and has at most one heartbeat.
     missed: u32,
 }
 

@@ -7,8 +7,8 @@
 //! 2. Start the calls that have arrived.
 //! 3. Poll the running calls, and send the replies that are ready as one message.
 //!
-//! A *turn* is the right of a transaction to write some keys while the writes of other clients wait. The task
-//! keeps its running calls in three sets, `turns`, `writes` and `reads`, and polls them in this order.
+//! The task keeps its running calls in three sets, `turns`, `writes` and `reads`, and polls them in this
+//! order.
 //!
 //! Invariants:
 //! - A stream has at most [`CALLS_MAX`] calls in progress, and their bytes fit into the

@@ -9,8 +9,8 @@
 //! - `Watch`, `WatchWithin` and `NewestFirst` answer with a stream. A server limits the number of such
 //!   streams.
 //!
-//! A *view* is the store at one commit, which the server can hold for a client between calls. A *listing by
-//! age* returns the entries newest first. The *account* of a connection reserves the memory of its replies.
+//! The server can hold a view for a client between calls. A *listing by age* returns the entries newest
+//! first. The account of a connection reserves the memory of its replies.
 //!
 //! Invariant: a unary method can do nothing that its call cannot do on `Exchange`. A unary method reports a
 //! failure as a gRPC status with the failure in its details, whereas `Exchange` puts it into the reply of the
@@ -66,8 +66,8 @@ fn guest_of<T>(request: &Request<T>) -> Guest {
     request.extensions().get().cloned().expect("the router admits every request to this service")
 }
 
-/// A client, and the views and the turns that it holds on one stream. A *turn* lets a transaction write some
-/// keys while other writers wait. Both are released when the session ends.
+/// A client, and the views and the turns that it holds on one stream. Both are released when the session
+/// ends.
 struct Session {
     guest: Arc<Guest>,
     views: HeldViews,

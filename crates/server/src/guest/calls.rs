@@ -1,4 +1,4 @@
-//! Executes the calls of the wire protocol for a *guest*: a client together with the rights of its token.
+//! Executes the calls of the wire protocol for a guest.
 //!
 //! The gRPC service enters through `answer`, and callers in this process through `call_within`. Writes and
 //! turns go on to the module `writes`. A read takes these steps:

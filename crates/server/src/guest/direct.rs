@@ -1,12 +1,11 @@
 //! The *direct path* of a guest's transactions, which exists if the store is in this process.
 //!
-//! A transaction buffers its reads and writes in one *draft* for each namespace. Normally it commits them as
-//! a batch with a condition for each read. On the direct path it reads without futures, and the store
-//! validates the drafts against the view as they are.
+//! A transaction buffers its reads and writes in one draft for each namespace. Normally it commits them as a
+//! batch with a condition for each read. On the direct path it reads without futures, and the store validates
+//! the drafts against the view as they are.
 //!
 //! The store offers this path through the traits `DirectView` and `DirectKeyspace`. This file implements them
-//! for the view and the keyspace of a *guest* (a client with the rights of its token): each method checks the
-//! token, and then calls the store.
+//! for the view and the keyspace of a guest: each method checks the token, and then calls the store.
 //!
 //! Invariant: no read and no commit reaches the direct path of the store without a check of the token.
 
@@ -138,7 +137,7 @@ impl DirectKeyspace for GuestKeyspace {
     }
 
     /// A server limits the length of a lock, so a lock can run out unnoticed. The commit under such a lock
-    /// needs a *fence*, a condition that fails if the lock was lost. Only a batch has conditions.
+    /// needs a fence. Only a batch has conditions.
     fn takes_exclusive_drafts(&self) -> bool {
         false
     }

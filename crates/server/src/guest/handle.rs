@@ -1,8 +1,7 @@
 //! `Guest`: one client of a server, together with its rights.
 //!
-//! Every port turns an authenticated client into a guest, and reaches the store only through it. The program
-//! that runs the server has a guest with all rights, the *owner*. This file has the type and three groups of
-//! methods:
+//! Every port turns an authenticated client into a guest, and reaches the store only through it. This file
+//! has the type and three groups of methods:
 //!
 //! - the ways to the keys, such as [`Guest::keyspace`] and [`Guest::view`];
 //! - facts about the server, such as [`Guest::status`], reduced to what the token may see;
@@ -295,7 +294,7 @@ impl Guest {
             return Ok(());
         }
         let ranges = Vec::from_iter(ranges);
-        // The closure lists the *effects* that the token must permit. The first effect requires the scope for
+        // The closure lists the effects that the token must permit. The first effect requires the scope for
         // `action`, even if there are no ranges.
         Ok(self.access.check(&|visitor: Visitor<'_>| {
             visitor(Effect::on_store(action));

@@ -1,9 +1,7 @@
 //! `HeldTurns`: remembers the turns of one stream of calls, and releases them when the stream ends.
 //!
-//! A *turn* lets a transaction write some keys while other writers wait. The turn of an exclusive transaction
-//! is a *lock* on whole namespaces. A client asks for a turn with a random *ticket*, which keeps its position
-//! in the queue. A granted turn has an *id*. Either number can release the turn, so this file calls both its
-//! *name*.
+//! A client asks for a turn with a random ticket. A granted turn has an *id*. Either number can release the
+//! turn, so this file calls both its *name*.
 //!
 //! The stream passes each request for a turn to [`HeldTurns::answer`]. That method also reports the client's
 //! locks to the account of its connection, where operators can see them.

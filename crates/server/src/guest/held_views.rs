@@ -1,8 +1,7 @@
 //! `HeldViews`: the views that a node holds for one stream of calls, and the reads on them.
 //!
-//! A *view* is the store at one commit and one store time. A remote client reads a view in pages, with one
-//! request for each page. A request can refer to two *slots*, each of which holds a view under an id that the
-//! client has chosen:
+//! A remote client reads a view in pages, with one request for each page. A request can refer to two *slots*,
+//! each of which holds a view under an id that the client has chosen:
 //!
 //! - The *own* slot, `request.id`, belongs to this read. It keeps the view and a `Cursor` while pages remain.
 //!   With `request.hold` it keeps the view after the last page too; that is how a client takes a view.

@@ -1,4 +1,4 @@
-//! `GuestKeyspace`: one namespace of a server as a `Keyspace`, with the rights of one client (a *guest*).
+//! `GuestKeyspace`: one namespace of a server as a `Keyspace`, with the rights of one guest.
 //!
 //! The ports for other protocols, such as Redis and etcd, and the program that runs the server use the store
 //! through this type.
@@ -13,10 +13,6 @@
 //! For a lookup, step 1 returns the lookup to use. For a token with a prefix, that lookup leaves out the
 //! entries that are stored under a hash without a key, because no prefix covers them. A read that returns a
 //! stream checks the token again while it runs, through `while_token_is_valid`.
-//!
-//! A write goes straight to the store if the backend has a *local writer*, that is, if the store is a plain
-//! directory in this process. Otherwise it becomes a message of the wire protocol, which a Raft log can store
-//! and a server can forward.
 //!
 //! Invariant: the backend decides all writes, and a read needs no message.
 
@@ -166,8 +162,8 @@ impl Keyspace for GuestKeyspace {
         }
     }
 
-    /// Waits for a *turn*, during which other writes to the claimed keys wait. The flag says whether the turn
-    /// is a lock. `None` if no turn is granted.
+    /// Waits for a turn on the claimed keys. The flag says whether the turn is a lock. `None` if no turn is
+    /// granted.
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
         let service = &self.guest.service;
         match service.backend.local_writer() {
@@ -279,8 +275,8 @@ impl Keyspace for GuestKeyspace {
         pentad_keyspace::wait(lending).ok_or_else(crate::error::stopped)?
     }
 
-    /// The fast path that commits a transaction's *drafts*, its buffered reads and writes, as they are. Only
-    /// a store with a local writer offers it.
+    /// The fast path that commits a transaction's drafts as they are. Only a store with a local writer offers
+    /// it.
     fn direct(&self) -> Option<&dyn DirectKeyspace> {
         self.guest.service.backend.local_writer().map(|_| self as _)
     }

@@ -1,10 +1,8 @@
-//! The writes and turns of a *guest* (a client with the rights of its token) whose store is in this process.
-//! They go to the store's `LocalWriter` as they are, without a message of the wire protocol.
+//! The writes and turns of a guest whose store is in this process. They go to the store's `LocalWriter` as
+//! they are, without a message of the wire protocol.
 //!
 //! The keyspace of a guest calls these methods. A write takes three steps: check the token, count the call
 //! (`admit_write`), and wait for the commit on the threads of the server (`run_write`).
-//!
-//! A *turn* lets a transaction write some keys while other writers wait.
 //!
 //! Invariants: these calls pass the same checks as over the wire, and have the same time limit and errors. A
 //! commit is durable. A turn is a turn of the store itself.

@@ -1,9 +1,8 @@
 //! Limits what a limited token adds to a bounded store beside its entries: namespaces, and unfinished
 //! uploads.
 //!
-//! A *bounded* store has a maximum size, its *bound*. A *limited* token covers only one namespace or one
-//! prefix. An *upload* sends a long value in pieces, or a long write in parts, before one commit uses it.
-//! Both quotas grow with the bound, and count for the whole store. A write is checked in three steps:
+//! A *limited* token covers only one namespace or one prefix. Both quotas grow with the size bound, and count
+//! for the whole store. A write is checked in three steps:
 //!
 //! 1. Add its amount to a counter of the running calls on this server, as a `Reservation`.
 //! 2. Read how much of the quota the store has used.

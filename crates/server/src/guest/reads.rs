@@ -1,8 +1,8 @@
-//! Checks the reads of a *guest* (a client with the rights of its token) before they run.
+//! Checks the reads of a guest before they run.
 //!
 //! The keyspace and the views of a guest call an `admit_` method before each read. To *admit* a read means:
 //!
-//! 1. List its *effects*: the action, the namespace, and each key or range.
+//! 1. List its effects: the action, the namespace, and each key or range.
 //! 2. Have the token checked against these effects.
 //! 3. Count the read against the token's rate limit.
 //!

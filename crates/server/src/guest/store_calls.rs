@@ -1,10 +1,7 @@
-//! The calls of a *guest* (a client with the rights of its token) that concern no single key: the status, the
-//! namespaces, and the prune of the batch log.
+//! The calls of a guest that concern no single key: the status, the namespaces, and the prune of the batch
+//! log.
 //!
 //! The keyspace of a guest calls these methods. Its reads check the token, and then go through `run_read`.
-//! Its writes go straight to the store if the backend has a *local writer*, that is, if the store is a plain
-//! directory in this process. Otherwise they become messages of the wire protocol, which a Raft log can store
-//! and a server can forward.
 
 use std::sync::Arc;
 use std::time::Duration;

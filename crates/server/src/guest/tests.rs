@@ -1,8 +1,7 @@
 //! Tests that a token limits every read: in the keyspace of a guest, and in the views that a server holds for
 //! a remote client.
 //!
-//! A *guest* is a client with the rights of its token, and the *owner* is the guest with all rights. The
-//! tests give their guests tokens for the prefix `shop/`.
+//! The tests give their guests tokens for the prefix `shop/`.
 
 mod local;
 

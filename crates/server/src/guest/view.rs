@@ -1,6 +1,6 @@
-//! `GuestView`: a view of the store, with the rights of one client (a *guest*).
+//! `GuestView`: a view of the store, with the rights of one guest.
 //!
-//! A *view* is the store at one commit and one store time. Each read of a `GuestView` takes three steps:
+//! Each read of a `GuestView` takes three steps:
 //!
 //! 1. An `admit_` method of the guest checks the token, and counts the read against the token's rate limit.
 //! 2. `current` finds the view to read. On a node, a Raft snapshot from the leader can replace the whole

@@ -1,4 +1,4 @@
-//! `GuestWatch`: a watch of the store, with the rights of one client (a *guest*).
+//! `GuestWatch`: a watch of the store, with the rights of one guest.
 //!
 //! It wraps the store's own watch, and adds three things:
 //!

@@ -1,5 +1,4 @@
-//! Executes the writes, prunes and turns of the wire protocol for a *guest*: a client with the rights of its
-//! token.
+//! Executes the writes, prunes and turns of the wire protocol for a guest.
 //!
 //! Each such call takes these steps, in `check_and_write`:
 //!

@@ -1,8 +1,8 @@
 //! Lists the metrics of a server. The HTTP route `/metrics` calls `text` for each scrape.
 //!
 //! Each function here reads the present values of one group of metrics, and appends them to an `Exposition`,
-//! which writes the text format of Prometheus. A *family* is one metric with its header and any number of
-//! samples. Names and units follow the conventions of Prometheus: seconds, bytes, and `_total` for counters.
+//! which writes the text format of Prometheus. Names and units follow the conventions of Prometheus: seconds,
+//! bytes, and `_total` for counters.
 //!
 //! Invariant: a published name never changes its meaning, because dashboards and alerts depend on it.
 

@@ -1,8 +1,7 @@
-//! Monitors a store that has a *size bound*. At that bound, the store either evicts its oldest entries or
-//! refuses puts.
+//! Monitors a store that has a size bound.
 //!
-//! Every server runs `monitor_size` as a task. In each *round*, once a second, the task measures the store.
-//! It then logs whether the store has become full or has room again, and how many entries were evicted.
+//! Every server runs `monitor_size` as a task. In each round, once a second, the task measures the store. It
+//! then logs whether the store has become full or has room again, and how many entries were evicted.
 //!
 //! Invariant: each kind of line appears at most once a minute, and every eviction counts in one line.
 

@@ -4,8 +4,7 @@
 //!
 //! 1. makes the TLS handshake, if the server has certificates;
 //! 2. starts the time limit for a client that still has to show a token;
-//! 3. hands the connection to the protocol, until it ends or the server closes its *account*. The account
-//!    lists the connection among the clients of the server, and counts its memory.
+//! 3. hands the connection to the protocol, until it ends or the server closes its account.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -3,9 +3,8 @@
 //! commit in the batch log.
 //!
 //! The caller has checked the client's rights, and has waited until the keyspace satisfies the consistency of
-//! the request. So all reads here are eventual. Most of them take a *view*, a snapshot at one commit, so that
-//! the reply can name the commit that it reflects. `check_answer` refuses a reply that would not fit into a
-//! message.
+//! the request. So all reads here are eventual. Most of them take a view, so that the reply can name the
+//! commit that it reflects. `check_answer` refuses a reply that would not fit into a message.
 
 use std::future::poll_fn;
 use std::sync::Arc;

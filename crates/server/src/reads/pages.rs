@@ -1,9 +1,9 @@
 //! Answers a request for a range, and opens the views that the other reads use too.
 //!
 //! A client lists a long range page by page. Each page but the last has a *page token* with its last key. The
-//! client sends that token with its next request, to any node, and the scan continues after that key. A
-//! *view* is a snapshot at one commit and one store time. Each page takes a new view, unless the request sets
-//! `one_view`: the token then names the view of the first page too.
+//! client sends that token with its next request, to any node, and the scan continues after that key. Each
+//! page takes a new view, unless the request sets `one_view`: the token then names the view of the first page
+//! too.
 //!
 //! Invariants:
 //! - A page reflects one view. It has at most 1 MiB of rows, unless it is a single row.

@@ -1,8 +1,8 @@
 //! `Transport`: the byte stream of an incoming connection, on a plain socket or with TLS.
 //!
-//! Every connection of a client or a node has an *account*, which lists it on the server. The transport adds
-//! the bytes that it reads and writes to that account. The server ends a connection by closing its account:
-//! from then on, every read and write of the transport fails.
+//! Every connection of a client or a node has an account. The transport adds the bytes that it reads and
+//! writes to that account. The server ends a connection by closing its account: from then on, every read and
+//! write of the transport fails.
 
 use std::io;
 use std::pin::Pin;

@@ -86,7 +86,7 @@ impl Admission {
     }
 }
 
-/// The number of slots that `write` needs. Its *effects* list each thing that it reads or changes.
+/// The number of slots that `write` needs.
 fn slots_for(write: &impl Effects) -> u32 {
     let mut operations = 0;
     let mut bytes = 0;

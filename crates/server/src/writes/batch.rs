@@ -2,8 +2,7 @@
 //! commits.
 //!
 //! A write has a list of conditions and a list of operations. The batch gets one list of steps, with the
-//! conditions first. Two kinds of operations refer to an *upload*, which the client has sent in earlier
-//! calls:
+//! conditions first. Two kinds of operations refer to an upload, which the client has sent in earlier calls:
 //!
 //! - A staged put takes its value from an upload.
 //! - A staged write is the only operation of its message, and stands for a long write whose parts are in an

@@ -4,9 +4,8 @@
 //! Protobuf decodes a kind of condition, operation or expiry that this version does not know as `None`. Such
 //! a write is refused as unsupported.
 //!
-//! A value or a write that is too long for one message travels as an *upload*. Each `Stage` operation adds a
-//! piece of the value or a part of the write. A final `StagedWrite` operation applies such a write, whose
-//! parts `join_parts` puts together.
+//! Each `Stage` operation of an upload adds a piece of a value or a part of a write. A final `StagedWrite`
+//! operation applies such a write, whose parts `join_parts` puts together.
 
 use bytes::Bytes;
 use pentad_protocol::wire::{self, condition::Expect, operation::Kind, stage::Step};
@@ -65,9 +64,8 @@ fn check_operation(kind: &Kind, write: &wire::Write) -> Result<()> {
 /// Whether a write has exactly one operation, no flag that affects its result, and no condition other than
 /// fences.
 ///
-/// A *fence* is the condition with which a transaction commits under a lock. It can stand beside a lone
-/// operation, because the two never reach the log together: the leader removes the fence if the lock has
-/// held, and the operation if not.
+/// A fence can stand beside a lone operation, because the two never reach the log together: the leader
+/// removes the fence if the lock has held, and the operation if not.
 fn is_lone_operation(write: &wire::Write) -> bool {
     let wire::Write { conditions, operations, previous, always, keys_max, merges_hashes: _ } = write;
     let mut unfenced = wire::Write { conditions: conditions.clone(), ..wire::Write::default() };

@@ -1,8 +1,8 @@
 //! `Turns`: the queue of turns of a server, in the terms of the wire protocol. The leader of a cluster has
 //! one, and so has the `Writer` of a directory or a bucket.
 //!
-//! A transaction that has lost a conflict asks for a *turn* on its keys. Other writes to these keys then
-//! wait, so that it can commit next:
+//! A transaction that has lost a conflict asks for a turn on its keys. Other writes to these keys then wait,
+//! so that it can commit next:
 //!
 //! 1. `answer` queues the request, and waits until the earlier turns and writes on its keys have ended.
 //! 2. The backend *protects* the turn from the writes that this queue cannot see, and the turn is granted.
@@ -21,17 +21,16 @@
 //!
 //! Terms:
 //!
-//! - A *lock* is a turn that lets the commit replace conditions by a *fence*, a condition that never holds.
-//!   The fence is lifted if the turn is still *intact*: no other write has changed its keys.
-//! - An *exclusive* turn is a lock that no write overtakes. It has a *lease*, which its holder renews.
+//! - A fence never holds. It is lifted if its lock is still intact.
+//! - No write overtakes an exclusive turn, whose holder renews its lease.
 //! - A turn has an *id*, which the queue assigns and the commit carries. It also has a *name*, by which a
 //!   client finds it again before it knows the id. The name is the random number in `TurnRequest::ticket`, or
 //!   else the id. That number is not a `Ticket`, which is a position in the queue.
 //! - The *epoch* is the Raft term. A `Writer` has only one epoch.
 //!
-//! A *staged* write is too long for one message. The queue cannot see its keys, which are in its uploaded
-//! parts. Such a write waits for all turns, or only for exclusive ones if it has a turn itself. If it commits
-//! an exclusive transaction, it counts as a write of that transaction's namespaces.
+//! The queue cannot see the keys of a staged write, which are in its uploaded parts. Such a write waits for
+//! all turns, or only for exclusive ones if it has a turn itself. If it commits an exclusive transaction, it
+//! counts as a write of that transaction's namespaces.
 //!
 //! Invariant: a lock is valid only in the epoch of its grant. All writes of an epoch pass this queue.
 

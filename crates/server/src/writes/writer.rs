@@ -3,16 +3,15 @@
 //! A message of the wire protocol arrives at `answer`. A caller in this process passes a ready batch to
 //! `LocalWriter::commit_batch` instead. Both kinds of writes take the same steps:
 //!
-//! 1. Wait for the *turns* on the keys of the write. A turn lets a transaction that has lost a conflict
-//!    commit next. If an exclusive transaction turns the write away, the write waits in the waiting room and
-//!    begins again.
+//! 1. Wait for the turns on the keys of the write. If an exclusive transaction turns the write away, the
+//!    write waits in the waiting room and begins again.
 //! 2. Wait for slots of the *admission*, which bounds the writes in progress.
 //! 3. Convert a message to a batch, and commit the batch durably.
-//! 4. Report the *tail*, the offset of the end of the log, if the write asks for it.
+//! 4. Report the tail, if the write asks for it.
 //!
 //! A message passes `execute`, `write` (step 1) and `commit` (steps 2 to 4). A batch passes `write_batch`.
 //! Both end in `commit_in_store`. A write that has a turn itself skips step 2. A message can also be one step
-//! of an *upload*, a value or a write that is too long for one message; such a step commits nothing.
+//! of an upload; such a step commits nothing.
 //!
 //! There are two queues of turns. The server's queue is `Writer::turns`, where a waiting write holds no slot.
 //! The store's queue also sees the writes of other handles and processes. A client's turn is taken in both
@@ -204,8 +203,8 @@ impl Writer {
         Ok((Outcome { tail: tail.offset, ..outcome }, tail.sequence))
     }
 
-    /// Commits a batch as *impatient*: a long exclusive transaction of a local program makes it fail instead
-    /// of wait. The batch holds slots of the admission, which other writes need.
+    /// Commits a batch as impatient: a long exclusive transaction of a local program makes it fail instead of
+    /// wait. The batch holds slots of the admission, which other writes need.
     async fn commit_in_store(&self, mut batch: Batch) -> Result<Outcome> {
         batch.is_impatient = true;
         match self.keyspace.commit(batch).await {

@@ -1,4 +1,4 @@
-//! Decides when the writes of a cluster begin to share log entries, as *bundles*.
+//! Decides when the writes of a cluster begin to share log entries, as bundles.
 //!
 //! 1. Two writes wait together, which makes bundles wanted.
 //! 2. The leader proposes an empty first bundle. It sets a feature flag in each replica, so that no program

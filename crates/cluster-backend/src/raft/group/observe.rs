@@ -9,7 +9,7 @@
 //! disk is slow, `term` can therefore be lower than the term in a `State`.
 //!
 //! All results are the knowledge of this node, and may be out of date. Reads of keys must instead use the
-//! *read index*, for which the leader makes sure that it still leads; see `read_index.rs`.
+//! read index; see `read_index.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};

@@ -11,7 +11,7 @@
 //! 3. With eight or more recent callers, it waits until two thirds of them have proposed again. That takes up
 //!    to 5 ms, and ends 1 to 2 ms after the last batch in flight.
 //! 4. It packs the proposals into log entries, and hands those to openraft. Adjacent short writes share one
-//!    entry, a *bundle*.
+//!    entry, a bundle.
 //!
 //! Invariant: a proposal waits at most [`WAIT_MAX`] for earlier proposals. Under load it may wait as long
 //! again for later proposals.

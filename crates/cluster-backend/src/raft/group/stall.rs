@@ -27,7 +27,7 @@ use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 
-/// The pause between two checks, or *rounds*.
+/// The pause between two rounds of checks.
 const ROUND: Duration = Duration::from_millis(200);
 /// No shorter wait is a stall, even with short elections. Busy disks pause for a second or two.
 const STALL_MIN: Duration = Duration::from_secs(3);

@@ -11,9 +11,8 @@
 //! | `snapshot_state`, `snapshot_in` | the leader asks how much of a snapshot is here, and sends the rest |
 //!
 //! The handlers add rules that openraft lacks. A node refuses a vote that could break a lease or lose entries
-//! (`vote_request`), and it stops if the leader's log contradicts its store (`check_history`). A *lease* lets
-//! a leader answer reads without asking a majority: a node that has answered the leader votes for no other
-//! node for a while. A *pre-vote* asks whether a node would vote, and changes no term.
+//! (`vote_request`), and it stops if the leader's log contradicts its store (`check_history`). A *pre-vote*
+//! asks whether a node would vote, and changes no term.
 //!
 //! Invariant: a message is processed only if its header matches: the cluster, the group, the receiver, and
 //! the identity of the sender if this node knows it as a member. All others are refused and logged. In a

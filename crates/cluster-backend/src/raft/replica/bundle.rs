@@ -1,5 +1,5 @@
-//! Applies a *bundle*: a Raft entry that holds several short writes. Each write gets a commit and a result of
-//! its own, and the store writes all the commits to the disk at once.
+//! Applies a bundle. Each write gets a commit and a result of its own, and the store writes all the commits
+//! to the disk at once.
 //!
 //! 1. `plan` separates the new requests from repetitions and invalid commands, whose results need no commit.
 //! 2. `stored_results` finds the requests that were already committed before a crash. Usually there are none.
@@ -12,12 +12,9 @@
 //! 10. The first put records "sequence 11". The second put records nothing, because the replay can infer
 //! "sequence 12". The increment records its counter.
 //!
-//! A progress note is a system entry, a key that users cannot see. Its name has the *position* of its
-//! request, which counts only the new requests of the bundle, from 0. Every bundle reuses these names, so the
-//! note also holds the index of its Raft entry. A write that changes no key takes no sequence, but its note
-//! is written all the same.
-//!
-//! The *table of requests* keeps the results of applied requests, so that a repetition gets its first result.
+//! A progress note is a system entry. Its name has the *position* of its request, which counts only the new
+//! requests of the bundle, from 0. Every bundle reuses these names, so the note also holds the index of its
+//! Raft entry. A write that changes no key takes no sequence, but its note is written all the same.
 //!
 //! Invariants:
 //! - The first commit has a progress note, and so does each commit whose result says more than "applied at

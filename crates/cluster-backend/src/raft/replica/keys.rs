@@ -1,21 +1,14 @@
 //! The system entries in the state machine's store: their names and values.
 //!
-//! A *system entry* is a key that users cannot see. The state machine keeps its own state in such entries,
-//! and writes them in the commit that they describe. So they are also part of every snapshot. Names and
-//! encodings are part of the storage format.
+//! The state machine keeps its own state in system entries, and writes them in the commit that they describe.
+//! So they are also part of every snapshot. Names and encodings are part of the storage format.
 //!
 //! The constants give the names, or the prefix for a family of names. Below them, each family has a function
-//! `…_entry` that builds a name, and most have a struct `Stored…` for the value. Three terms recur:
+//! `…_entry` that builds a name, and most have a struct `Stored…` for the value.
 //!
-//! - An *index* is the position of an entry in the Raft log, and a *sequence* is the number of a commit of
-//!   the store.
-//! - A client *settles* its requests below a number by promising not to repeat them.
-//! - The *level* of a command says how new a node must be to understand it.
-//!
-//! Two unrelated things are called a *watermark*. `RETENTION_WATERMARK` is a sequence, and bounds the commits
-//! that the store keeps readable. The `WATERMARKS` are numbers of requests, one for each client. When the
-//! table of requests is full, it evicts old results, and the watermark then keeps those requests from being
-//! applied a second time.
+//! Two unrelated things are called a watermark. `RETENTION_WATERMARK` is a sequence, and bounds the commits
+//! that the store keeps readable. The `WATERMARKS` are numbers of requests, one for each client.
+//! `requests.rs` explains those.
 
 use bytes::Bytes;
 use pentad_protocol::wire;
@@ -41,9 +34,9 @@ pub(super) const WATERMARKS: &[u8] = b"raft/forgotten/";
 /// leader knows the level of a member that is down. `USED_LEVEL` says instead what a new member must
 /// understand.
 pub(super) const KNOWN_LEVEL: &[u8] = b"raft/known-level";
-/// The prefix for the results within a *bundle*, which is a Raft entry with several writes. They let a replay
-/// continue a bundle after a crash. The prefix is followed by the position among the bundle's new requests
-/// (u64 big-endian). The value is a [`StoredRequest`] whose `settled_below` holds the last sequence instead.
+/// The prefix for the results within a bundle. They let a replay continue a bundle after a crash. The prefix
+/// is followed by the position among the bundle's new requests (u64 big-endian). The value is a
+/// [`StoredRequest`] whose `settled_below` holds the last sequence instead.
 const PROGRESS: &[u8] = b"raft/progress/";
 /// Present and empty after the first bundle.
 pub(super) const BUNDLES: &[u8] = b"raft/bundles";
@@ -52,14 +45,13 @@ pub(super) const USED_LEVEL: &[u8] = b"raft/used-level";
 /// The prefix for the counts of written bytes at recent commits, followed by the sequence modulo
 /// [`OFFSET_SLOTS`] (u64 big-endian). The value is a [`StoredOffset`].
 pub(super) const OFFSETS: &[u8] = b"raft/offsets/";
-/// The prefix for unfinished *uploads*, which are long values or writes that arrive in pieces. It is followed
-/// by the id (16 bytes). The value is a [`StoredUpload`].
+/// The prefix for unfinished uploads. It is followed by the id (16 bytes). The value is a [`StoredUpload`].
 pub(super) const UPLOADS: &[u8] = b"raft/uploads/";
 /// The prefix for the pieces of uploads, followed by the id and the number of the piece (u64 big-endian).
 const PIECES: &[u8] = b"raft/pieces/";
 
-/// The number of system entries for *offsets*, the counts of written bytes. Commits use them in turn, so an
-/// entry also holds the sequence to which it belongs.
+/// The number of system entries for offsets. Commits use them in turn, so an entry also holds the sequence to
+/// which it belongs.
 const OFFSET_SLOTS: u64 = 1_024;
 
 /// The length of a client id in bytes.

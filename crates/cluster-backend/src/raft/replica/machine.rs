@@ -1,9 +1,9 @@
 //! `Machine`: applies each entry of the Raft log as a commit of the store. The applier calls `Machine::apply`
 //! for each committed entry, in order.
 //!
-//! Besides the keys of users, the store holds *system entries* with the state of the machine: the position of
-//! the last applied Raft entry, the membership, and the *table of requests*. That table keeps the result of
-//! each request under the id that the client gave it. A command is applied in these steps:
+//! Besides the keys of users, the store holds system entries with the state of the machine: the position of
+//! the last applied Raft entry, the membership, and the table of requests. A command is applied in these
+//! steps:
 //!
 //! 1. If the table shows that the request is a repetition, the command gets its first result, or a refusal.
 //!    Only the position and the time are committed.
@@ -20,9 +20,9 @@
 //! | `refuse` | an error as that result | commands that every replica refuses |
 //! | `add_bookkeeping` | nothing itself; it completes a batch | writes, whose commit decides the result |
 //!
-//! The *level* of a command says how new a node must be to understand it. The store records the highest level
-//! that was used (`used_level`), so that the cluster admits no node that is too old. It also records the
-//! level that the present members understand (`known_level`), which may be higher.
+//! The store records the highest level that was used (`used_level`), so that the cluster admits no node that
+//! is too old. It also records the level that the present members understand (`known_level`), which may be
+//! higher.
 //!
 //! Invariants:
 //! - The changes of an entry and the note that it was applied are one commit. After a crash, the replay
@@ -483,7 +483,7 @@ pub(super) fn result_of_write(outcome: &Outcome, tail: Option<Tail>) -> command_
 }
 
 /// The end of the store's log, which the result of a write of level 1 or higher reports: as the last
-/// sequence, and as an *offset*, a count of written bytes that is equal on all nodes.
+/// sequence, and as an offset.
 #[derive(Clone, Copy)]
 pub(super) struct Tail {
     /// The last commit of the store. It counts only if the write has made no commit of its own.

@@ -4,8 +4,8 @@
 //! fetch the present store with `store`, and wait for an entry or a commit with `applied` or `sequence`. The
 //! store is not fixed, because a snapshot from another node replaces it with a new store.
 //!
-//! Progress has two counters. The *index* numbers the entries of the Raft log. The *sequence* numbers the
-//! commits of the store, and one entry may take no sequence, one, or several.
+//! Progress counts both the entries of the Raft log and the commits of the store, because one entry may take
+//! no sequence, one, or several.
 //!
 //! Invariant: the returned store has at least the progress reported before. When a snapshot replaces the
 //! store, the store changes first and then the progress. Long-running readers should fetch the store again

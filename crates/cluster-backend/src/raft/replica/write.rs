@@ -1,21 +1,16 @@
 //! Applies a write that has a Raft entry of its own, as opposed to a write in a bundle.
 //!
-//! A long value or write arrives as an *upload*: many entries carry its pieces, and a last entry refers to
-//! them. So a write is one of three things: a step of an upload (`apply_upload_step`), a *staged* write whose
-//! operations are in an upload, or an ordinary write, which may refer to uploaded values. The last two take
-//! these steps:
+//! A write is one of three things: a step of an upload (`apply_upload_step`), a staged write whose operations
+//! are in an upload, or an ordinary write, which may refer to uploaded values. The last two take these steps:
 //!
 //! 1. `prepare` converts the write to a batch of the engine.
 //! 2. `apply_write` refuses the write if its response would be too long, and sets the limits of the batch. It
-//!    adds the removal of the uploads that the write uses up, and the new *offsets*, the count of written
-//!    bytes.
+//!    adds the removal of the uploads that the write uses up, and the new offsets.
 //! 3. `commit_write` adds the position in the Raft log and the result of the request, and commits the batch.
 //!
 //! An error that every replica gets becomes the result of the write. Any other error fails the entry. Two
 //! functions tell them apart: `namespaces::is_deterministic` for the errors of `prepare`, and
 //! `is_deterministic` in this file for the errors of the engine's commit.
-//!
-//! The *level* of a command says how new a node must be to understand it. Level 0 is the first protocol.
 //!
 //! Invariant: the states of the uploads and the count of bytes in memory change only after their commit, so
 //! an entry can be applied again after a full disk. Before the commit, `prepare` may create namespaces and

@@ -1,9 +1,8 @@
 //! Receives the appends and applies of all nodes, and hands them to the invariants.
 //!
 //! In unit tests, a node's Raft log calls `observe_append`, and its state machine calls `observe_apply`.
-//! Outside a simulation they check nothing. Inside one, they compare the event with the *ledger*, which has
-//! everything that any node has appended or applied, and then add the event to it. A failed check ends the
-//! run.
+//! Outside a simulation they check nothing. Inside one, they compare the event with the ledger, and then add
+//! the event to it. A failed check ends the run.
 
 use std::io;
 

@@ -2,8 +2,8 @@
 //!
 //! The simulation calls `check` for each Raft entry, when the first node has applied it. For each write in
 //! the entry that has committed, the check works out the changed keys from the command itself, without a
-//! store. It records them under their sequence in the *ledger*, the simulation's own record of the run. The
-//! workloads compare their reads and watches with that record.
+//! store. It records them under their sequence in the ledger. The workloads compare their reads and watches
+//! with it.
 
 use bytes::Bytes;
 use pentad_protocol::wire::{Command, Write, command, command_result, operation::Kind, stage::Step};
@@ -14,7 +14,7 @@ use crate::command::unbundle;
 use crate::raft::types::{CommandResults, Entry, Payload};
 use crate::simulation::executor::{count, fail};
 
-/// Checks the commands of an applied entry. An entry has one command, or a *bundle* of several writes.
+/// Checks the commands of an applied entry. An entry has one command, or a bundle of several writes.
 pub(super) fn check(ledger: &mut Ledger, entry: &Entry, results: &CommandResults) {
     let Payload::Normal(command) = &entry.payload else { return };
     let Some(command::Kind::Commands(bundle)) = &command.message.kind else {

@@ -1,7 +1,7 @@
 //! Scripts for a disk that hangs, and for calls that wait for a former leader.
 //!
-//! A node is *stalled* when its log or its store has finished no waiting work for at least three seconds. A
-//! stalled leader hands over to another node, and a stalled follower does not campaign.
+//! A node counts as stalled after three seconds. A stalled leader hands over to another node, and a stalled
+//! follower does not campaign.
 //!
 //! Each script runs on three simulated nodes, whose leader is machine 1. `storage.hang(parts)` lets the log,
 //! the store or both hang, and an empty list ends that. `check` demands that a script fails with the named

@@ -1,9 +1,7 @@
 //! Scripts for the turns of transactions. All of them use the one key `probe`, which `write_at` puts too.
 //!
-//! A *turn* is the right of a transaction to commit next on its keys, and lasts one second here. Under a turn
-//! that is a *lock*, the commit has only a *fence*: a false condition, which the leader removes while the
-//! lock is intact. A waiting write may overtake a plain lock, but not an *exclusive* one, whose holder keeps
-//! it by renewals.
+//! A turn lasts one second here. A waiting write may overtake a plain lock, but not an exclusive one, whose
+//! holder keeps it by renewals.
 //!
 //! `run` returns the check that has failed, if any. `check` demands that a script fails with the named bug
 //! planted in the nodes, and passes without it.
@@ -55,8 +53,7 @@ fn f32_a_lock_that_was_overtaken_or_has_run_out_lifts_no_fence() {
     });
 }
 
-/// A *ticket* is a place in the queue of turns. Nobody releases the tickets of a follower that dies, and each
-/// of them blocked the key for a second.
+/// Nobody releases the tickets of a follower that dies, and each of them blocked the key for a second.
 #[test]
 fn f35_abandoned_tickets_together_cost_less_than_a_turn() {
     let finding = run(0, 3, async |leader| {

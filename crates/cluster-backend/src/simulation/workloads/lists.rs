@@ -2,10 +2,10 @@
 //!
 //! Three keys each hold a list of numbers. Each client repeats this transaction while the faults last:
 //!
-//! 1. Sometimes it takes a *turn*, the right to commit next on two of the lists.
+//! 1. Sometimes it takes a turn on two of the lists.
 //! 2. It reads those two lists.
 //! 3. It appends a unique number to one or both, on the condition that both are unchanged. If its turn is a
-//!    *lock*, it sends only a *fence*: a false condition, which the leader removes while the lock is intact.
+//!    lock, it sends only a fence.
 //! 4. In a turn, it may renew the turn or stall before it commits.
 //!
 //! The clients record their transactions in one history. At the end, `check` looks for anomalies in it.

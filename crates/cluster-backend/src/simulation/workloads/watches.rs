@@ -1,8 +1,7 @@
 //! A workload which checks that a watch reports each commit once, in order and whole, or reports it as lost.
 //!
 //! The watcher follows the keys of the workload `lists`. It stays on a random node for up to a second, and
-//! then resumes on another one. It compares each event with the *ledger*, the simulation's own record of all
-//! commits.
+//! then resumes on another one. It compares each event with the ledger.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! `PutDraft`: the puts of one commit, and the counters on which they depend.
 //!
-//! The fast path for SET and increments collects its writes here. A *draft* is a buffer of writes, with the
-//! keys that were read. It is committed in one of two ways:
+//! The fast path for SET and increments collects its writes in a draft, which is committed in one of two
+//! ways:
 //!
 //! | store | an increment reads with | the commit |
 //! | --- | --- | --- |

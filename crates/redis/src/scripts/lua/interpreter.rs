@@ -1,6 +1,6 @@
 //! `Interpreter`: a thread that runs the scripts of one token and database, one at a time.
 //!
-//! A script runs inside an *attempt*, which is one try of a transaction:
+//! A script runs inside an `Attempt`:
 //!
 //! 1. `Interpreter::run` sends the script and the attempt to the thread, and waits.
 //! 2. The thread compiles and runs the script in its *sandbox*, a Lua state that it keeps between scripts.

@@ -299,7 +299,7 @@ fn a_token_with_a_prefix_reaches_no_other_key_by_a_hash_a_range_or_a_part() {
     assert!(check(&token(&[Scope::Write], None, "app/"), &range_condition("app/")).is_err());
 }
 
-/// A *turn* makes other writers of some keys wait, so it needs the same rights as a write of those keys.
+/// A turn makes other writers of some keys wait, so it needs the same rights as a write of those keys.
 #[test]
 fn a_turn_needs_the_right_to_write_all_its_keys() {
     // The token covers `user:` in `shop`. The turn names `user:1` and `prefix` in `namespace`, once in the

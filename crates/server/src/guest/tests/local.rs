@@ -1,10 +1,9 @@
 //! Tests of the writes that go straight to a store in this process, without a message of the wire protocol.
 //!
-//! The tests cover batches; the *drafts* in which a transaction buffers its reads and writes; and the *turns*
-//! and locks that let a transaction write some keys while other writers wait.
+//! The tests cover batches, drafts, turns and locks.
 //!
-//! The parent module has the shared setup. Its `start` returns the *owner* (a client with all rights) of a
-//! store with the keys `shop/a` and `secret`.
+//! The parent module has the shared setup. Its `start` returns the owner of a store with the keys `shop/a`
+//! and `secret`.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -330,7 +329,6 @@ impl Source for NoRows {
     fn restart(&mut self, _: &Span) {}
 }
 
-/// Several processes can share a store. One of them, the *leader*, commits for the other *members*.
 #[cfg(unix)]
 #[tokio::test]
 async fn f29_only_the_leader_of_a_shared_store_validates_reads_against_its_view() {

@@ -1,14 +1,11 @@
 //! `Eviction`: the plan of what leaves the table of requests when the next request is applied.
 //!
-//! The table has a *row* with the result of each applied request. `Eviction::new` only reads the table, and
-//! plans:
+//! `Eviction::new` only reads the table, and plans:
 //!
-//! 1. The rows that the new request *settles* leave. Their client has promised not to repeat those requests.
-//! 2. If the table is still too full, its oldest rows are *evicted*. Each raises the *watermark* of its
-//!    client: the number below which no request of that client is applied any more.
+//! 1. The rows that the new request settles leave.
+//! 2. If the table is still too full, its oldest rows are evicted. Each raises the watermark of its client.
 //! 3. The watermark of the new request's client is removed, if the request settles all numbers below it.
-//! 4. If there are too many watermarks, the oldest are *dropped*. Nothing protects the evicted requests of
-//!    those clients any more, so a late repetition may be applied again.
+//! 4. If there are too many watermarks, the oldest are dropped.
 //!
 //! For example, a table for three rows holds A1, B1 and A2 of the clients A and B, oldest first. If the new
 //! request A3 settles all below 2, then A1 leaves as settled, which makes room. If A3 settles nothing, then

@@ -1,9 +1,5 @@
 //! Tests of the table of requests, which lets a replica recognize a repeated request.
 //!
-//! The table has a *row* for each applied request. A row leaves when its client *settles* it, by promising
-//! not to repeat it, or when the full table *evicts* it. An eviction leaves a *watermark*, below which the
-//! client's requests count as forgotten.
-//!
 //! `Stored` keeps the system entries that a store would hold beside the table, so that a test can compare the
 //! table with what a restart would load.
 

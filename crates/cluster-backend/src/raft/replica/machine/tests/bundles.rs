@@ -1,5 +1,4 @@
-//! Tests of *bundles*, the Raft entries that hold several writes: beside single entries, after a power cut,
-//! and on a full disk.
+//! Tests of bundles: beside single entries, after a power cut, and on a full disk.
 //!
 //! The first three tests send rounds of random writes to state machines on simulated disks. They compare the
 //! results and the stores with those of a machine that had no bundles, or no fault.

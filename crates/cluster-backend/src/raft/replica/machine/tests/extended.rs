@@ -1,8 +1,7 @@
 //! Tests of writes of level 1, which the oldest nodes do not understand: prehashed entries, conditions on
 //! ranges, offsets and uploads.
 //!
-//! An *upload* is a long value or write that arrives in steps. The steps of a value carry *pieces*, and those
-//! of a write carry *parts*. A later write refers to the whole upload by its id and length.
+//! A write refers to a whole upload by its id and length.
 
 use pentad_protocol::wire::{operation::Kind as Op, stage::Step};
 

@@ -1,9 +1,9 @@
 //! Replicas agree on commits that move more than 1 GiB, whatever their versions and their files.
 //!
 //! A commit may write at most 1 GiB. A new deadline *moves* a value, and a moved value may count towards that
-//! limit. Whether it counts depends on its form. A *stream* is a value that was uploaded in pieces, and a
-//! store may keep it in a file of its own. All replicas must refuse the same commits, so a replica follows
-//! the rules of version 0.1.2 until the log records that all members have a higher *level* of commands.
+//! limit. Whether it counts depends on its form. A store may keep a stream in a file of its own. All replicas
+//! must refuse the same commits, so a replica follows the rules of version 0.1.2 until the log records that
+//! all members have a higher level.
 
 use std::collections::BTreeMap;
 
