@@ -1,6 +1,6 @@
 //! Change streams: all retained and all new commits, in order, each exactly once.
 //!
-//! Begin with [`cursor`], which holds the position of a [`Watch`](crate::Watch). [`changes`] reads a commit
+//! Begin with [`cursor`], which holds the position of a [`Watch`]. [`changes`] reads a commit
 //! from the log, a [`WatchFilter`] selects its keys, and [`event`] defines the result. [`into_stream`] adapts a
 //! watch to `futures`. [`dispatcher`] spares a watch the commits of other keys.
 //!
