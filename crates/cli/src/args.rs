@@ -33,6 +33,7 @@ mod parse;
 mod reflow;
 mod scan;
 mod security;
+pub(crate) mod settings;
 mod size;
 mod tables;
 mod undo;
@@ -45,6 +46,7 @@ use clap::{Args, Parser, Subcommand};
 use pentad_engine::{Compression, Options};
 use pentad_keyspace::{Address, Bytes, KeyRange};
 
+pub(crate) use self::alignment::AlignmentArgs;
 pub(crate) use self::backup::{BackupArgs, BackupsArgs, RestoreArgs};
 use self::bench::BENCH_AFTER_HELP;
 pub(crate) use self::bench::{BenchArgs, KeyShape};
@@ -57,6 +59,8 @@ pub(crate) use self::config::{CompletionsArgs, ConfigArgs, ConfigVerb};
 use self::copy::COPY_AFTER_HELP;
 pub(crate) use self::copy::CopyArgs;
 use self::encryption::KEY_AFTER_HELP;
+#[cfg(not(feature = "object"))]
+pub(crate) use self::encryption::EncryptionKey;
 #[cfg(feature = "object")]
 pub(crate) use self::encryption::KeyVerb;
 pub(crate) use self::encryption::{KeyArgs, KeyFile, unused_key};
@@ -69,7 +73,7 @@ pub(crate) use self::security::{CertsArgs, CertsVerb, ScopeName, TokenArgs, Toke
 pub(crate) use self::tables::{Codec, TableArgs};
 pub(crate) use self::undo::{UNDO_RULE, UndoArgs};
 use crate::error::{Failure, Result};
-use crate::output::warn;
+use crate::terminal::output::warn;
 use crate::text::escape::{needless_escape, unescape};
 use crate::text::typed;
 
@@ -391,9 +395,8 @@ impl Arguments {
     /// Takes the store from `PENTAD_STORE` among the environment's `variables`, if the verb needs a store and
     /// no option names one. If the store is a `pentad://` URL, its nodes become the endpoints.
     pub(crate) fn find_store(&mut self, variables: &[(OsString, OsString)]) -> Result<()> {
-        let is_store_named = self.global.store.is_some() || !self.global.endpoints.is_empty();
-        if self.verb.needs_store() && !is_store_named {
-            self.global.store = crate::settings::default_store(variables)?.map(PathBuf::from);
+        if self.verb.needs_store() && !self.global.names_store() {
+            self.global.store = settings::default_store(variables)?.map(PathBuf::from);
             // A benchmark would shut out the writer of a bucket, or push the older commits out of a cluster.
             if self.global.store.is_some() && matches!(self.verb, Verb::Bench(_)) {
                 let text = "bench disturbs a store that is in use, so it ignores PENTAD_STORE; name a place with \
@@ -406,6 +409,11 @@ impl Arguments {
 }
 
 impl Global {
+    /// Whether `--store` or `--endpoints` was given.
+    pub(crate) fn names_store(&self) -> bool {
+        self.store.is_some() || !self.endpoints.is_empty()
+    }
+
     /// The store's directory, for a verb that works on its files.
     ///
     /// # Errors
@@ -463,7 +471,7 @@ impl Global {
     pub(crate) fn options(&self) -> Options {
         let mut options = Options::new()
             .join_shared(true)
-            .interrupted_by(crate::interrupt::requested)
+            .interrupted_by(crate::terminal::interrupt::requested)
             .lock_timeout(self.lock_timeout);
         if let Some(compression) = self.compression() {
             options = options.compression(compression);

@@ -3,14 +3,16 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use crate::args::settings;
 use crate::args::{Arguments, Verb};
 use crate::error::Result;
-use crate::{exit, settings, verbs};
+use crate::exit;
+use crate::verbs;
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     pentad_engine::report_bus_errors();
-    pentad_any::on_warning(|text| crate::output::warn(&format!("warning: {text}")));
+    pentad_any::on_warning(|text| crate::terminal::output::warn(&format!("warning: {text}")));
     let variables: Vec<_> = std::env::vars_os().collect();
     let line = settings::command_line(std::env::args_os().collect(), &variables);
     exit::report(line.and_then(|line| run(Arguments::parse_or_exit(&line), &variables)))
@@ -46,7 +48,7 @@ fn run(mut arguments: Arguments, variables: &[(OsString, OsString)]) -> Result<(
         Verb::Backup(arguments) => verbs::maintenance::backup::take(global, arguments),
         Verb::Backups(arguments) => verbs::maintenance::backups::run(global, arguments),
         Verb::Restore(arguments) => verbs::maintenance::restore::run(global, arguments),
-        Verb::Key(arguments) => crate::bucket::run_key(global, arguments),
+        Verb::Key(arguments) => crate::place::bucket::run_key(global, arguments),
         Verb::Serve(arguments) => verbs::node::serve::run(global, arguments),
         Verb::Cluster(arguments) => verbs::cluster::run(global, arguments),
         Verb::Config(arguments) => verbs::node::config::run(global, arguments),

@@ -77,6 +77,15 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// The refusal of `what`, which needs the Cargo feature `feature`.
+    #[cfg(not(feature = "object"))]
+    pub(crate) fn not_built_in(what: &str, feature: &str) -> Self {
+        Self::Usage(format!(
+            "this pentad was built without object storage, which {what} needs; install it with \
+             `cargo install --locked --path crates/cli --features {feature}`"
+        ))
+    }
+
     /// An error of the operating system. `doing` is a verb, as in the message "cannot read data.tsv".
     pub(crate) fn io(doing: &str, path: &Path, error: io::Error) -> Self {
         Self::Io { doing: format!("cannot {doing} {}", path.display()), error }

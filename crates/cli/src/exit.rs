@@ -9,7 +9,7 @@ use pentad_client::FailureKind;
 use pentad_keyspace::ErrorKind;
 
 use crate::error::{Failure, Result};
-use crate::output::warn;
+use crate::terminal::output::warn;
 
 /// The key does not exist, or a condition does not hold.
 const ABSENT: u8 = 1;
@@ -25,7 +25,7 @@ const INTERRUPTED: u8 = 130;
 pub(crate) fn report(result: Result<()>) -> ExitCode {
     // The queued lines of the log come first. If they cannot be written in time, nobody reads standard error,
     // and printing the failure would block for ever.
-    let is_stderr_read = crate::log::flush();
+    let is_stderr_read = crate::verbs::node::log::flush();
     match result {
         Ok(()) | Err(Failure::ClosedPipe) => ExitCode::SUCCESS,
         Err(failure) => {

@@ -5,12 +5,17 @@
 //! file, with a test that they are inverse. `records.rs`, `table.rs`, `columns.rs`, `separator.rs` and
 //! `formulas.rs` handle files of spreadsheets; `objects.rs` and `members.rs` handle JSON. `simd_r_drive` reads
 //! the container of another store.
+//!
+//! An input passes `input.rs`, which reads ahead, `gzip.rs` and `decode.rs` before it reaches a reader.
 
 mod columns;
 mod csv;
+pub(crate) mod decode;
 pub(crate) mod dir;
 mod format;
 mod formulas;
+pub(crate) mod gzip;
+pub(crate) mod input;
 mod jsonl;
 mod lines;
 mod members;

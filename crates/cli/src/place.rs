@@ -1,197 +1,21 @@
-//! `Place`: the open store of a verb, in a directory, a cluster or a bucket. `session.rs` opens it.
+//! The place of a verb: opening it, and moving values into and out of it.
 //!
-//! A place is one *keyspace*: the main keyspace of the store, or a namespace. It dereferences to
-//! [`Keyspace`], so calls such as `self.view` and `self.status` below are methods of that trait.
-//! [`Place::part`] gives the place of a namespace.
-//!
-//! A verb reads through a *view*, a snapshot of the present or of the commit that `--at` names.
-//! [`Place::held`] opens the view at its first call and keeps it, so that the reads of a verb agree.
-//!
-//! Invariant: a verb about keys uses only the [`Keyspace`] and its view, so it has one implementation for all
-//! backends.
+//! | file | contents |
+//! | --- | --- |
+//! | `session.rs`, `handle.rs` | opens and closes the store, and the `Place` that a verb gets |
+//! | `node_directory.rs` | a `--store` that names the directory of a node |
+//! | `nodes.rs`, `spill_buffer.rs` | the single nodes of a cluster, and the long values that they send to a watch |
+//! | `bucket.rs` | stores on object storage |
+//! | `payload.rs`, `loader.rs`, `evictions.rs` | values of any length, and loads of many entries |
 
-use std::ops::Deref;
-use std::path::Path;
-use std::sync::{Arc, OnceLock};
+pub(crate) mod bucket;
+pub(crate) mod evictions;
+mod handle;
+pub(crate) mod loader;
+pub(crate) mod node_directory;
+pub(crate) mod nodes;
+pub(crate) mod payload;
+pub(crate) mod session;
+mod spill_buffer;
 
-use pentad_client::Client;
-use pentad_client::wire::StatusResponse;
-use pentad_engine::Store;
-use pentad_keyspace::{
-    At, Blocking, Bytes, Consistency, ErrorKind, Items, KeyRange, Keyspace, Lookup, Row, Scan, Status, View,
-    escape_key, wait,
-};
-
-use crate::error::{Failure, Result};
-
-/// A store, or one of its namespaces.
-#[derive(Clone, Debug)]
-pub(crate) struct Place {
-    keyspace: Arc<dyn Keyspace>,
-    /// The address as the user gave it.
-    pub(crate) shown: String,
-    /// The engine's handle of the keyspace, if the place is a directory.
-    pub(crate) store: Option<Store>,
-    /// The connection, if the place is behind a server.
-    pub(crate) client: Option<Client>,
-    /// Whether the place is a directory that had no commit when the verb began.
-    pub(crate) was_new: bool,
-    /// The keys that an export or a copy takes.
-    pub(crate) range: KeyRange,
-    /// `Some` for a namespace that existed at the commit of the view, and was dropped since. Only the view
-    /// can read it, and `keyspace` is then the main keyspace.
-    dropped_name: Option<String>,
-    /// The state that the view shows.
-    at: At,
-    /// Empty until the view is needed.
-    view: OnceLock<Arc<dyn View>>,
-}
-
-impl Deref for Place {
-    type Target = dyn Keyspace;
-
-    fn deref(&self) -> &Self::Target {
-        &*self.keyspace
-    }
-}
-
-impl Place {
-    /// A place whose view shows the state `at`.
-    pub(crate) fn new(keyspace: Arc<dyn Keyspace>, shown: String, store: Option<Store>, at: At) -> Self {
-        let was_new = store.as_ref().is_some_and(|store| store.sequence().0 == 0);
-        Self {
-            keyspace,
-            shown,
-            store,
-            client: None,
-            was_new,
-            range: KeyRange::ALL,
-            dropped_name: None,
-            at,
-            view: OnceLock::new(),
-        }
-    }
-
-    /// A copy of this place, with its view, that covers only the keys of `range`. The range applies to its
-    /// namespaces too.
-    pub(crate) fn limited_to(&self, range: KeyRange) -> Self {
-        Self { range, ..self.clone() }
-    }
-
-    /// The name of the namespace; empty for the main keyspace.
-    pub(crate) fn name(&self) -> &str {
-        self.dropped_name.as_deref().unwrap_or_else(|| self.keyspace.name())
-    }
-
-    /// The state that the view shows.
-    pub(crate) fn at(&self) -> At {
-        self.at
-    }
-
-    /// The directory of the store, if it is on this machine.
-    pub(crate) fn directory(&self) -> Option<&Path> {
-        self.store.as_ref().map(Store::path)
-    }
-
-    /// The consistency of the verb's reads.
-    pub(crate) fn consistency(&self) -> Consistency {
-        match self.at {
-            At::Now(consistency) => consistency,
-            At::Commit(_) => Consistency::Linearizable,
-        }
-    }
-
-    /// The place of the namespace `name`. `create` creates a missing namespace. If this place has opened its
-    /// view, the namespace gets a view of the same commit.
-    pub(crate) fn part(&self, name: &str, create: bool) -> Result<Self> {
-        let absent = || self.not_found("namespace", name.as_bytes());
-        // `Keyspace` would take the empty name for the main keyspace.
-        if name.is_empty() {
-            if create {
-                return Err(Failure::Usage("the name of a namespace cannot be empty".to_owned()));
-            }
-            return Err(absent());
-        }
-
-        let lookup =
-            if create { self.namespace(name, create) } else { self.find_namespace(name, self.consistency()) };
-        let is_past = matches!(self.at, At::Commit(_));
-        let keyspace = match wait(lookup)? {
-            Some(keyspace) => keyspace,
-            None if is_past => return self.dropped_part(name),
-            None => return Err(absent()),
-        };
-        let store = match &self.store {
-            Some(store) => store.find_namespace(name)?,
-            None => None,
-        };
-        let mut part = Self::new(keyspace, self.shown.clone(), store, self.at).limited_to(self.range.clone());
-        part.client.clone_from(&self.client);
-
-        if let Some(view) = self.view.get() {
-            let view_of_part = wait(view.namespace(name))?.ok_or_else(absent)?;
-            part.view = OnceLock::from(view_of_part);
-        } else if is_past {
-            // The view is opened here already, because it shows whether the namespace existed at that commit.
-            match wait(part.view(self.at)) {
-                Ok(view) => part.view = OnceLock::from(view),
-                // The namespace is newer than the commit, but a dropped namespace may have had its name.
-                Err(error) if error.kind() == ErrorKind::KeyNotFound => return self.dropped_part(name),
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(part)
-    }
-
-    /// The place of the namespace that had this name at the commit of the view, and was dropped since.
-    fn dropped_part(&self, name: &str) -> Result<Self> {
-        let view = wait(self.held()?.namespace(name))?;
-        let view = view.ok_or_else(|| self.not_found("namespace", name.as_bytes()))?;
-        Ok(Self { dropped_name: Some(name.to_owned()), view: view.into(), ..self.clone() })
-    }
-
-    /// The view that the verb reads. The first call opens the view, and later calls return it again.
-    pub(crate) fn held(&self) -> Result<&dyn View> {
-        if let Some(view) = self.view.get() {
-            return Ok(&**view);
-        }
-        let view = wait(self.view(self.at))?;
-        Ok(&**self.view.get_or_init(|| view))
-    }
-
-    /// Scans the view. An error stands for an unreadable row, and further rows may follow it.
-    pub(crate) fn rows(&self, scan: Scan) -> Result<Blocking<Items<Row>>> {
-        Ok(Blocking(self.held()?.scan(scan)))
-    }
-
-    /// The value of an entry in the view, piece by piece.
-    pub(crate) fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
-        Ok(wait(self.held()?.pieces(lookup))?)
-    }
-
-    /// The current number of entries and the newest commit, at the consistency level that the user chose.
-    /// This call does not use the view.
-    pub(crate) fn extent(&self) -> Result<Status> {
-        Ok(wait(self.status(self.consistency()))?)
-    }
-
-    /// The status of the server that takes the writes; `None` without a server.
-    pub(crate) fn server_status(&self) -> Result<Option<StatusResponse>> {
-        let Some(client) = &self.client else { return Ok(None) };
-        let status = wait(client.drive(client.cluster().status_of_leader()));
-        Ok(Some(status.map_err(pentad_keyspace::Error::from)?))
-    }
-
-    /// The failure for a missing item. `kind` is a word such as "key" or "namespace".
-    pub(crate) fn not_found(&self, kind: &str, name: &[u8]) -> Failure {
-        Failure::Absent(format!("there is no {kind} {} in {}", escape_key(name), self.shown))
-    }
-
-    /// Refuses `option` unless the place `is_capable` of it.
-    pub(crate) fn needs(&self, is_capable: bool, option: &str) -> Result<()> {
-        if is_capable {
-            return Ok(());
-        }
-        Err(Failure::Usage(format!("{option} is not available for {}", self.shown)))
-    }
-}
+pub(crate) use handle::Place;

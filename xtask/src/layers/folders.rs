@@ -118,6 +118,23 @@ pub(super) const ORDERS: &[Order] = &[
             "builder",
         ],
     },
+    Order {
+        source: "crates/cli/src",
+        folder: &[],
+        modules: &[
+            "error",
+            "real_path",
+            "text",
+            "terminal",
+            "formats",
+            "args",
+            "place",
+            "verbs",
+            "exit",
+            "command",
+            "fuzzing",
+        ],
+    },
 ];
 
 /// Compares the files of `tree` with `orders`.

@@ -1,18 +1,10 @@
-//! The arguments of `copy`, and the settings for its two sides, the source and the target.
-//!
-//! A `Session` describes how to open one store: its address, certificates, token and encryption key. Each
-//! side begins with the global options. Its own options, `--from-…` or `--to-…`, then override them.
+//! The arguments of `copy`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use pentad_client::Security;
-use pentad_keyspace::Address;
 
-use super::alignment::AlignmentArgs;
-use super::{Global, KeyFile, Selection, unused_key};
-use crate::error::{Failure, Result};
-use crate::session::Session;
+use super::{AlignmentArgs, KeyFile, Selection};
 
 pub(super) const COPY_AFTER_HELP: &str = "\
 FROM and TO are a directory, pentad://HOST:PORT,HOST:PORT or s3://BUCKET/PREFIX. A missing directory or prefix is created.
@@ -43,9 +35,9 @@ With --json, one object: {\"copied\", \"prehashed\" (those stored by hash only),
 #[derive(Args, Debug)]
 pub(crate) struct CopyArgs {
     /// The address of the source
-    from: PathBuf,
+    pub(crate) from: PathBuf,
     /// The address of the target
-    to: PathBuf,
+    pub(crate) to: PathBuf,
     /// Add to a target that has entries, and replace those with the same keys
     #[arg(long)]
     pub(crate) force: bool,
@@ -58,81 +50,20 @@ pub(crate) struct CopyArgs {
     pub(crate) selection: Selection,
     /// Like --certs, for the source only
     #[arg(long, value_name = "DIR")]
-    from_certs: Option<PathBuf>,
+    pub(crate) from_certs: Option<PathBuf>,
     /// Like --token-file, for the source only
     #[arg(long, value_name = "FILE")]
-    from_token_file: Option<PathBuf>,
+    pub(crate) from_token_file: Option<PathBuf>,
     /// Like --certs, for the target only
     #[arg(long, value_name = "DIR")]
-    to_certs: Option<PathBuf>,
+    pub(crate) to_certs: Option<PathBuf>,
     /// Like --token-file, for the target only
     #[arg(long, value_name = "FILE")]
-    to_token_file: Option<PathBuf>,
+    pub(crate) to_token_file: Option<PathBuf>,
     /// Like --encryption-key-file, for the source only
     #[arg(long, value_name = "FILE")]
-    from_encryption_key_file: Option<KeyFile>,
+    pub(crate) from_encryption_key_file: Option<KeyFile>,
     /// Like --encryption-key-file, for the target only
     #[arg(long, value_name = "FILE")]
-    to_encryption_key_file: Option<KeyFile>,
-}
-
-impl CopyArgs {
-    /// The sessions of the source and the target, in this order. Refuses options that do not fit them.
-    pub(crate) fn sessions<'g>(&'g self, global: &'g Global) -> Result<[Session<'g>; 2]> {
-        if global.store.is_some() || global.endpoints().is_some() {
-            let text = "copy takes its stores as FROM and TO, not with --store or --endpoints";
-            return Err(Failure::Usage(text.to_owned()));
-        }
-        if self.no_namespaces && global.namespace().is_some() {
-            return Err(Failure::Usage("--no-namespaces and --namespace cannot be used together".to_owned()));
-        }
-        let target = session_of(global, &self.to, self.to_certs.as_deref(), self.to_token_file.as_deref())?;
-        if global.compression().is_some() && !matches!(target.address, Address::Directory(_)) {
-            return Err(Failure::Usage("--compress needs a directory as the target".to_owned()));
-        }
-        let source =
-            session_of(global, &self.from, self.from_certs.as_deref(), self.from_token_file.as_deref())?;
-        self.with_encryption_keys(global, [source, target])
-    }
-
-    /// Replaces the global encryption key with a side's own key, if it has one. Only a bucket uses a key, so
-    /// this refuses every key that no bucket would get.
-    fn with_encryption_keys<'g>(
-        &'g self,
-        global: &Global,
-        mut sides: [Session<'g>; 2],
-    ) -> Result<[Session<'g>; 2]> {
-        let own_keys = [&self.from_encryption_key_file, &self.to_encryption_key_file];
-        let mut is_global_key_used = false;
-        for (side, own_key) in sides.iter_mut().zip(own_keys) {
-            match (&side.address, own_key) {
-                (Address::Bucket(_), Some(own_key)) => side.key_file = Some(own_key),
-                (Address::Bucket(_), None) => is_global_key_used = true,
-                (_, Some(_)) => return Err(unused_key()),
-                (_, None) => {}
-            }
-        }
-        if global.encryption_key_file.is_some() && !is_global_key_used {
-            return Err(unused_key());
-        }
-        Ok(sides)
-    }
-}
-
-/// The session of one side, with that side's own certificates and token, if it has any.
-fn session_of<'g>(
-    global: &'g Global,
-    address: &Path,
-    certs: Option<&Path>,
-    token_file: Option<&Path>,
-) -> Result<Session<'g>> {
-    let mut session = Session::new(global, Address::resolve(address)?);
-    if let Some(certs) = certs {
-        // The settings start afresh, so a cluster with its own certificates never gets the global token.
-        session.security = Security::new().certs(certs);
-    }
-    if let Some(file) = token_file {
-        session.security = session.security.token_file(file);
-    }
-    Ok(session)
+    pub(crate) to_encryption_key_file: Option<KeyFile>,
 }

@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use clap::{Args, Subcommand};
+#[cfg(feature = "object")]
+use pentad_any::EncryptionKey;
 use pentad_keyspace::Address;
 
 use super::{Arguments, Global, Verb};
-use crate::bucket::{self, EncryptionKey};
 use crate::error::{Failure, Result};
 
 pub(super) const KEY_AFTER_HELP: &str = "\
@@ -72,7 +73,7 @@ impl From<OsString> for KeyFile {
 impl KeyFile {
     /// `--encryption-key-file` with this path, quoted for a shell. Messages use it to suggest a command.
     pub(crate) fn option(&self) -> String {
-        crate::output::shell_option("--encryption-key-file", self.path.as_os_str())
+        crate::terminal::output::shell_option("--encryption-key-file", self.path.as_os_str())
     }
 
     /// The key in the file. Later calls return the key that the first successful call has read.
@@ -80,9 +81,24 @@ impl KeyFile {
         if let Some(key) = self.key.get() {
             return Ok(key);
         }
-        let key = bucket::read_key(&self.path)?;
+        let key = read_key(&self.path)?;
         Ok(self.key.get_or_init(|| key))
     }
+}
+
+/// A build without object storage has no keys.
+#[cfg(not(feature = "object"))]
+#[derive(Clone, Debug)]
+pub(crate) enum EncryptionKey {}
+
+#[cfg(feature = "object")]
+fn read_key(path: &Path) -> Result<EncryptionKey> {
+    Ok(EncryptionKey::from_file(path)?)
+}
+
+#[cfg(not(feature = "object"))]
+fn read_key(_: &Path) -> Result<EncryptionKey> {
+    Err(Failure::not_built_in("encryption", "s3"))
 }
 
 /// The refusal of a key that would encrypt nothing.

@@ -10,8 +10,8 @@ use clap::Args;
 
 use super::alignment::AlignmentArgs;
 use super::{Reading, TableArgs};
-use crate::decode;
 use crate::formats::Format;
+use crate::formats::decode;
 
 /// Arguments of `import`.
 #[derive(Args, Debug)]

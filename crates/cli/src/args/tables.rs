@@ -3,7 +3,6 @@
 use clap::{Args, ValueEnum};
 
 use crate::error::Failure;
-use crate::session::Access;
 
 /// The table of `put` and `import`.
 #[derive(Args, Debug)]
@@ -20,11 +19,6 @@ pub(crate) struct TableArgs {
 }
 
 impl TableArgs {
-    /// A missing store has no table, so it is created only for a new table or for plain keys.
-    pub(crate) fn access(&self) -> Access {
-        if self.name.is_some() && self.key_type.is_none() { Access::Write } else { Access::Create }
-    }
-
     /// Adds the reason that a verb which usually creates the store has not done so.
     pub(crate) fn explain(failure: Failure) -> Failure {
         match failure {

@@ -31,7 +31,7 @@ pub(crate) enum Format {
 impl Format {
     /// The format that the extension of `path` selects. A final `.gz` is ignored.
     pub(crate) fn of_extension(path: &Path) -> Option<Self> {
-        let path = if crate::gzip::is_named(path) { Path::new(path.file_stem()?) } else { path };
+        let path = if crate::formats::gzip::is_named(path) { Path::new(path.file_stem()?) } else { path };
         let extension = path.extension()?.to_str()?.to_ascii_lowercase();
         match extension.as_str() {
             "lines" | "txt" => Some(Self::Lines),

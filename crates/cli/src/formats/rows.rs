@@ -21,7 +21,7 @@ use std::io::{self, BufRead, Read as _, Write};
 use pentad_engine::Timestamp;
 use pentad_keyspace::Expiry;
 
-use crate::decode::Undecodable;
+use crate::formats::decode::Undecodable;
 use crate::formats::{Choice, Format, Formulas, csv, jsonl, lines, members, tsv};
 use crate::text::escape::{escape_into, unescape};
 use crate::text::human::counted;

@@ -4,7 +4,7 @@ use clap::CommandFactory as _;
 
 use crate::args::{Arguments, CompletionsArgs};
 use crate::error::Result;
-use crate::output::Output;
+use crate::terminal::output::Output;
 
 pub(crate) fn run(arguments: &CompletionsArgs) -> Result<()> {
     // Generated in memory, because the generator panics on a closed pipe.

@@ -1,12 +1,14 @@
 //! `copy`: copies a store from any place to any other.
 //!
-//! `run.rs` checks the target before and after the copy. `entries.rs` passes the entries of one keyspace to the
-//! loader, and `key_types.rs` the key types of its tables. `import URL` and `export URL` use them too.
+//! `sides.rs` says how to open the two stores, and `run.rs` checks the target before and after the copy.
+//! `entries.rs` passes the entries of one keyspace to the loader, and `key_types.rs` the key types of its
+//! tables. `import URL` and `export URL` use them too.
 
 mod collisions;
 mod entries;
 mod key_types;
 mod run;
+mod sides;
 
 pub(crate) use entries::{content, copy_entries};
 pub(crate) use key_types::{copy_key_types, forget_empty_tables, record_table, tables_of};

@@ -3,5 +3,7 @@
 mod backup;
 pub(crate) mod certs;
 pub(crate) mod config;
+pub(crate) mod log;
+mod notify;
 pub(crate) mod serve;
 pub(crate) mod token;

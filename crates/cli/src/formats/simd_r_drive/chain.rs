@@ -33,7 +33,7 @@ use std::io;
 use crc32fast::Hasher;
 
 use super::window::Window;
-use crate::progress::Progress;
+use crate::terminal::progress::Progress;
 
 /// The length of the trailer after each payload, for indexes into a buffer.
 const TRAILER: usize = 20;

@@ -18,8 +18,8 @@ use pentad_engine::env::FileExt as _;
 use crc32fast::Hasher;
 
 use super::chain::{Chain, Payload, Region};
-use crate::interrupt;
-use crate::progress::Progress;
+use crate::terminal::interrupt;
+use crate::terminal::progress::Progress;
 use crate::text::human::{count, counted};
 
 /// A value in the file, under the hash of its key.

@@ -11,7 +11,7 @@ use pentad_engine::key_hash;
 
 use super::Contents;
 use super::contents::Stored;
-use crate::progress::Progress;
+use crate::terminal::progress::Progress;
 
 #[path = "../../../tests/support/container.rs"]
 mod container;

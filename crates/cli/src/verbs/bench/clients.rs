@@ -18,9 +18,9 @@ use super::report::{self, Measured};
 use super::table::{self, Table};
 use crate::args::{BenchArgs, Global, KeyShape};
 use crate::error::{Failure, Result};
-use crate::interrupt;
-use crate::output::Output;
-use crate::progress::Progress;
+use crate::terminal::interrupt;
+use crate::terminal::output::Output;
+use crate::terminal::progress::Progress;
 
 /// The longest sleep, so that Ctrl-C is noticed.
 const TICK: Duration = Duration::from_millis(50);

@@ -10,7 +10,7 @@ use pentad_ycsb::{Mix, Operation};
 use serde_json::json;
 
 use crate::error::Result;
-use crate::output::Output;
+use crate::terminal::output::Output;
 use crate::text::human;
 
 const PERCENTILES: [(&str, f64); 5] =

@@ -16,9 +16,9 @@ use pentad_keyspace::{Address, Batch, Blocking, Consistency, KeyRange, Lookup, S
 
 use crate::args::{BenchArgs, Global};
 use crate::error::{Failure, Result};
-use crate::output::warn;
 use crate::place::Place;
-use crate::session::{Access, Session};
+use crate::place::session::{Access, Session};
+use crate::terminal::output::warn;
 
 pub(super) struct Table<'p> {
     place: &'p Place,

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::args::Global;
 use crate::error::Result;
-use crate::output::Output;
+use crate::terminal::output::Output;
 
 pub(super) fn run(global: &Global) -> Result<()> {
     let path = global.store()?;

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::args::Global;
 use crate::error::{Failure, Result};
-use crate::output::Output;
+use crate::terminal::output::Output;
 use crate::text::human::counted;
 
 /// The node and its old cluster, before the recovery.

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::writability::{self, Writability};
 use crate::args::Global;
 use crate::error::Result;
-use crate::output::Output;
+use crate::terminal::output::Output;
 use crate::text::human::counted;
 
 /// The least widths of the first two columns in the table of members.

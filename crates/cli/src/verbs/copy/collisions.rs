@@ -17,11 +17,11 @@ use pentad_keyspace::{Aged, Blocking, Bytes, ErrorKind, KeyRange, Lookup, Values
 
 use super::content;
 use crate::error::Result;
-use crate::interrupt;
-use crate::loader::Loader;
-use crate::output::warn;
 use crate::place::Place;
-use crate::progress::Progress;
+use crate::place::loader::Loader;
+use crate::terminal::interrupt;
+use crate::terminal::output::warn;
+use crate::terminal::progress::Progress;
 
 /// The keys that a copy has seen in one keyspace.
 #[derive(Debug, Default)]

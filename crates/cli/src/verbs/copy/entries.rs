@@ -23,11 +23,11 @@ use pentad_keyspace::{
 
 use super::collisions::Collisions;
 use crate::error::{Failure, Result};
-use crate::interrupt;
-use crate::loader::{Loader, Position};
-use crate::payload::{STREAM_BYTES_MIN, stage};
 use crate::place::Place;
-use crate::progress::Progress;
+use crate::place::loader::{Loader, Position};
+use crate::place::payload::{STREAM_BYTES_MIN, stage};
+use crate::terminal::interrupt;
+use crate::terminal::progress::Progress;
 
 /// The prehashed entries of one keyspace.
 #[derive(Default)]

@@ -22,8 +22,8 @@ use pentad_keyspace::tables::{CATALOG, catalog_key, split_catalog_key};
 use pentad_keyspace::{At, Batch, Blocking, Error, ErrorKind, KeyRange, Scan, View, wait};
 
 use crate::error::{Failure, Result};
-use crate::output::warn;
 use crate::place::Place;
+use crate::terminal::output::warn;
 
 /// The warning if the catalog is out of reach.
 const WITHOUT_TYPES: &str = "the key types of any tables are left out";

@@ -30,13 +30,13 @@ use serde_json::json;
 use super::{copy_entries, key_types};
 use crate::args::{AsOf, CopyArgs, Global, Reading};
 use crate::error::{Failure, Result};
-use crate::interrupt;
-use crate::loader::{Loaded, Loader};
-use crate::output::{Output, warn};
 use crate::place::Place;
-use crate::progress::Progress;
+use crate::place::loader::{Loaded, Loader};
+use crate::place::session::{Access, Session};
 use crate::real_path::real_path;
-use crate::session::{Access, Session};
+use crate::terminal::interrupt;
+use crate::terminal::output::{Output, warn};
+use crate::terminal::progress::Progress;
 use crate::text::human;
 use crate::text::human::counted;
 
@@ -62,7 +62,7 @@ pub(crate) struct Copied {
 
 /// Copies a store, or the namespace of `--namespace`.
 pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
-    let [source, target] = arguments.sessions(global)?;
+    let [source, target] = super::sides::sessions(arguments, global)?;
     interrupt::watch()?;
     let begun = Instant::now();
     let as_of = AsOf { at: arguments.selection.at };
@@ -71,7 +71,7 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
     let (copied, sequence, has_changed) = source.read(Reading::default(), as_of, |from| {
         let sequence = from.held()?.sequence();
         let from = &from.limited_to(range);
-        let target = arguments.alignment.apply(target, from.store.as_ref().map(Store::alignment))?;
+        let target = target.aligned(arguments.alignment, from.store.as_ref().map(Store::alignment))?;
         let copied = copy_store(from, &target, with_namespaces, arguments.force)?;
         // A failure of this last request is ignored, because the copy is complete.
         let has_changed = as_of.at.is_none() && from.extent().is_ok_and(|now| now.sequence > sequence);

@@ -19,14 +19,14 @@ use pentad_keyspace::tables::{CATALOG, split_catalog_key};
 use pentad_keyspace::{Bytes, ErrorKind, Lookup, Namespaces, Row, Scan, Values, escape_key, wait};
 
 use super::target::Target;
+use super::unpack::{Policy, Unpacked};
 use crate::args::ExportArgs;
 use crate::error::{Failure, Result};
-use crate::formats::dir::{Policy, Unpacked};
 use crate::formats::{Dialect, Entry, Format, ROW_VALUE_BYTES_MAX, WriteError, WriteRows};
-use crate::interrupt;
 use crate::place::Place;
-use crate::progress::Progress;
 use crate::real_path::real_path;
+use crate::terminal::interrupt;
+use crate::terminal::progress::Progress;
 use crate::verbs::export::caveats::Caveats;
 use crate::verbs::export::run::is_standard_output;
 use crate::verbs::keys::tables::TableRows;

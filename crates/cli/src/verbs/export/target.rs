@@ -17,8 +17,8 @@ use flate2::write::GzEncoder;
 use pentad_engine::env::{Disk as _, RealDisk};
 
 use crate::error::{Failure, Result};
-use crate::gzip;
-use crate::output;
+use crate::formats::gzip;
+use crate::terminal::output;
 
 const BUFFER_BYTES: usize = 1 << 20;
 

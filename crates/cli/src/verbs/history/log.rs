@@ -9,8 +9,8 @@ use serde_json::{Map, Value, json};
 
 use crate::args::{Global, LogArgs};
 use crate::error::Result;
-use crate::output::{Output, warn};
-use crate::session::{self, Access};
+use crate::place::session::{self, Access};
+use crate::terminal::output::{Output, warn};
 use crate::text::escape::escape;
 use crate::text::human::counted;
 use crate::text::json::insert_bytes;

@@ -10,8 +10,8 @@ use serde_json::json;
 
 use crate::args::{Global, PruneArgs};
 use crate::error::{Failure, Result};
-use crate::output::Output;
-use crate::session::{Access, Session};
+use crate::place::session::{Access, Session};
+use crate::terminal::output::Output;
 use crate::text::human;
 
 /// Prunes the batch log and prints what remains.

@@ -33,12 +33,12 @@ use self::changes::each_commit;
 use self::restorer::{CHUNK_KEYS, Counts, Restorer, each_row};
 use crate::args::{Global, UndoArgs};
 use crate::error::{Failure, Result};
-use crate::evictions::Evictions;
-use crate::interrupt;
-use crate::output::{Output, warn};
 use crate::place::Place;
-use crate::progress::Progress;
-use crate::session::{Access, Session};
+use crate::place::evictions::Evictions;
+use crate::place::session::{Access, Session};
+use crate::terminal::interrupt;
+use crate::terminal::output::{Output, warn};
+use crate::terminal::progress::Progress;
 use crate::text::human::counted;
 use crate::verbs::copy::names_of;
 

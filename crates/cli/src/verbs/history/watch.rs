@@ -15,8 +15,8 @@ use pentad_keyspace::{Change, Commit, Event, WatchFilter, WatchRequest, wait};
 
 use crate::args::{Global, WatchArgs};
 use crate::error::Result;
-use crate::output::Output;
-use crate::session::{self, Access};
+use crate::place::session::{self, Access};
+use crate::terminal::output::Output;
 use crate::text::escape::write_escaped;
 use crate::text::json::write_field;
 use crate::text::time::rfc3339;

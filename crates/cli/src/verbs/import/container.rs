@@ -14,11 +14,11 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Failure, Result};
+use crate::formats::input;
 use crate::formats::simd_r_drive::{Contents, Names};
-use crate::input;
-use crate::interrupt;
-use crate::loader::{Loader, Position};
-use crate::progress::Progress;
+use crate::place::loader::{Loader, Position};
+use crate::terminal::interrupt;
+use crate::terminal::progress::Progress;
 use crate::text::human::counted;
 use crate::verbs::import::feed::{Skipped, check_key_length, note_skipped};
 use crate::verbs::import::report::Examples;

@@ -13,12 +13,12 @@ use pentad_keyspace::Expiry;
 
 use crate::error::{Failure, Result};
 use crate::formats::dir::{Tree, TreeEntry, open_file};
+use crate::formats::input;
 use crate::formats::{ROW_VALUE_BYTES_MAX, ReadRows, Row, RowError};
-use crate::input;
-use crate::interrupt;
-use crate::loader::{Loader, Position};
-use crate::payload::Staged;
-use crate::progress::Progress;
+use crate::place::loader::{Loader, Position};
+use crate::place::payload::Staged;
+use crate::terminal::interrupt;
+use crate::terminal::progress::Progress;
 use crate::text::human::count;
 use crate::verbs::import::remarks::Remarks;
 use crate::verbs::import::report::Examples;

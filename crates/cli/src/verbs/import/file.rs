@@ -8,9 +8,9 @@ use pentad_engine::env::FileExt as _;
 
 use super::plan::START_BYTES;
 use crate::error::Result;
-use crate::gzip::{Decoder, Gzip, MAGIC};
-use crate::input;
-use crate::progress::Progress;
+use crate::formats::gzip::{Decoder, Gzip, MAGIC};
+use crate::formats::input;
+use crate::terminal::progress::Progress;
 
 /// A regular file, plain or in gzip.
 pub(super) struct RowFile<'f> {

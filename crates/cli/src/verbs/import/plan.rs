@@ -25,14 +25,14 @@ use std::path::Path;
 
 use encoding_rs::Encoding;
 
-use crate::decode::{Coding, Decoded};
 use crate::error::{Failure, Result};
+use crate::formats::decode::{Coding, Decoded};
+use crate::formats::input;
 use crate::formats::{
     Choice, Dialect, Format, Quoting, ReadRows, RowError, begins_with_header, is_enclosed,
     is_object_of_entries, reader, separator,
 };
-use crate::input;
-use crate::interrupt;
+use crate::terminal::interrupt;
 use crate::text::human::count;
 use crate::verbs::import::feed::{check_row_lengths, row_failure};
 use crate::verbs::import::file::RowFile;

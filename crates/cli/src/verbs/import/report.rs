@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::loader::Loaded;
-use crate::output::{program, shell_key, shell_option, shell_word};
+use crate::place::loader::Loaded;
+use crate::terminal::output::{program, shell_key, shell_option, shell_word};
 use crate::text::human;
 use crate::text::json::insert_bytes;
 use crate::verbs::import::feed::Skipped;

@@ -28,14 +28,14 @@ use pentad_keyspace::{Address, Namespaces, wait};
 use crate::args::{Global, ImportArgs, TableArgs};
 use crate::error::{Failure, Result};
 use crate::formats::dir::Tree;
-use crate::input::{self, Input, Origin};
-use crate::interrupt;
-use crate::loader::{Loaded, Loader};
-use crate::output::{Output, warn};
+use crate::formats::input::{self, Input, Origin};
 use crate::place::Place;
-use crate::progress::Progress;
+use crate::place::loader::{Loaded, Loader};
+use crate::place::session::{Access, Session};
 use crate::real_path::real_path;
-use crate::session::{Access, Session};
+use crate::terminal::interrupt;
+use crate::terminal::output::{Output, warn};
+use crate::terminal::progress::Progress;
 use crate::text::human;
 use crate::verbs::copy::{
     copy_entries, copy_key_types, forget_empty_tables, leased_keys_of, warn_of_leased_keys,
@@ -70,8 +70,8 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
     let mut examples = Examples::default();
     // simd-r-drive aligns values to 64 bytes, and its programs rely on that to cast values to typed slices.
     let source_alignment = matches!(source, Source::Container(_)).then_some(Alignment::CacheLine);
-    let target = arguments.alignment.apply(target_session(global)?, source_alignment)?;
-    let imported = target.open(arguments.table.access(), |place| {
+    let target = target_session(global)?.aligned(arguments.alignment, source_alignment)?;
+    let imported = target.open(Access::for_table(&arguments.table), |place| {
         if let Some(directory) = place.directory() {
             source.check_outside(&real_path(directory)?)?;
         }
@@ -125,7 +125,7 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
         warn_of_namespaces(from);
         // Without `--alignment`, the target gets the default alignment of values.
         let source_alignment = None;
-        let target = arguments.alignment.apply(target_session(global)?, source_alignment)?;
+        let target = target_session(global)?.aligned(arguments.alignment, source_alignment)?;
         target.open(Access::Create, |into| {
             let loaded = copy_main_keyspace(global, arguments, from, into, &mut examples)?;
             Ok((loaded, destination_of(global, into)))

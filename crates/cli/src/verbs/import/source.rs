@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 use crate::args::{Global, ImportArgs};
 use crate::error::{Failure, Result};
+use crate::formats::gzip::{self, Gzip};
+use crate::formats::input::Origin;
 use crate::formats::{Choice, Dialect, Format, Formulas, other_compression};
-use crate::gzip::{self, Gzip};
-use crate::input::Origin;
 use crate::real_path::real_path;
 use crate::verbs::import::container::Container;
 use crate::verbs::import::plan::RowOptions;

@@ -16,9 +16,9 @@ use super::range_delete::{Undo, confirm, holds_all};
 use super::tables::Table;
 use crate::args::{DelArgs, Global, key_range};
 use crate::error::{Failure, Result};
-use crate::output::Output;
 use crate::place::Place;
-use crate::session::{self, Access};
+use crate::place::session::{self, Access};
+use crate::terminal::output::Output;
 use crate::text::human;
 use crate::text::json::insert_bytes;
 

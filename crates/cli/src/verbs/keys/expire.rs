@@ -5,8 +5,8 @@ use serde_json::json;
 
 use crate::args::{ExpireArgs, Global};
 use crate::error::Result;
-use crate::output::Output;
-use crate::session::{self, Access};
+use crate::place::session::{self, Access};
+use crate::terminal::output::Output;
 
 /// Sets or removes the time to live.
 pub(crate) fn run(global: &Global, arguments: &ExpireArgs) -> Result<()> {

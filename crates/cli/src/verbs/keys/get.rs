@@ -5,9 +5,9 @@ use pentad_keyspace::{Blocking, Bytes, Lookup, escape_key, wait};
 use super::tables::{Table, marker_length};
 use crate::args::{GetArgs, Global};
 use crate::error::{Failure, Result};
-use crate::output::Output;
-use crate::session;
+use crate::place::session;
 use crate::terminal;
+use crate::terminal::output::Output;
 use crate::text::json::write_row;
 
 /// Writes the value to standard output.

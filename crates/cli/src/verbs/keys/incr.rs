@@ -5,8 +5,8 @@ use serde_json::json;
 
 use crate::args::{Global, IncrArgs};
 use crate::error::Result;
-use crate::output::Output;
-use crate::session::{self, Access};
+use crate::place::session::{self, Access};
+use crate::terminal::output::Output;
 
 /// Adds and prints the sum.
 pub(crate) fn run(global: &Global, arguments: &IncrArgs) -> Result<()> {

@@ -6,8 +6,8 @@ use serde_json::{Map, Value};
 
 use crate::args::{AsOf, Global, InfoArgs};
 use crate::error::Result;
-use crate::output::Output;
-use crate::session;
+use crate::place::session;
+use crate::terminal::output::Output;
 use crate::text::human;
 use crate::text::json::insert_bytes;
 use crate::text::time::rfc3339;

@@ -7,8 +7,8 @@ use serde_json::json;
 use super::range_delete::Undo;
 use crate::args::{Global, NamespacesArgs};
 use crate::error::Result;
-use crate::output::{Output, warn};
-use crate::session::{self, Access};
+use crate::place::session::{self, Access};
+use crate::terminal::output::{Output, warn};
 use crate::text::escape::escape;
 
 /// Lists the names, or drops one.

@@ -14,14 +14,14 @@ use super::tables::TableRows;
 use crate::args::{Global, PutArgs, TableArgs};
 use crate::error::{Failure, Result};
 use crate::formats::ROW_VALUE_BYTES_MAX;
-use crate::gzip::Gzip;
-use crate::input::{self, Input, Origin};
-use crate::interrupt;
-use crate::output::Output;
-use crate::payload::stage;
+use crate::formats::gzip::Gzip;
+use crate::formats::input::{self, Input, Origin};
 use crate::place::Place;
-use crate::progress::Progress;
-use crate::session;
+use crate::place::payload::stage;
+use crate::place::session::{self, Access};
+use crate::terminal::interrupt;
+use crate::terminal::output::Output;
+use crate::terminal::progress::Progress;
 
 /// Stores the value. Fails if the condition does not hold.
 pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
@@ -38,7 +38,7 @@ pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
         Some(value) => Some(global.value("the value of --if-value", value, arguments.escaped)?),
         None => None,
     };
-    let result = session::open(global, arguments.table.access(), |place| {
+    let result = session::open(global, Access::for_table(&arguments.table), |place| {
         let table = TableRows::target(place, &arguments.table)?;
         let key = match &table {
             Some(table) => table.stored_key(arguments.key.as_encoded_bytes()).map_err(Failure::Usage)?,

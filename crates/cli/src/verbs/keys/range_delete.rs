@@ -18,10 +18,10 @@ use pentad_keyspace::{Address, Blocking, Consistency, ErrorKind, KeyRange, Outco
 
 use crate::args::{Global, UNDO_RULE};
 use crate::error::{Failure, Result};
-use crate::output::{program, shell_key, shell_option, warn};
 use crate::place::Place;
-use crate::session::{self, Access};
+use crate::place::session::{self, Access};
 use crate::terminal;
+use crate::terminal::output::{program, shell_key, shell_option, warn};
 use crate::text::escape::escape;
 
 /// On a terminal, asks before a delete that takes all keys of the keyspace, or of `table`. Fails if the user

@@ -14,9 +14,9 @@ use pentad_keyspace::{Aged, Blocking, Scan, Values};
 use super::tables::{Table, marker_length};
 use crate::args::{Global, ScanArgs, key_range};
 use crate::error::Result;
-use crate::output::Output;
-use crate::session;
+use crate::place::session;
 use crate::terminal;
+use crate::terminal::output::Output;
 use crate::text::escape::{escape, write_escaped};
 use crate::text::json::write_row;
 

@@ -16,9 +16,9 @@ use serde_json::json;
 pub(crate) use self::rows::TableRows;
 use crate::args::{Global, key_range};
 use crate::error::{Failure, Result};
-use crate::output::{Output, warn};
 use crate::place::Place;
-use crate::session::{self, Access};
+use crate::place::session::{self, Access};
+use crate::terminal::output::{Output, warn};
 use crate::text::escape::escape;
 use crate::text::table_keys::KeyFormat;
 

@@ -21,8 +21,8 @@ use super::range_delete::{Undo, confirm, holds_all};
 use crate::args::{Global, TxnArgs};
 use crate::error::{Failure, Result};
 use crate::formats::RowError;
-use crate::output::Output;
-use crate::session::{self, Access};
+use crate::place::session::{self, Access};
+use crate::terminal::output::Output;
 use crate::text::human;
 
 /// Commits the batch in the input. Fails if a condition does not hold.

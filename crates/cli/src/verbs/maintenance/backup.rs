@@ -19,12 +19,12 @@ use pentad_local_backend::Directory;
 use serde_json::{Map, Value};
 
 use crate::args::{BackupArgs, Global};
-use crate::bucket;
 use crate::error::{Failure, Result};
-use crate::interrupt;
-use crate::output::{Output, warn};
-use crate::progress::Progress;
-use crate::session::{self, Access};
+use crate::place::bucket;
+use crate::place::session::{self, Access};
+use crate::terminal::interrupt;
+use crate::terminal::output::{Output, warn};
+use crate::terminal::progress::Progress;
 use crate::text::human;
 
 /// Takes a backup, and removes old ones if the user asked for that.

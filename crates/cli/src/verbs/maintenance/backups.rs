@@ -6,9 +6,9 @@ use serde_json::json;
 use super::backup::{gap_line, line, object, options_for, refusal};
 use crate::args::{BackupsArgs, Global};
 use crate::error::{Failure, Result};
-use crate::interrupt;
-use crate::output::{Output, warn};
-use crate::progress::Progress;
+use crate::terminal::interrupt;
+use crate::terminal::output::{Output, warn};
+use crate::terminal::progress::Progress;
 
 /// Lists the backups, unless `--verify` or `--remove` is given.
 pub(crate) fn run(global: &Global, arguments: &BackupsArgs) -> Result<()> {

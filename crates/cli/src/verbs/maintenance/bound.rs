@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use crate::args::{BoundArgs, Global};
 use crate::error::{Failure, Result};
-use crate::node_directory::is_node;
-use crate::output::Output;
-use crate::session::{self, Access};
+use crate::place::node_directory::is_node;
+use crate::place::session::{self, Access};
+use crate::terminal::output::Output;
 use crate::text::human;
 
 const OTHER_WRITER_RUNS: &str = "the bound is unchanged, because another process writes to the store; stop \

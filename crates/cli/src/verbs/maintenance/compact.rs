@@ -16,13 +16,13 @@ use serde_json::json;
 
 use super::verify::REPLACE_REPLICA;
 use crate::args::{CompactArgs, Global};
-use crate::bucket;
 use crate::error::{Failure, Result};
-use crate::interrupt;
-use crate::nodes::Nodes;
-use crate::output::{Output, warn};
-use crate::progress::Progress;
-use crate::session::{self, Access};
+use crate::place::bucket;
+use crate::place::nodes::Nodes;
+use crate::place::session::{self, Access};
+use crate::terminal::interrupt;
+use crate::terminal::output::{Output, warn};
+use crate::terminal::progress::Progress;
 use crate::text::human;
 
 /// Compacts the store, or the store of each named node, and prints the result. Fails if damage prevented some

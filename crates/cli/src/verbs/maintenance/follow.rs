@@ -16,9 +16,9 @@ use serde_json::json;
 use super::backup::{gap_line, is_rollback, object, refusal, rfc3339};
 use crate::args::Global;
 use crate::error::{Failure, Result};
-use crate::interrupt;
-use crate::node_directory::store_to_read;
-use crate::output::{Output, warn};
+use crate::place::node_directory::store_to_read;
+use crate::terminal::interrupt;
+use crate::terminal::output::{Output, warn};
 use crate::text::human;
 
 /// How often the command looks for a signal.

@@ -17,10 +17,10 @@ use serde_json::{Map, Value, json};
 use super::verify::{damage_line, damage_object};
 use crate::args::{Global, RepairArgs};
 use crate::error::{Failure, Result, with_creation_hint};
-use crate::interrupt;
-use crate::node_directory::store_to_read;
-use crate::output::Output;
-use crate::progress::Progress;
+use crate::place::node_directory::store_to_read;
+use crate::terminal::interrupt;
+use crate::terminal::output::Output;
+use crate::terminal::progress::Progress;
 use crate::text::human;
 use crate::text::json::insert_bytes;
 

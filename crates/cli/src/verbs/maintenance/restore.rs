@@ -17,10 +17,10 @@ use super::backup::{object, options_for, refusal, rfc3339};
 use super::verify::{damage_line, damage_object};
 use crate::args::{Global, RestoreArgs};
 use crate::error::{Failure, Result};
-use crate::interrupt;
-use crate::node_directory::check_writable;
-use crate::output::{Output, warn};
-use crate::progress::Progress;
+use crate::place::node_directory::check_writable;
+use crate::terminal::interrupt;
+use crate::terminal::output::{Output, warn};
+use crate::terminal::progress::Progress;
 use crate::text::human;
 
 /// Makes the store. Fails if the backup is damaged.

@@ -22,10 +22,10 @@ use super::space::Space;
 use super::verify::{damage_line, damage_object};
 use crate::args::{AsOf, Global, StatsArgs};
 use crate::error::Result;
-use crate::output::Output;
 use crate::place::Place;
-use crate::session;
+use crate::place::session;
 use crate::terminal;
+use crate::terminal::output::Output;
 use crate::text::human;
 use crate::text::time::rfc3339;
 

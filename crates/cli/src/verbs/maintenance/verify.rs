@@ -14,13 +14,13 @@ use pentad_engine::{Damage, ErrorKind, Sequence, TornTail, VerifyReport, escape_
 use serde_json::{Map, Value, json};
 
 use crate::args::Global;
-use crate::bucket;
 use crate::error::{Failure, Result, with_creation_hint};
-use crate::interrupt;
-use crate::node_directory::store_to_read;
-use crate::nodes::Nodes;
-use crate::output::Output;
-use crate::progress::Progress;
+use crate::place::bucket;
+use crate::place::node_directory::store_to_read;
+use crate::place::nodes::Nodes;
+use crate::terminal::interrupt;
+use crate::terminal::output::Output;
+use crate::terminal::progress::Progress;
 use crate::text::human;
 use crate::text::json::insert_bytes;
 

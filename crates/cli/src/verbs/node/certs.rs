@@ -37,7 +37,7 @@ use serde_json::json;
 
 use crate::args::{CertsArgs, CertsVerb, Global, check_host};
 use crate::error::{Failure, Result};
-use crate::output::{Output, shell_word, warn};
+use crate::terminal::output::{Output, shell_word, warn};
 
 /// The common names of the two CAs. To sign a certificate, this file rebuilds its CA from the name and the
 /// key, and does not read the CA's certificate. So these names must never change.

@@ -11,10 +11,10 @@ use clap::Parser as _;
 use serde_json::json;
 
 use super::serve;
+use crate::args::settings::{Schema, Setting, Sources};
 use crate::args::{Arguments, ConfigArgs, ConfigVerb, Global, Verb};
 use crate::error::Result;
-use crate::output::Output;
-use crate::settings::{Schema, Setting, Sources};
+use crate::terminal::output::Output;
 
 /// Checks or shows the settings.
 pub(crate) fn run(global: &Global, arguments: &ConfigArgs) -> Result<()> {

@@ -35,10 +35,11 @@ use serde_json::json;
 use super::backup::{self, ServerBackup};
 use crate::args::{Global, ServeArgs};
 use crate::error::{Failure, Result};
-use crate::node_directory::{check_writable, is_plain_store};
-use crate::notify::notify;
-use crate::output::Output;
-use crate::{interrupt, log};
+use crate::place::node_directory::{check_writable, is_plain_store};
+use crate::terminal::interrupt;
+use crate::terminal::output::Output;
+use crate::verbs::node::log;
+use crate::verbs::node::notify::notify;
 
 /// The longest shutdown. It is less than the minute after which the supervisors of `deploy/` kill the
 /// process.
@@ -192,7 +193,7 @@ fn start(
         Data::Bucket(url) => {
             let role = if arguments.read_only { BucketRole::Reader } else { BucketRole::Writer };
             let create = !arguments.read_only;
-            let bucket = crate::bucket::shared(global, &url, create)?;
+            let bucket = crate::place::bucket::shared(global, &url, create)?;
             Ok((builder.start_bucket(bucket, role).map_err(server_failure)?, None))
         }
         Data::Node => Ok((start_node(global, arguments, builder, size_bound)?, None)),

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use crate::args::{Global, ScopeName, TokenArgs, TokenVerb};
 use crate::error::{Failure, Result};
-use crate::output::{Output, warn};
+use crate::terminal::output::{Output, warn};
 use crate::text::escape::escape;
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;

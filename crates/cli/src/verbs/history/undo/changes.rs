@@ -10,8 +10,8 @@ use pentad_keyspace::{
 };
 
 use crate::error::Result;
-use crate::interrupt;
 use crate::place::Place;
+use crate::terminal::interrupt;
 
 /// A range delete can have any number of changes, so a directory's commit is visited in parts of about this many.
 const PART_CHANGES: usize = 1 << 20;

@@ -21,9 +21,9 @@ use pentad_keyspace::{
 use super::Undo;
 use super::changes::each_commit;
 use crate::error::Result;
-use crate::interrupt;
 use crate::place::Place;
-use crate::progress::Progress;
+use crate::terminal::interrupt;
+use crate::terminal::progress::Progress;
 use crate::verbs::copy::{content, leased_keys_of, record_table, tables_of};
 
 /// The most keys in one commit.

@@ -4,7 +4,7 @@ use pentad_keyspace::{Estimate, KeyRange, View, wait};
 use serde_json::json;
 
 use crate::error::Result;
-use crate::output::Output;
+use crate::terminal::output::Output;
 use crate::text::human;
 
 /// Counts the keys.

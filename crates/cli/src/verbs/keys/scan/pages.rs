@@ -8,8 +8,8 @@ use serde_json::json;
 use super::Printer;
 use crate::args::ScanArgs;
 use crate::error::{Failure, Result};
-use crate::output::warn;
 use crate::place::Place;
+use crate::terminal::output::warn;
 
 /// Rows per page if no limit is given.
 const ROWS: usize = 1_000;

@@ -20,8 +20,8 @@ use serde_json::value::RawValue;
 use super::{RAW, Table, key_prefix_of};
 use crate::args::{Codec, TableArgs};
 use crate::error::{Failure, Result};
-use crate::output::{shell_option, shell_word};
 use crate::place::Place;
+use crate::terminal::output::{shell_option, shell_word};
 use crate::text::table_keys::KeyFormat;
 
 /// The marker in front of a value in postcard; see `docs/format.md`.

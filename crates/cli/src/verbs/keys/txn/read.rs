@@ -9,7 +9,7 @@ use pentad_engine::{BATCH_BYTES_MAX, COMMIT_OPERATIONS_MAX};
 use pentad_keyspace::{Batch, Content, Expect, Step};
 
 use super::parse::add_step;
-use crate::decode::{Coding, Decoded};
+use crate::formats::decode::{Coding, Decoded};
 use crate::formats::{RowError, undecodable};
 
 /// The encoding is detected in this many bytes.

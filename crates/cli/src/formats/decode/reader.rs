@@ -12,7 +12,7 @@ use std::io::{self, BufRead, ErrorKind, Read};
 
 use encoding_rs::{Decoder, DecoderResult, UTF_8};
 
-use crate::decode::Coding;
+use crate::formats::decode::Coding;
 
 /// How many bytes to decode at a time.
 const PIECE_BYTES: usize = 64 << 10;
@@ -140,7 +140,7 @@ mod tests {
     use std::io::BufReader;
 
     use super::*;
-    use crate::decode::named;
+    use crate::formats::decode::named;
 
     /// Decodes `bytes` through a buffer of three bytes, which splits characters between reads. `encoding`
     /// stands for the option `--encoding`.

@@ -8,8 +8,8 @@ use std::io::{self, Read, Write};
 use pentad_keyspace::{Blocking, Bytes, Content, Items, Keyspace};
 
 use crate::error::{Failure, Result};
-use crate::interrupt;
-use crate::progress::Progress;
+use crate::terminal::interrupt;
+use crate::terminal::progress::Progress;
 
 /// A value with more bytes is uploaded piece by piece.
 pub(crate) const STREAM_BYTES_MIN: u64 = 8 << 20;

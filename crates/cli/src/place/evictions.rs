@@ -12,8 +12,8 @@
 use pentad_client::wire::{Role, StatusResponse};
 use pentad_engine::{SizeBound, Store};
 
-use crate::output::warn;
 use crate::place::Place;
+use crate::terminal::output::warn;
 use crate::text::human::counted;
 
 /// The size bound and the eviction counter of a store, as a verb reads them before it fills the store.

@@ -28,12 +28,12 @@ use pentad_keyspace::{Batch, Content, Durability, Expiry, Outcome};
 use serde_json::json;
 
 use crate::error::{Failure, Result};
-use crate::evictions::{Capacity, Evictions};
-use crate::interrupt;
-use crate::output::{Output, warn};
-use crate::payload::{Staged, stage};
 use crate::place::Place;
-use crate::progress::Progress;
+use crate::place::evictions::{Capacity, Evictions};
+use crate::place::payload::{Staged, stage};
+use crate::terminal::interrupt;
+use crate::terminal::output::{Output, warn};
+use crate::terminal::progress::Progress;
 use crate::text::escape::escape;
 use crate::text::human::{count, counted};
 

@@ -12,13 +12,10 @@ mod maintenance;
 mod open;
 
 #[cfg(not(feature = "object"))]
-pub(crate) use disabled::{
-    EncryptionKey, compact, open_options, read_key, run_key, shared, verify, with_key, with_store_key,
-};
+pub(crate) use disabled::{compact, open_options, run_key, shared, verify, with_key, with_store_key};
 #[cfg(feature = "object")]
 pub(crate) use {
-    key::{read_key, run_key, with_key, with_store_key},
+    key::{run_key, with_key, with_store_key},
     maintenance::{compact, verify},
     open::{open_options, shared},
-    pentad_any::EncryptionKey,
 };

@@ -1,24 +1,15 @@
 //! Rejects bucket URLs and encryption keys in a build without object storage, and explains how to enable it.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use pentad_any::{BackupOptions, Options};
 
-use crate::args::{Global, KeyArgs};
+use crate::args::{EncryptionKey, Global, KeyArgs};
 use crate::error::{Failure, Result};
-use crate::session::Access;
-
-/// This build has no keys.
-#[derive(Clone, Debug)]
-pub(crate) enum EncryptionKey {}
-
-pub(crate) fn read_key(_: &Path) -> Result<EncryptionKey> {
-    Err(not_built_in("encryption", "s3"))
-}
+use crate::place::session::Access;
 
 pub(crate) fn run_key(_: &Global, _: &KeyArgs) -> Result<()> {
-    Err(not_built_in("encryption", "s3"))
+    Err(Failure::not_built_in("encryption", "s3"))
 }
 
 pub(crate) fn with_key(_: Options, key: &EncryptionKey) -> Options {
@@ -55,12 +46,5 @@ fn refusal(url: &str) -> Failure {
         "file" => "object",
         _ => return Failure::Usage(format!("{scheme}:// is not supported here; name a path")),
     };
-    not_built_in(&format!("{scheme}://"), feature)
-}
-
-fn not_built_in(what: &str, feature: &str) -> Failure {
-    Failure::Usage(format!(
-        "this pentad was built without object storage, which {what} needs; install it with \
-         `cargo install --locked --path crates/cli --features {feature}`"
-    ))
+    Failure::not_built_in(&format!("{scheme}://"), feature)
 }

@@ -8,7 +8,7 @@ use pentad_object_backend::{EncryptionKey, ObjectOptions};
 
 use crate::args::Global;
 use crate::error::{Failure, Result};
-use crate::session::Access;
+use crate::place::session::Access;
 
 /// How often a running compaction polls. A writing verb waits if there are too many tables.
 const REFRESH: Duration = Duration::from_millis(200);

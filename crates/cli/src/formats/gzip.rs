@@ -95,7 +95,7 @@ fn skip_to_next_member(source: &mut BufReader<impl Read>) -> io::Result<bool> {
         return Ok(true);
     }
     while !source.buffer().is_empty() {
-        crate::interrupt::check().map_err(|_| io::Error::other("interrupted"))?;
+        crate::terminal::interrupt::check().map_err(|_| io::Error::other("interrupted"))?;
         // Zeros in the middle of the input are damage: they may have overwritten a member.
         if source.buffer().iter().any(|byte| *byte != 0) {
             return Err(io::Error::other("data follows its padding"));
@@ -108,7 +108,7 @@ fn skip_to_next_member(source: &mut BufReader<impl Read>) -> io::Result<bool> {
 
 impl<R: Read> Read for Decoder<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        crate::interrupt::check().map_err(|_| io::Error::other("interrupted"))?;
+        crate::terminal::interrupt::check().map_err(|_| io::Error::other("interrupted"))?;
         self.unpack(buffer).map_err(|error| match error.kind() {
             // An error of the operating system says nothing about the gzip data.
             _ if error.raw_os_error().is_some() => error,

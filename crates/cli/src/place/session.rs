@@ -21,16 +21,16 @@ use std::sync::Arc;
 
 use pentad_any::{AsyncStore, LocalOptions, OpenMode};
 use pentad_client::{Client, Security};
-use pentad_engine::{Options, Skipped, Store};
+use pentad_engine::{Alignment, Options, Skipped, Store};
 use pentad_keyspace::{Address, At, ErrorKind};
 
-use crate::args::{AsOf, Global, KeyFile, Reading};
-use crate::bucket;
+use crate::args::{AlignmentArgs, AsOf, Global, KeyFile, Reading, TableArgs};
 use crate::error::{Failure, Result};
-use crate::node_directory::{check_writable, store_to_read};
-use crate::output::warn;
 use crate::place::Place;
-use crate::spill_buffer::SpillBuffer;
+use crate::place::bucket;
+use crate::place::node_directory::{check_writable, store_to_read};
+use crate::place::spill_buffer::SpillBuffer;
+use crate::terminal::output::warn;
 use crate::text::human;
 
 /// The purpose for which a place is opened.
@@ -49,6 +49,11 @@ pub(crate) enum Access {
 }
 
 impl Access {
+    /// A missing store has no table, so it is created only for a new table or for plain keys.
+    pub(crate) fn for_table(table: &TableArgs) -> Self {
+        if table.name.is_some() && table.key_type.is_none() { Self::Write } else { Self::Create }
+    }
+
     pub(crate) fn is_write(self) -> bool {
         matches!(self, Self::Write | Self::Create)
     }
@@ -108,6 +113,15 @@ impl<'a> Session<'a> {
         let security = global.security.settings();
         let key_file = global.encryption_key_file.as_ref();
         Self { address, namespace: global.namespace(), options, security, key_file, at: At::NOW }
+    }
+
+    /// Gives a target the chosen alignment, or else the alignment of the source.
+    pub(crate) fn aligned(self, chosen: AlignmentArgs, of_source: Option<Alignment>) -> Result<Self> {
+        if chosen.alignment.is_some() && !matches!(self.address, Address::Directory(_)) {
+            return Err(Failure::Usage("--alignment needs a directory as the target".to_owned()));
+        }
+        let alignment = chosen.alignment.or(of_source).unwrap_or_default();
+        Ok(Self { options: self.options.alignment(alignment), ..self })
     }
 
     /// Refuses `option` unless the place is a directory.

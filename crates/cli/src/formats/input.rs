@@ -18,9 +18,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::error::{Failure, Result};
-use crate::gzip::{Broken, Gzip};
-use crate::interrupt;
-use crate::progress::Progress;
+use crate::formats::gzip::{Broken, Gzip};
+use crate::terminal::interrupt;
+use crate::terminal::progress::Progress;
 
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_AHEAD: usize = 8;

@@ -1,7 +1,5 @@
 //! `key`: creates and changes encryption keys.
 
-use std::path::Path;
-
 use pentad_any::{BackupOptions, EncryptionKey, Options};
 use serde_json::json;
 
@@ -9,7 +7,7 @@ use super::maintenance::print;
 use super::open::options;
 use crate::args::{Global, KeyArgs, KeyVerb};
 use crate::error::{Failure, Result};
-use crate::output::warn;
+use crate::terminal::output::warn;
 
 pub(crate) fn run_key(global: &Global, arguments: &KeyArgs) -> Result<()> {
     match &arguments.verb {
@@ -32,10 +30,6 @@ pub(crate) fn run_key(global: &Global, arguments: &KeyArgs) -> Result<()> {
             print(global, &json!({ "changed": shown }), &line)
         }
     }
-}
-
-pub(crate) fn read_key(path: &Path) -> Result<EncryptionKey> {
-    Ok(EncryptionKey::from_file(path)?)
 }
 
 pub(crate) fn with_key(options: Options, key: &EncryptionKey) -> Options {

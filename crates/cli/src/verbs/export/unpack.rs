@@ -29,11 +29,11 @@ use pentad_keyspace::{KeyRange, Lookup, Row, Scan, escape_key, wait};
 use crate::error::{Failure, Result};
 use crate::formats::dir::Tree;
 use crate::formats::dir::paths::{check, directories, path_of};
-use crate::interrupt;
-use crate::payload::copy_out;
 use crate::place::Place;
-use crate::progress::Progress;
+use crate::place::payload::copy_out;
 use crate::real_path::real_path;
+use crate::terminal::interrupt;
+use crate::terminal::progress::Progress;
 use crate::text::human::counted;
 
 /// The result of an export. The exports to the other formats use this type too.

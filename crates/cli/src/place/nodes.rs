@@ -15,9 +15,9 @@ use pentad_keyspace::wait_for;
 
 use crate::args::Global;
 use crate::error::{Failure, Result};
-use crate::interrupt;
-use crate::output::warn;
-use crate::progress::Progress;
+use crate::terminal::interrupt;
+use crate::terminal::output::warn;
+use crate::terminal::progress::Progress;
 
 /// The pause between two checks for Ctrl-C.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

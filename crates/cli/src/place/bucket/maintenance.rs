@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::open::options;
 use crate::args::Global;
 use crate::error::{Failure, Result};
-use crate::output::Output;
+use crate::terminal::output::Output;
 use crate::text::human::{bytes, counted, duration};
 
 /// Reads the whole store, up to the first damage.

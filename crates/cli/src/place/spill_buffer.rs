@@ -12,7 +12,7 @@ use pentad_client::ValueBuffer;
 use pentad_engine::env::{Disk as _, RealDisk, ScratchMap};
 use pentad_keyspace::Bytes;
 
-use crate::output::warn;
+use crate::terminal::output::warn;
 
 /// A longer value moves into a file.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
