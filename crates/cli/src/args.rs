@@ -58,9 +58,9 @@ use self::config::CONFIG_AFTER_HELP;
 pub(crate) use self::config::{CompletionsArgs, ConfigArgs, ConfigVerb};
 use self::copy::COPY_AFTER_HELP;
 pub(crate) use self::copy::CopyArgs;
-use self::encryption::KEY_AFTER_HELP;
 #[cfg(not(feature = "object"))]
 pub(crate) use self::encryption::EncryptionKey;
+use self::encryption::KEY_AFTER_HELP;
 #[cfg(feature = "object")]
 pub(crate) use self::encryption::KeyVerb;
 pub(crate) use self::encryption::{KeyArgs, KeyFile, unused_key};

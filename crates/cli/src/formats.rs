@@ -6,12 +6,17 @@
 //! `formulas.rs` handle files of spreadsheets; `objects.rs` and `members.rs` handle JSON. `simd_r_drive` reads
 //! the container of another store.
 //!
+//! A *record* is what RFC 4180 calls so: the fields of one row of csv. A *title* is a row without a value, above
+//! an empty row and the table. A *data frame* is a table of pandas or R. A *member* is one `"name": value` of a
+//! JSON object.
+//!
 //! An input passes `input.rs`, which reads ahead, `gzip.rs` and `decode.rs` before it reaches a reader.
 
 mod columns;
 mod csv;
 pub(crate) mod decode;
 pub(crate) mod dir;
+mod extent;
 mod format;
 mod formulas;
 pub(crate) mod gzip;
@@ -28,6 +33,7 @@ mod table;
 mod tsv;
 
 pub(crate) use columns::Choice;
+pub(crate) use extent::Extent;
 pub(crate) use format::{Format, other_compression};
 pub(crate) use formulas::Formulas;
 pub(crate) use members::is_object_of_entries;

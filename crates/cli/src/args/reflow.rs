@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! |  dir  six seven eight      becomes      |  dir  six seven
-//!  ^^^^^^^ the head                         |       eight
+//!  ^^^^^^^ the prefix                       |       eight
 //! ```
 //!
 //! clap's own wrapping would keep the line breaks within our paragraphs, and would also change the help in a
@@ -26,7 +26,7 @@ const ITEM_INDENT_MAX: usize = 6;
 struct Block<'t> {
     lines: Vec<&'t str>,
     /// The first line up to its text: the indentation, and the label of an item with the spaces after it.
-    head: &'t str,
+    prefix: &'t str,
 }
 
 /// Breaks the lines of `help`, which may have colours, between words.
@@ -54,12 +54,12 @@ impl<'t> Block<'t> {
             Some((_label, description)) => description.trim_start(),
             None => unindented,
         };
-        Self { lines: vec![line], head: &line[..line.len() - text.len()] }
+        Self { lines: vec![line], prefix: &line[..line.len() - text.len()] }
     }
 
     /// Whether `line` continues the text of this block.
     fn continues_with(&self, line: &str) -> bool {
-        let text_column = measure_text_width(self.head);
+        let text_column = measure_text_width(self.prefix);
         // Lines with a small indentation are examples or options. Each of them is a block of its own.
         let is_prose = text_column == 0 || text_column > ITEM_INDENT_MAX;
         let is_either_blank = line.trim().is_empty() || self.lines[0].trim().is_empty();
@@ -75,25 +75,25 @@ impl<'t> Block<'t> {
             return self.lines.iter().map(|line| (*line).to_owned()).collect();
         }
         let joined = self.lines.join(" ");
-        let text = &joined[self.head.len()..];
-        let has_label = !self.head.trim().is_empty();
-        if has_label && measure_text_width(self.head) > columns / 2 {
+        let text = &joined[self.prefix.len()..];
+        let has_label = !self.prefix.trim().is_empty();
+        if has_label && measure_text_width(self.prefix) > columns / 2 {
             // The label would leave too little room beside it, so the description moves below it.
-            let mut lines = vec![self.head.trim_end().to_owned()];
+            let mut lines = vec![self.prefix.trim_end().to_owned()];
             lines.extend(fill(&" ".repeat(BELOW_LABEL_INDENT), text, columns));
             return lines;
         }
-        fill(self.head, text, columns)
+        fill(self.prefix, text, columns)
     }
 }
 
 /// Fills the words of `text` into lines of at most `columns`; only a single word can overflow a line. The
-/// first line begins with `head`, and the other lines are indented by the width of `head`.
-fn fill(head: &str, text: &str, columns: usize) -> Vec<String> {
-    let margin = " ".repeat(measure_text_width(head));
+/// first line begins with `prefix`, and the other lines are indented by the width of `prefix`.
+fn fill(prefix: &str, text: &str, columns: usize) -> Vec<String> {
+    let margin = " ".repeat(measure_text_width(prefix));
     let mut lines = Vec::new();
     let mut words = text.split_whitespace();
-    let mut line = head.to_owned();
+    let mut line = prefix.to_owned();
     line.push_str(words.next().unwrap_or_default());
     for word in words {
         let width_with_word = measure_text_width(&line) + 1 + measure_text_width(word);

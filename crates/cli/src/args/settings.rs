@@ -1,5 +1,7 @@
 //! Settings of `serve` from a file and from the environment, for options that are not on the command line.
 //!
+//! A *setting* is a long option of `serve`. A *switch* is an option without a value.
+//!
 //! Invariant: a setting is always an option of `serve`: its key is the long name, the same code checks its
 //! value, and a new option is automatically a setting. The command line overrides the environment, and the
 //! environment overrides the file.

@@ -11,8 +11,8 @@
 //! | the header is that of a data frame | see `frame_columns` |
 //! | any other header | the first two columns |
 //!
-//! A *data frame* is a table of pandas or R. Its first column is an index without a name, as in the header
-//! `,city,size`. `dialect.text` is set unless the user has given `--exact`, and allows such guesses.
+//! The first column of a data frame is an index without a name, as in the header `,city,size`. `dialect.text`
+//! is set unless the user has given `--exact`, and allows such guesses.
 //!
 //! The first row is a header if `--header` says so. Without `--header` and `--no-header`, it is a header if
 //! it has the names `key` and `value`, if it is that of a data frame, or if the user's choice needs names:

@@ -1,7 +1,7 @@
 //! `csv`: columns, quoted as in RFC 4180. `import` uses the `Reader`, also for tsv with a header or with
 //! chosen columns. `export` uses the `Writer`, which writes two columns under the header `key,value`.
 //!
-//! `Records` splits the input into *records*, lists of fields. The reader turns each record into a row:
+//! `Records` splits the input into records. The reader turns each record into a row:
 //!
 //! 1. It skips a first line such as `sep=;`.
 //! 2. From the first record it derives the `Layout`: the columns of the key and the value, and whether that
@@ -14,7 +14,7 @@
 //!
 //! In text, the user's `choice` of columns decides who handles blank fields. With a choice,
 //! `is_outside_table` drops empty rows, and a blank key is refused. Without a choice, `Table` sees every row,
-//! so that it can also refuse a table below a *title*: a row without a value, followed by an empty row.
+//! so that it can also refuse a table below a title.
 //!
 //! In tsv, quotes may enclose fields or be text. A reader tests only one guess, its `Quoting`, and fails on
 //! the first record that contradicts it. If a dry run fails, the importer tries the next guess with a new
@@ -74,7 +74,7 @@ impl<R: BufRead> Reader<R> {
     /// Reads the rows of `input`.
     pub(crate) fn new(input: R, dialect: Dialect, choice: Choice) -> Self {
         Self {
-            records: Records::new(input, dialect.separator, dialect.escaped),
+            records: Records::new(input, dialect.separator).with_limit_of(&dialect),
             dialect,
             choice,
             layout: None,

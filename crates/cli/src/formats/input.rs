@@ -18,6 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::error::{Failure, Result};
+use crate::formats::Extent;
 use crate::formats::gzip::{Broken, Gzip};
 use crate::terminal::interrupt;
 use crate::terminal::progress::Progress;
@@ -70,10 +71,14 @@ impl Input {
     ///
     /// It returns fewer bytes at the end of the input, and if the input pauses after `timeout` has passed.
     /// The timeout does not end the wait for the first byte.
-    pub(crate) fn look_ahead(&mut self, wanted_bytes: usize, timeout: Duration) -> io::Result<(&[u8], bool)> {
+    pub(crate) fn look_ahead(
+        &mut self,
+        wanted_bytes: usize,
+        timeout: Duration,
+    ) -> io::Result<(&[u8], Extent)> {
         let deadline = Instant::now() + timeout;
-        let mut is_whole = false;
-        while self.buffer.len() - self.position < wanted_bytes && !is_whole {
+        let mut extent = Extent::Beginning;
+        while self.buffer.len() - self.position < wanted_bytes && extent == Extent::Beginning {
             if interrupt::requested() {
                 return Err(io::Error::other("interrupted"));
             }
@@ -87,10 +92,10 @@ impl Input {
                 }
                 Err(RecvTimeoutError::Timeout) if may_stop_waiting => break,
                 Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => is_whole = true,
+                Err(RecvTimeoutError::Disconnected) => extent = Extent::Whole,
             }
         }
-        Ok((&self.buffer[self.position..], is_whole))
+        Ok((&self.buffer[self.position..], extent))
     }
 }
 

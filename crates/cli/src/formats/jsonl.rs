@@ -9,9 +9,9 @@
 //! ```
 //!
 //! The reader accepts lines and arrays in either format. It takes one object at a time, parses it into its
-//! *members*, a map from names to unparsed JSON, and lets `RowBuilder` convert them to an entry. An object
-//! whose members are all objects is a *data frame* of pandas, `{COLUMN: {ROW: FIELD}}`. The reader turns it
-//! into one object for each row, and reads those next.
+//! members, whose values stay unparsed, and lets `RowBuilder` convert them to an entry. An object whose
+//! members are all objects is a data frame of pandas, `{COLUMN: {ROW: FIELD}}`. The reader turns it into one
+//! object for each row, and reads those next.
 //!
 //! Field names may have any letter case. The reader refuses other fields, because their contents would be
 //! lost, unless the user chose the fields with `--key`, `--value` or `--row-as-json`. If a field occurs

@@ -1,4 +1,4 @@
-//! Turns the members of JSON objects into keys and values, for `import`. A *member* is one `"name": value`.
+//! Turns the members of JSON objects into keys and values, for `import`.
 //!
 //! The first part of the file parses an object and converts its values. The reader of `jsonl` uses it too.
 //! The second part imports a JSON text that is one *object of entries*: `{"a": 1, "b": "x"}` gives the keys
@@ -76,8 +76,8 @@ impl Nulls {
 
 /// Whether a JSON text that begins with `start` is one object of entries. `start` may end anywhere.
 ///
-/// `{"a": 1, "b": 2}` is such an object. `{"key": "a", "value": 1}` is a *row*, an object that describes one
-/// entry, with or without further fields.
+/// `{"a": 1, "b": 2}` is such an object. `{"key": "a", "value": 1}` is a row: it describes one entry, with or
+/// without further fields.
 pub(crate) fn is_object_of_entries(start: &[u8]) -> bool {
     let mut members = Objects::of_members(start);
     let mut has_members = false;

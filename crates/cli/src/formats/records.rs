@@ -1,8 +1,8 @@
 //! Splits an input into records of separated fields, some of them quoted. This is the syntax of RFC 4180, as
 //! spreadsheets write it. The reader of `csv` builds on it, and so does the search for a separator.
 //!
-//! A caller calls [`Records::advance`], and then looks at the fields of the current record. A *record* is one
-//! row of a table. It spans several lines if a quoted field contains line breaks.
+//! A caller calls [`Records::advance`], and then looks at the fields of the current record. A record spans
+//! several lines if a quoted field contains line breaks.
 //!
 //! The parser is a state machine over single bytes. In `a, "b ""c"""`, the second field is `b "c"`: spaces
 //! around the quotes are dropped, and two quotes within quotes stand for one. A quote in the middle of an
@@ -16,8 +16,8 @@
 
 use std::io::BufRead;
 
-use crate::formats::RowError;
 use crate::formats::rows::{reserve, row_bytes_max, shown, too_long, undecodable};
+use crate::formats::{Dialect, RowError};
 
 /// A field of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,9 +99,7 @@ impl State {
 }
 
 impl<R: BufRead> Records<R> {
-    /// Reads the records of `input`. `escaped` only raises the limit for their length, because an escape
-    /// takes four bytes.
-    pub(crate) fn new(input: R, separator: u8, escaped: bool) -> Self {
+    pub(crate) fn new(input: R, separator: u8) -> Self {
         let parser = Parser {
             separator,
             current_line: 1,
@@ -113,7 +111,12 @@ impl<R: BufRead> Records<R> {
             keeps_returns: false,
             quote_advice: String::new(),
         };
-        Self { input, bytes_max: row_bytes_max(escaped), parser }
+        Self { input, bytes_max: row_bytes_max(&Dialect::EXACT), parser }
+    }
+
+    /// Uses the limit of `dialect` for the length of a record.
+    pub(crate) fn with_limit_of(self, dialect: &Dialect) -> Self {
+        Self { bytes_max: row_bytes_max(dialect), ..self }
     }
 
     /// Makes quotes ordinary bytes. With `keeps_returns`, carriage returns are ordinary bytes too.
@@ -333,7 +336,7 @@ mod tests {
     /// All records of `text`, or the line and the message of the error.
     fn read(text: &str, separator: u8) -> Result<Vec<Record>, (u64, String)> {
         // The tiny buffer splits records into several chunks.
-        let mut records = Records::new(BufReader::with_capacity(3, text.as_bytes()), separator, false);
+        let mut records = Records::new(BufReader::with_capacity(3, text.as_bytes()), separator);
         let mut all = Vec::new();
         loop {
             match records.advance() {

@@ -389,10 +389,10 @@ pub(crate) fn shown(bytes: &[u8]) -> String {
 }
 
 /// The longest row of separated fields without quotes, in bytes.
-pub(crate) fn row_bytes_max(escaped: bool) -> u64 {
+pub(crate) fn row_bytes_max(dialect: &Dialect) -> u64 {
     let bytes = ROW_VALUE_BYTES_MAX + ROW_KEY_BYTES;
     // The escape `\xNN` takes four bytes for one.
-    if escaped { 4 * bytes } else { bytes }
+    if dialect.escaped { 4 * bytes } else { bytes }
 }
 
 /// The message for a row that is longer than any valid one.

@@ -4,7 +4,7 @@
 //! [`separator`] parses the first rows once with each candidate. The first rule that applies decides:
 //!
 //! 1. The first line declares the separator, as in `sep=;`.
-//! 2. With some candidate, the first row is a *header*: it names the columns `key` and `value`.
+//! 2. With some candidate, the first row is a header, which names the columns `key` and `value`.
 //! 3. The user has chosen columns, and some candidate gives all rows the same number of columns, at least
 //!    two.
 //! 4. A candidate gives every row two columns.
@@ -16,6 +16,7 @@
 //! the user must decide: if several candidates fit rule 3, and if rule 4 meets rows such as `tea;3,5`, whose
 //! commas may be decimal commas.
 
+use crate::formats::Extent;
 use crate::formats::records::Records;
 use crate::formats::table::columns;
 
@@ -44,17 +45,17 @@ struct RowWidth {
     total: usize,
 }
 
-/// The separator of a table that begins with `start`. `is_whole` says whether `start` is the whole table.
-/// With `has_chosen_columns`, the user has picked columns, so two columns are no more likely than many.
+/// The separator of a table that begins with `start`. With `has_chosen_columns`, the user has picked columns,
+/// so two columns are no more likely than many.
 ///
 /// # Errors
 ///
 /// A message that asks the user to choose between two separators.
-pub(crate) fn separator(start: &[u8], is_whole: bool, has_chosen_columns: bool) -> Result<u8, String> {
+pub(crate) fn separator(start: &[u8], extent: Extent, has_chosen_columns: bool) -> Result<u8, String> {
     if let Some(declared) = declared(start) {
         return Ok(declared);
     }
-    let shapes = SEPARATORS.map(|separator| shape(start, separator, is_whole));
+    let shapes = SEPARATORS.map(|separator| shape(start, separator, extent));
     if let Some(shape) = shapes.iter().find(|shape| shape.header_row == Some(0)) {
         return Ok(shape.separator);
     }
@@ -103,9 +104,8 @@ pub(crate) fn declared(start: &[u8]) -> Option<u8> {
 }
 
 /// Splits the first rows at `separator`. It stops early at a row that cannot be parsed.
-fn shape(start: &[u8], separator: u8, is_whole: bool) -> Shape {
-    let escaped = false;
-    let mut records = Records::new(start, separator, escaped);
+fn shape(start: &[u8], separator: u8, extent: Extent) -> Shape {
+    let mut records = Records::new(start, separator);
     let mut widths = Vec::new();
     let mut header_row = None;
     while widths.len() < ROWS_MAX && matches!(records.advance(), Ok(true)) {
@@ -115,7 +115,7 @@ fn shape(start: &[u8], separator: u8, is_whole: bool) -> Shape {
         }
         widths.push(row_width(&records));
     }
-    if !is_whole && widths.len() < ROWS_MAX {
+    if extent == Extent::Beginning && widths.len() < ROWS_MAX {
         // The last row may be cut off.
         widths.pop();
     }
@@ -151,7 +151,7 @@ mod tests {
 
     /// The separator of a whole table, of which the user has chosen no columns.
     fn separator_of_whole(table: &str) -> Result<u8, String> {
-        separator(table.as_bytes(), true, false)
+        separator(table.as_bytes(), Extent::Whole, false)
     }
 
     #[test]
@@ -173,9 +173,8 @@ mod tests {
         }
 
         // The beginning of a longer table may end within a row.
-        let is_whole = false;
         let has_chosen_columns = false;
-        assert_eq!(separator(b"tea;3\nsalt;", is_whole, has_chosen_columns), Ok(b';'));
+        assert_eq!(separator(b"tea;3\nsalt;", Extent::Beginning, has_chosen_columns), Ok(b';'));
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Reads the container format of simd-r-drive: one file of entries that store a key hash instead of a key.
+//! Reads a *container*, the data file of the store simd-r-drive. It has entries that store a key hash instead
+//! of a key.
 //!
 //! An entry is a payload followed by 20 bytes: the XXH3-64 hash of the key, the offset where the entry before
 //! it ends, and the CRC-32 of the payload, all little-endian. Zeros in front of the payload align it: to 64

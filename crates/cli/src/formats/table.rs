@@ -1,8 +1,8 @@
 //! Separates the entries of a spreadsheet's table from its titles and empty rows, for the readers of `csv`
 //! and `tsv`. [`columns`] also recognizes the row that names the columns.
 //!
-//! A *title* looks like an entry with an empty value. It is recognized only if an empty row separates it
-//! from the first row that has a value:
+//! A title looks like an entry with an empty value. It is recognized only if an empty row separates it from
+//! the first row that has a value:
 //!
 //! ```text
 //! Report,      accepted, because it may be an entry with an empty value
@@ -27,7 +27,7 @@ pub(crate) struct Table {
     /// Whether some row has had both a key and a value.
     has_values: bool,
     /// Whether an empty row has followed `title_line`, before any row had a value.
-    has_gap_below_title: bool,
+    has_empty_row_below_title: bool,
 }
 
 impl Table {
@@ -42,7 +42,7 @@ impl Table {
         let has_value = !value.is_blank();
         if !has_key && !has_value {
             if self.title_line.is_some() && !self.has_values {
-                self.has_gap_below_title = true;
+                self.has_empty_row_below_title = true;
             }
             return Ok(false);
         }
@@ -53,7 +53,7 @@ impl Table {
             self.title_line.get_or_insert(line);
             return Ok(true);
         }
-        if self.has_gap_below_title && !self.has_values {
+        if self.has_empty_row_below_title && !self.has_values {
             let title_line = self.title_line.unwrap_or(1);
             return malformed(format!(
                 "the table seems to begin here, below a title on line {title_line}; remove the lines \

@@ -12,6 +12,7 @@
 
 use std::io::{BufRead, Write};
 
+use crate::formats::Extent;
 use crate::formats::columns::is_frame_header;
 use crate::formats::csv::HEADER_ROWS;
 use crate::formats::records::{Field, Records};
@@ -134,11 +135,9 @@ fn missing_tab_message(line: &[u8], is_text: bool) -> String {
     format!("there is no tab between a key and a value: {excerpt}{hint}")
 }
 
-/// Whether an input that begins with `start` has a header, and further rows below it. `is_whole` says that
-/// no text follows `start`.
-pub(crate) fn begins_with_header(start: &[u8], is_whole: bool) -> bool {
-    let escaped = false;
-    let mut records = Records::new(start, b'\t', escaped);
+/// Whether an input that begins with `start` has a header, and further rows below it.
+pub(crate) fn begins_with_header(start: &[u8], extent: Extent) -> bool {
+    let mut records = Records::new(start, b'\t');
     if !matches!(records.advance(), Ok(true)) {
         return false;
     }
@@ -150,7 +149,7 @@ pub(crate) fn begins_with_header(start: &[u8], is_whole: bool) -> bool {
     if !names_key_and_value && !is_data_frame {
         return false;
     }
-    if !is_whole {
+    if extent == Extent::Beginning {
         return true;
     }
     let is_only_row = matches!(records.advance(), Ok(false));

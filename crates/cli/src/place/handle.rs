@@ -1,11 +1,10 @@
 //! `Place`: the open store of a verb, in a directory, a cluster or a bucket. `session.rs` opens it.
 //!
-//! A place is one *keyspace*: the main keyspace of the store, or a namespace. It dereferences to
-//! [`Keyspace`], so calls such as `self.view` and `self.status` below are methods of that trait.
-//! [`Place::part`] gives the place of a namespace.
+//! A `Place` is one keyspace. It dereferences to [`Keyspace`], so calls such as `self.view` and `self.status`
+//! below are methods of that trait. [`Place::part`] gives the place of a namespace.
 //!
-//! A verb reads through a *view*, a snapshot of the present or of the commit that `--at` names.
-//! [`Place::held`] opens the view at its first call and keeps it, so that the reads of a verb agree.
+//! A verb reads through a view of the present or of the commit that `--at` names. [`Place::held`] opens the
+//! view at its first call and keeps it, so that the reads of a verb agree.
 //!
 //! Invariant: a verb about keys uses only the [`Keyspace`] and its view, so it has one implementation for all
 //! backends.
@@ -101,22 +100,29 @@ impl Place {
         }
     }
 
-    /// The place of the namespace `name`. `create` creates a missing namespace. If this place has opened its
-    /// view, the namespace gets a view of the same commit.
-    pub(crate) fn part(&self, name: &str, create: bool) -> Result<Self> {
-        let absent = || self.not_found("namespace", name.as_bytes());
+    /// The place of the existing namespace `name`. If this place has opened its view, the namespace gets a view
+    /// of the same commit.
+    pub(crate) fn part(&self, name: &str) -> Result<Self> {
         // `Keyspace` would take the empty name for the main keyspace.
         if name.is_empty() {
-            if create {
-                return Err(Failure::Usage("the name of a namespace cannot be empty".to_owned()));
-            }
-            return Err(absent());
+            return Err(self.not_found("namespace", b""));
         }
+        self.part_of(name, wait(self.find_namespace(name, self.consistency()))?)
+    }
 
-        let lookup =
-            if create { self.namespace(name, create) } else { self.find_namespace(name, self.consistency()) };
+    /// Like [`Place::part`], but creates a missing namespace.
+    pub(crate) fn create_part(&self, name: &str) -> Result<Self> {
+        if name.is_empty() {
+            return Err(Failure::Usage("the name of a namespace cannot be empty".to_owned()));
+        }
+        self.part_of(name, wait(self.namespace(name, true))?)
+    }
+
+    /// The place of the namespace `name`, whose lookup has `found` a keyspace or none.
+    fn part_of(&self, name: &str, found: Option<Arc<dyn Keyspace>>) -> Result<Self> {
+        let absent = || self.not_found("namespace", name.as_bytes());
         let is_past = matches!(self.at, At::Commit(_));
-        let keyspace = match wait(lookup)? {
+        let keyspace = match found {
             Some(keyspace) => keyspace,
             None if is_past => return self.dropped_part(name),
             None => return Err(absent()),

@@ -156,8 +156,7 @@ impl<'a> Loader<'a> {
         if namespace != self.namespace {
             self.commit()?;
             if let Some(name) = &namespace {
-                let create = true;
-                self.into.part(name, create)?;
+                self.into.create_part(name)?;
             }
             self.namespace = namespace;
         }
@@ -301,8 +300,8 @@ impl<'a> Loader<'a> {
 
     /// Compresses the entries, if they were loaded into a new directory.
     ///
-    /// The store cannot compress short values while their commits are in the *batch log*, the history that
-    /// watches read. Nobody needs the commits that have filled a new store, so the store may prune them.
+    /// The store cannot compress short values while their commits are in the batch log. Nobody needs the
+    /// commits that have filled a new store, so the store may prune them.
     fn compress(&self) -> Result<()> {
         if !self.into.was_new {
             return Ok(());

@@ -1,7 +1,7 @@
 //! Copies values of any length into and out of a store: short ones through memory, long ones piece by piece.
 //!
-//! [`stage`] prepares a value for a put. It *uploads* a long value: the store receives the bytes at once, but
-//! they stay invisible until a batch puts them under a key. [`copy_out`] writes a stored value to a stream.
+//! [`stage`] prepares a value for a put. It uploads a long value. [`copy_out`] writes a stored value to a
+//! stream.
 
 use std::io::{self, Read, Write};
 

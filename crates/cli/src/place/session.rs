@@ -1,4 +1,4 @@
-//! Opens the *place* of one verb: the store in a directory, a cluster or a bucket.
+//! Opens the place of one verb.
 //!
 //! A verb passes its work as a closure to [`read`], [`open`] or [`files`]. These build a [`Session`] from the
 //! arguments; a verb with a second store, such as `copy`, builds its own. [`Session::open`] then:
@@ -205,7 +205,8 @@ impl<'a> Session<'a> {
             place.needs(place.capabilities().history, "--at")?;
         }
         match self.namespace {
-            Some(name) => work(&place.part(name, access == Access::Create)?),
+            Some(name) if access == Access::Create => work(&place.create_part(name)?),
+            Some(name) => work(&place.part(name)?),
             None => work(&place),
         }
     }

@@ -123,6 +123,14 @@ struct NamedPart {
     part: Part,
 }
 
+/// The parts that the text of a key must have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyParts {
+    All,
+    /// The last parts may be missing, as in a prefix.
+    First,
+}
+
 impl KeyFormat {
     /// Parses a key type. An unknown part has an unknown length, so it takes the rest of the key as bytes.
     pub(crate) fn new(key_type: &str) -> Self {
@@ -137,10 +145,12 @@ impl KeyFormat {
         Self { parts }
     }
 
-    /// The bytes for the text of a key. Unless `is_whole`, the text may have only the first parts of the key.
-    pub(crate) fn parse(&self, text: &[u8], is_whole: bool) -> Result<Vec<u8>, String> {
+    /// The bytes for the text of a key.
+    pub(crate) fn parse(&self, text: &[u8], required: KeyParts) -> Result<Vec<u8>, String> {
         let part_texts: Vec<&[u8]> = self.split(text).collect();
-        if is_whole && let Some(missing) = self.parts.get(part_texts.len()) {
+        if required == KeyParts::All
+            && let Some(missing) = self.parts.get(part_texts.len())
+        {
             let number = part_texts.len() + 1;
             return Err(format!("part {number} ({}) is missing; commas separate the parts", missing.name));
         }
@@ -168,8 +178,7 @@ impl KeyFormat {
                 return Err("a part of the type str must be UTF-8".to_owned());
             }
         }
-        let is_whole = true;
-        self.parse(text, is_whole)
+        self.parse(text, KeyParts::All)
     }
 
     /// Splits the text of a key at its commas. The last part of the key type keeps any further commas.
@@ -216,7 +225,7 @@ mod tests {
             let format = KeyFormat::new(Wide::KEY_TYPE.name());
             let shown = format.show(&bytes).unwrap();
             prop_assert!(!shown.contains(char::is_control));
-            prop_assert_eq!(format.parse(shown.as_bytes(), true), Ok(bytes));
+            prop_assert_eq!(format.parse(shown.as_bytes(), KeyParts::All), Ok(bytes));
         }
     }
 

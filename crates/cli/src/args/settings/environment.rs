@@ -1,8 +1,8 @@
 //! Reads the settings of `serve` from environment variables.
 //!
-//! A *setting* is a long option of `serve`. Its variable is `PENTAD_SERVE_` and the option's name in
-//! capitals: `PENTAD_SERVE_SNAPSHOT_BYTES=5` stands for `--snapshot-bytes 5`. A *switch* is an option without
-//! a value; its variable must be `true` or `1`, or else `false`, `0` or empty.
+//! The variable of a setting is `PENTAD_SERVE_` and the option's name in capitals:
+//! `PENTAD_SERVE_SNAPSHOT_BYTES=5` stands for `--snapshot-bytes 5`. The variable of a switch must be `true`
+//! or `1`, or else `false`, `0` or empty.
 //!
 //! The functions get the environment as pairs of name and value, so that tests can pass their own.
 

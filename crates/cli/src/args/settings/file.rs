@@ -1,12 +1,12 @@
 //! Reads the settings of `serve` from a TOML file.
 //!
-//! A *setting* is a long option of `serve`, and its name is the key in the file. Each value is converted to
-//! the text that it would have on the command line, where clap checks it later:
+//! The name of a setting is its key in the file. Each value is converted to the text that it would have on
+//! the command line, where clap checks it later:
 //!
 //! ```text
 //! snapshot-bytes = 1_000      --snapshot-bytes=1000
 //! join = ["a:1", "b:2"]       --join=a:1,b:2
-//! insecure = true             --insecure             (a switch: an option without a value)
+//! insecure = true             --insecure             (a switch)
 //! ```
 //!
 //! Each setting keeps its line number, so that an error can point to it.

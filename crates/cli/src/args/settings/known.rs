@@ -1,4 +1,4 @@
-//! The list of *settings*: the options of `serve` that a file or an environment variable may give too.
+//! The list of settings.
 //!
 //! [`Schema::new`] asks clap for the long options of `serve`, including global options such as `--store`. So
 //! a new option becomes a setting without a change here. The readers of the file and of the environment look

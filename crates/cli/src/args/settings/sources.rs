@@ -1,4 +1,4 @@
-//! Combines the sources of the *settings* of `serve`, its long options, into one command line.
+//! Combines the sources of the settings into one command line.
 //!
 //! The command passes its arguments through [`command_line`] before it parses them. For `serve`:
 //!

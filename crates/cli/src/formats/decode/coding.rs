@@ -12,6 +12,8 @@
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
+use crate::formats::Extent;
+
 /// How many bytes are examined for UTF-16 without a byte-order mark.
 const SAMPLE_BYTES: usize = 4 << 10;
 
@@ -43,15 +45,15 @@ impl Coding {
     /// Takes all bytes unchanged, as `--exact` does.
     pub(crate) const EXACT: Self = Self { encoding: UTF_8, mark_bytes: 0, ends_in_returns: false };
 
-    /// The encoding of an input that begins with `start`. `is_whole` says whether `start` is the whole input,
-    /// and `user_encoding` is the encoding that the user named.
+    /// The encoding of an input that begins with `start`. `user_encoding` is the encoding that the user
+    /// named.
     ///
     /// # Errors
     ///
     /// A message that names the kind of file, if the input is not text.
     pub(crate) fn find(
         start: &[u8],
-        is_whole: bool,
+        extent: Extent,
         user_encoding: Option<&'static Encoding>,
     ) -> Result<Self, String> {
         if let Some((_, what)) = UNSUPPORTED_FILES.iter().find(|(magic, _)| start.starts_with(magic)) {
@@ -60,14 +62,14 @@ impl Coding {
         let (encoding, mark_bytes) = match (Encoding::for_bom(start), user_encoding) {
             (Some((encoding, mark_bytes)), _) => (encoding, mark_bytes),
             (None, Some(encoding)) => (encoding, 0),
-            (None, None) => (guess_encoding(start, is_whole), 0),
+            (None, None) => (guess_encoding(start, extent), 0),
         };
 
         // Lines end in carriage returns if the text has one, and no newline at all.
         let (text, _has_errors) = encoding.decode_without_bom_handling(&start[mark_bytes..]);
         let has_inner_return = text.trim_end_matches('\r').contains('\r');
         // A return at the end of a partial input may be the first half of `\r\n`.
-        let has_final_return = is_whole && text.ends_with('\r');
+        let has_final_return = extent == Extent::Whole && text.ends_with('\r');
         let ends_in_returns = (has_inner_return || has_final_return) && !text.contains('\n');
         Ok(Self { encoding, mark_bytes, ends_in_returns })
     }
@@ -85,13 +87,13 @@ pub(crate) fn named(name: &str) -> Result<&'static Encoding, String> {
 }
 
 /// The encoding of an input without a byte-order mark: UTF-16 if it decodes to plausible text, else UTF-8.
-fn guess_encoding(start: &[u8], is_whole: bool) -> &'static Encoding {
+fn guess_encoding(start: &[u8], extent: Extent) -> &'static Encoding {
     // In UTF-16, every ASCII character has a NUL, including the separators and the line ends.
     if !start.contains(&0) {
         return UTF_8;
     }
     // A sample is cut if more input follows it. A complete text in UTF-16 has an even length.
-    let is_cut = start.len() > SAMPLE_BYTES || !is_whole;
+    let is_cut = start.len() > SAMPLE_BYTES || extent == Extent::Beginning;
     if !is_cut && start.len() % 2 == 1 {
         return UTF_8;
     }
@@ -138,8 +140,7 @@ mod tests {
 
     /// The coding of a complete input, without `--encoding`.
     fn coding_of(input: &[u8]) -> Coding {
-        let is_whole = true;
-        Coding::find(input, is_whole, None).unwrap()
+        Coding::find(input, Extent::Whole, None).unwrap()
     }
 
     /// The coding of a text whose lines end in newlines.
@@ -185,8 +186,10 @@ mod tests {
         for input in ["a\rb\n", "a\r\n", "a"] {
             assert!(!coding_of(input.as_bytes()).ends_in_returns, "{input:?}");
         }
-        let is_whole = false;
-        assert!(!Coding::find(b"a\r", is_whole, None).unwrap().ends_in_returns, "a newline may follow");
+        assert!(
+            !Coding::find(b"a\r", Extent::Beginning, None).unwrap().ends_in_returns,
+            "a newline may follow"
+        );
     }
 
     #[test]
@@ -196,7 +199,7 @@ mod tests {
             (b"\x1f\x8b\x08", "gzip"),
             (b"\xff\xfe\0\0a\0\0\0", "UTF-32"),
         ] {
-            assert!(Coding::find(start, true, None).unwrap_err().contains(name), "{name}");
+            assert!(Coding::find(start, Extent::Whole, None).unwrap_err().contains(name), "{name}");
         }
     }
 }

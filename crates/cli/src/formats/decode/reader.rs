@@ -145,7 +145,9 @@ mod tests {
     /// Decodes `bytes` through a buffer of three bytes, which splits characters between reads. `encoding`
     /// stands for the option `--encoding`.
     fn decode_all(bytes: &[u8], encoding: Option<&str>) -> io::Result<String> {
-        let coding = Coding::find(bytes, true, encoding.map(|name| named(name).unwrap())).unwrap();
+        let coding =
+            Coding::find(bytes, crate::formats::Extent::Whole, encoding.map(|name| named(name).unwrap()))
+                .unwrap();
         let mut text = String::new();
         Decoded::new(BufReader::with_capacity(3, bytes), coding).read_to_string(&mut text)?;
         Ok(text)
@@ -168,7 +170,8 @@ mod tests {
     fn invalid_bytes_are_an_error_after_the_valid_text() {
         // The byte 0xff is invalid in Shift JIS.
         let bytes = b"a\nb\xff\xff\n";
-        let coding = Coding::find(bytes, true, Some(named("shift_jis").unwrap())).unwrap();
+        let coding =
+            Coding::find(bytes, crate::formats::Extent::Whole, Some(named("shift_jis").unwrap())).unwrap();
         let mut decoded = Decoded::new(&bytes[..], coding);
         let mut line = String::new();
         decoded.read_line(&mut line).unwrap();

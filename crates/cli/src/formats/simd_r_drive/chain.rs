@@ -1,5 +1,5 @@
-//! Finds the entries in a *container*, the data file of the store simd-r-drive, and verifies each. An import
-//! gets them in write order, together with the ranges that are damaged.
+//! Finds the entries in a container, and verifies each. An import gets them in write order, together with the
+//! ranges that are damaged.
 //!
 //! The file has no header and no lengths. All numbers are little-endian. One entry is:
 //!
@@ -32,7 +32,7 @@ use std::io;
 
 use crc32fast::Hasher;
 
-use super::window::Window;
+use super::window::{Direction, Window};
 use crate::terminal::progress::Progress;
 
 /// The length of the trailer after each payload, for indexes into a buffer.
@@ -99,9 +99,8 @@ pub(super) struct Chain<'f> {
 impl<'f> Chain<'f> {
     /// Follows the links from the end of the file backwards.
     pub(super) fn new(file: &'f File, file_length: u64) -> io::Result<Self> {
-        let is_backward = true;
         let mut chain = Self {
-            window: Window::new(file, file_length, is_backward),
+            window: Window::new(file, file_length, Direction::Backward),
             file_length,
             linked_ends: vec![file_length],
             bytes_searched_in_vain: 0,
@@ -114,8 +113,7 @@ impl<'f> Chain<'f> {
         chain.linked_ends.reverse();
 
         // The walk reads forwards.
-        let is_backward = false;
-        chain.window = Window::new(file, file_length, is_backward);
+        chain.window = Window::new(file, file_length, Direction::Forward);
         Ok(chain)
     }
 

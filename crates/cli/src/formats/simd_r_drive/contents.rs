@@ -1,4 +1,4 @@
-//! Finds the values that an import takes from a *container*, the data file of the store simd-r-drive.
+//! Finds the values that an import takes from a container.
 //!
 //! A container is an append-only log that stores the hash of each key instead of the key. An import reads it
 //! twice:

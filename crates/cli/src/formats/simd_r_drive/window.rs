@@ -8,6 +8,13 @@ use pentad_engine::env::FileExt as _;
 /// How much is read at once, in bytes.
 const BLOCK_BYTES: usize = 256 << 10;
 
+/// How the reads move through the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Direction {
+    Forward,
+    Backward,
+}
+
 /// The part of a file that was read last.
 #[derive(Debug)]
 pub(super) struct Window<'f> {
@@ -17,14 +24,12 @@ pub(super) struct Window<'f> {
     block: Vec<u8>,
     /// Where the block begins in the file.
     offset: u64,
-    /// Whether the reads move backwards through the file.
-    is_backward: bool,
+    direction: Direction,
 }
 
 impl<'f> Window<'f> {
-    /// Creates a window for reads that move forwards or backwards.
-    pub(super) fn new(file: &'f File, length: u64, is_backward: bool) -> Self {
-        Self { file, length, block: Vec::new(), offset: 0, is_backward }
+    pub(super) fn new(file: &'f File, length: u64, direction: Direction) -> Self {
+        Self { file, length, block: Vec::new(), offset: 0, direction }
     }
 
     /// The bytes at `from`: at least `least`, and as many more as are buffered.
@@ -36,7 +41,7 @@ impl<'f> Window<'f> {
         let end = from + least as u64;
         if from < self.offset || end > self.offset + self.block.len() as u64 {
             let block = BLOCK_BYTES.max(least) as u64;
-            let start = if self.is_backward { end.saturating_sub(block) } else { from };
+            let start = if self.direction == Direction::Backward { end.saturating_sub(block) } else { from };
             let stop = (start + block).min(self.length).max(end);
             self.block.resize(usize::try_from(stop - start).map_err(io::Error::other)?, 0);
             self.offset = start;

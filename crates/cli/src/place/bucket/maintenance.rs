@@ -1,8 +1,8 @@
 //! `verify` and `compact` for a store on object storage. The verbs call these functions if `--store` names a
 //! bucket.
 //!
-//! Such a store is an LSM tree, whose sorted files are called *tables*. The JSON output has the same fields
-//! as for a directory, so that one script can read both. It reports tables as segments, and 0 or null for the
+//! Such a store is an LSM tree, whose sorted files are called tables. The JSON output has the same fields as
+//! for a directory, so that one script can read both. It reports tables as segments, and 0 or null for the
 //! fields that a bucket lacks.
 //!
 //! Ctrl-C ends the process at once, which cannot damage the store.

@@ -53,8 +53,7 @@ fn in_new_namespace<T>(session: &Session<'_>, work: impl FnOnce(&Place) -> Resul
     let nanoseconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
     let name = format!("bench-{}-{nanoseconds}", std::process::id());
     session.open(Access::Create, |place| {
-        let create = true;
-        let result = work(&place.part(&name, create)?);
+        let result = work(&place.create_part(&name)?);
         let mut batch = Batch::new();
         batch.drop_namespace(&name);
         if let Err(error) = place.commit_blocking(batch) {

@@ -9,7 +9,7 @@
 //! 3. Otherwise it lists the source by age, to learn the order of the entries with each such hash.
 //! 4. It writes these entries once more, from old to new.
 //!
-//! One of the entries may be *prehashed*: stored under the hash only, without a key.
+//! One of the entries may be prehashed.
 
 use std::collections::{BTreeMap, HashSet};
 

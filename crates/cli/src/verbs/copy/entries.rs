@@ -1,8 +1,8 @@
 //! Passes the entries of one keyspace to the loader, which commits them to the target of a copy.
 //!
-//! Most entries are *keyed*, and one scan copies them in key order. A *prehashed* entry is stored under a
-//! hash only, so a scan does not show it; only a listing by age does. A lookup by hash finds the newest entry
-//! with that hash, keyed or not. So the copy must keep their order, and [`copy_entries`] takes these steps:
+//! Most entries are *keyed*, and one scan copies them in key order. A scan does not show a prehashed entry;
+//! only a listing by age does. A lookup by hash finds the newest entry with that hash, keyed or not. So the
+//! copy must keep their order, and [`copy_entries`] takes these steps:
 //!
 //! 1. List the source by age, to find the prehashed entries.
 //! 2. Copy the prehashed entries, except those that share their hash with keyed entries and are newer than

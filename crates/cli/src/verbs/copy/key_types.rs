@@ -1,18 +1,17 @@
 //! Keeps the recorded key types of tables right, when `copy`, `import` or `undo` writes rows.
 //!
-//! A *table* is the keys that begin with its name and a NUL. The *catalog*, an internal namespace, has one
-//! *record* for each table, with the name of its key type. A copy does not take the catalog as a whole.
-//! Instead, [`copy_key_types`]:
+//! A table is the keys that begin with its name and a NUL. The table catalog has its *definition*, the name
+//! of its key type. A copy does not take the catalog as a whole. Instead, [`copy_key_types`]:
 //!
-//! 1. prepares a record for each table of the source that has rows to copy, and refuses the copy if the
+//! 1. prepares a definition for each table of the source that has rows to copy, and refuses the copy if the
 //!    target has rows of another key type in that table,
-//! 2. deletes the target's records of tables without rows, and
-//! 3. commits the prepared records.
+//! 2. deletes the target's definitions of tables without rows, and
+//! 3. commits the prepared definitions.
 //!
 //! If the command may not use the catalog, it warns, and copies the rows without their key types.
 //!
-//! Invariant: the records change before the first row arrives, so an interrupted command leaves no wrong
-//! record.
+//! Invariant: the definitions change before the first row arrives, so an interrupted command leaves no wrong
+//! definition.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -41,7 +40,7 @@ pub(super) fn or_warn<T: Default>(result: pentad_keyspace::Result<T>, loss: &'st
         Err(error) if is_withheld(&error) => {
             let is_first = REPORTED.lock().unwrap_or_else(PoisonError::into_inner).insert(loss);
             if is_first {
-                warn(&format!("{loss}, because their records are out of reach: {error}"));
+                warn(&format!("{loss}, because their definitions are out of reach: {error}"));
             }
             Ok(T::default())
         }
@@ -58,12 +57,12 @@ pub(crate) fn tables_of(view: &dyn View, namespace: &str, range: &KeyRange) -> R
     or_warn(tables, WITHOUT_TYPES)
 }
 
-/// A batch that records in `into` the tables of `from` and of its namespaces `names`. The caller commits it.
-pub(super) fn records(from: &Place, into: &Place, names: &[String]) -> Result<Batch> {
+/// A batch that defines in `into` the tables of `from` and of its namespaces `names`. The caller commits it.
+pub(super) fn definitions(from: &Place, into: &Place, names: &[String]) -> Result<Batch> {
     let mut batch = Batch::new();
     let mut add_tables = |source_namespace: &str, target_namespace: &str| -> Result<()> {
         for table in tables_of(from.held()?, source_namespace, &from.range)? {
-            add_record(&mut batch, into, target_namespace, &table)?;
+            add_definition(&mut batch, into, target_namespace, &table)?;
         }
         Ok(())
     };
@@ -75,12 +74,12 @@ pub(super) fn records(from: &Place, into: &Place, names: &[String]) -> Result<Ba
     Ok(batch)
 }
 
-/// Adds the record of `table` to `batch`, unless `into` has that table with rows already.
+/// Adds the definition of `table` to `batch`, unless `into` has that table with rows already.
 ///
 /// # Errors
 ///
 /// [`Failure::Refused`] if those rows have another key type.
-fn add_record(batch: &mut Batch, into: &Place, namespace: &str, table: &TableInfo) -> Result<()> {
+fn add_definition(batch: &mut Batch, into: &Place, namespace: &str, table: &TableInfo) -> Result<()> {
     let TableInfo { name, key_type, .. } = table;
     let key_prefix = format!("{name}\0");
     let target_tables = tables_of(&*wait(into.view(At::NOW))?, namespace, &KeyRange::prefix(&key_prefix))?;
@@ -103,7 +102,7 @@ fn add_record(batch: &mut Batch, into: &Place, namespace: &str, table: &TableInf
 /// Gives `into` the key type of one table. Returns `false` if the table has rows of another type there.
 pub(crate) fn record_table(into: &Place, table: &TableInfo) -> Result<bool> {
     let mut batch = Batch::new();
-    match add_record(&mut batch, into, into.name(), table) {
+    match add_definition(&mut batch, into, into.name(), table) {
         Err(Failure::Refused(_)) => Ok(false),
         Err(failure) => Err(failure),
         Ok(()) => {
@@ -115,9 +114,9 @@ pub(crate) fn record_table(into: &Place, table: &TableInfo) -> Result<bool> {
 
 /// Gives `into` the key types of `from` and of its namespaces `names`.
 pub(crate) fn copy_key_types(from: &Place, into: &Place, names: &[String]) -> Result<()> {
-    let records = records(from, into, names)?;
+    let definitions = definitions(from, into, names)?;
     forget_empty_tables(into)?;
-    commit(into, records)
+    commit(into, definitions)
 }
 
 /// Commits a batch for the catalog, and creates the catalog if it is missing.
@@ -130,30 +129,30 @@ fn commit(into: &Place, batch: Batch) -> Result<()> {
     or_warn(committed.map(drop), WITHOUT_TYPES)
 }
 
-/// Deletes the records of tables without rows, because new rows may have another key type.
+/// Deletes the definitions of tables without rows, because new rows may have another key type.
 pub(crate) fn forget_empty_tables(into: &Place) -> Result<()> {
-    match deletes_of_unused_records(into) {
+    match deletes_of_unused_definitions(into) {
         Err(error) if is_withheld(&error) => Ok(()),
         deletes => commit(into, deletes?),
     }
 }
 
-/// A batch that deletes the record of each table that has no rows.
-fn deletes_of_unused_records(place: &Place) -> pentad_keyspace::Result<Batch> {
+/// A batch that deletes the definition of each table that has no rows.
+fn deletes_of_unused_definitions(place: &Place) -> pentad_keyspace::Result<Batch> {
     let mut batch = Batch::new();
     let view = wait(place.view(At::NOW))?;
     let Some(catalog) = wait(view.namespace(CATALOG))? else { return Ok(batch) };
     batch.in_namespace(CATALOG);
-    for record in Blocking(catalog.scan(Scan::keys(KeyRange::ALL))) {
-        let record_key = record?.key;
-        let Some((namespace, key_prefix)) = split_catalog_key(&record_key) else { continue };
+    for definition in Blocking(catalog.scan(Scan::keys(KeyRange::ALL))) {
+        let definition_key = definition?.key;
+        let Some((namespace, key_prefix)) = split_catalog_key(&definition_key) else { continue };
         let scan = Scan { limit: 1, ..Scan::keys(KeyRange::prefix(key_prefix)) };
         let first_row = match wait(view.namespace(namespace))? {
             Some(namespace_view) => Blocking(namespace_view.scan(scan)).next().transpose()?,
             None => None,
         };
         if first_row.is_none() {
-            batch.delete(&record_key);
+            batch.delete(&definition_key);
         }
     }
     Ok(batch)

@@ -3,16 +3,15 @@
 //! The source and the target are each a directory, a cluster or a bucket. The steps are:
 //!
 //! 1. Check the target as far as possible before it is opened for writing. That open creates a directory, and
-//!    *fences off* the current writer of a bucket: its later writes fail.
+//!    fences off the current writer of a bucket.
 //! 2. Open the target. Refuse it if it is the source, or if it has entries and `--force` is not given.
 //! 3. Copy the key types of tables, and then the entries of each keyspace. Keys with a lease of etcd and
 //!    expired entries are left out.
 //! 4. Count the entries of each keyspace in the target, and compare them with the source.
 //! 5. Report.
 //!
-//! A `Place` is an open keyspace: the main keyspace of a store, or one namespace. `Place::held` opens its
-//! view at the first call and then keeps it, whereas `Place::extent` always reports the present state. A
-//! *prehashed* entry is stored under the hash of its key, without the key itself.
+//! `Place::held` opens its view at the first call and then keeps it, whereas `Place::extent` always reports
+//! the present state.
 //!
 //! Invariants: the source is only read, unless `--at` copies an older commit back into its own store. A
 //! refused copy writes nothing, and does not fence off the writer of a bucket.
@@ -200,7 +199,7 @@ fn check_unopened_target(
             let checked = target.open(Access::Read, |into| {
                 check_target(from, into, with_namespaces, force)?;
                 // This refuses a table of another key type. The batch is not committed.
-                key_types::records(from, into, names).map(drop)
+                key_types::definitions(from, into, names).map(drop)
             });
             match checked {
                 // The copy will create the store or the namespace.
@@ -272,14 +271,9 @@ fn copy_keyspaces<'n>(
 /// The existing namespace `name` of `place`, or without a name `place` itself.
 fn keyspace_of(place: &Place, name: Option<&String>) -> Result<Place> {
     match name {
-        Some(name) => existing_namespace(place, name),
+        Some(name) => place.part(name),
         None => Ok(place.clone()),
     }
-}
-
-fn existing_namespace(place: &Place, name: &str) -> Result<Place> {
-    let create = false;
-    place.part(name, create)
 }
 
 /// At most `limit` keys of `from` that have a lease of etcd in `view`. Only the main keyspace has leases.
@@ -329,7 +323,7 @@ fn check_target(from: &Place, into: &Place, with_namespaces: bool, force: bool) 
     }
     let mut entries = into.extent()?.entries;
     for name in names_of(into, with_namespaces)? {
-        entries += existing_namespace(into, &name)?.extent()?.entries;
+        entries += into.part(&name)?.extent()?.entries;
     }
     if entries == 0 {
         return Ok(());

@@ -280,8 +280,9 @@ mod tests {
         };
         let options =
             RowOptions { format, dialect, choice: Choice::default(), separator: None, encoding: None };
-        let plan =
-            options.plan_stream(Path::new("export"), bytes, true).map_err(|failure| failure.to_string())?;
+        let plan = options
+            .plan_stream(Path::new("export"), bytes, crate::formats::Extent::Whole)
+            .map_err(|failure| failure.to_string())?;
         let mut rows = plan.reader(bytes).unwrap();
         Ok(std::iter::from_fn(|| rows.next_row().unwrap()).map(|row| (row.key, row.value)).collect())
     }

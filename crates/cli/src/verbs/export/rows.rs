@@ -117,8 +117,7 @@ impl Export<'_> {
 
     fn write_namespace(&mut self, place: &Place, name: &str) -> Result<()> {
         let entries_before = self.exported.entries;
-        let create = false;
-        self.write_keyspace(&place.part(name, create)?, Some(name))?;
+        self.write_keyspace(&place.part(name)?, Some(name))?;
         // A namespace without entries gets a row of its own, so that an import creates it too.
         if self.exported.entries == entries_before {
             let written = self.writer.write_namespace(name, self.target.stream());
@@ -208,12 +207,11 @@ impl Export<'_> {
     }
 }
 
-/// Whether a catalog record belongs to a namespace that no longer exists. The *catalog* is the internal
-/// namespace that records the key type of each table.
+/// Whether the key of a definition in the table catalog belongs to a namespace that no longer exists.
 ///
-/// `pentad-engine`, and all versions before 0.1.3, leave those records behind when they drop a namespace.
-fn is_of_dropped_namespace(place: &Place, record: &[u8]) -> Result<bool> {
-    let Some((namespace, _)) = split_catalog_key(record) else { return Ok(false) };
+/// `pentad-engine`, and all versions before 0.1.3, leave those definitions behind when they drop a namespace.
+fn is_of_dropped_namespace(place: &Place, definition_key: &[u8]) -> Result<bool> {
+    let Some((namespace, _)) = split_catalog_key(definition_key) else { return Ok(false) };
     match wait(place.held()?.namespace(namespace)) {
         // The export has reported the damaged list of namespaces.
         Err(error) if error.kind() == ErrorKind::Damaged => Ok(false),

@@ -14,8 +14,8 @@
 //! | has *survived* since before the commit | the batch log lists them | `restore_surviving` |
 //! | was *dropped*, by the commit or later | `before` has them, and `after` does not | `restore_dropped` |
 //!
-//! The *batch log* holds the retained commits, but lists no keys of a dropped namespace. `after` is the view
-//! just after the commit. In the log, a delete is a change without a value.
+//! The batch log lists no keys of a dropped namespace. `after` is the view just after the commit. In the log,
+//! a delete is a change without a value.
 //!
 //! Invariant: a key that any later commit has written stays as it is. So an undo can safely be repeated.
 
@@ -263,8 +263,11 @@ impl Undo<'_> {
 
     /// Opens the present namespace `name`, limited to the range of the undo.
     fn open_namespace(&self, name: &str, if_missing: IfMissing) -> Result<Place> {
-        let create = if_missing == IfMissing::Create;
-        let place = if name.is_empty() { self.root.clone() } else { self.root.part(name, create)? };
+        let place = match if_missing {
+            _ if name.is_empty() => self.root.clone(),
+            IfMissing::Create => self.root.create_part(name)?,
+            IfMissing::Fail => self.root.part(name)?,
+        };
         Ok(place.limited_to(self.range()))
     }
 

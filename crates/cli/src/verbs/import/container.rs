@@ -1,4 +1,4 @@
-//! Imports a *container*: the data file of simd-r-drive, another key-value store.
+//! Imports a container of simd-r-drive.
 //!
 //! A container stores each value under the hash of its key, and has no keys. The user can list the keys in
 //! the file of `--keys`. An entry is *named* if that file has a key with its hash. Other entries are imported

@@ -11,7 +11,7 @@
 //! A pipe cannot be read twice, so it keeps the first plan, unless step 1 has seen all of it.
 //!
 //! Tsv has two readings. With *raw tabs*, the first tab of a line ends the key, and the rest is the value.
-//! With a header or with chosen columns, tsv is a *table* of any width, and is read like csv.
+//! With a header or with chosen columns, tsv is a table of any width, and is read like csv.
 //!
 //! `Dialect::header` has three states. `Some` says that there is a header, or that there is none. `None` lets
 //! the reader of csv or of a table accept a header if it finds one. A *guessed* header is a `Some(true)` that
@@ -26,6 +26,7 @@ use std::path::Path;
 use encoding_rs::Encoding;
 
 use crate::error::{Failure, Result};
+use crate::formats::Extent;
 use crate::formats::decode::{Coding, Decoded};
 use crate::formats::input;
 use crate::formats::{
@@ -85,26 +86,29 @@ impl RowOptions {
         let mut start = Vec::new();
         let read = reopen().take(START_BYTES as u64).read_to_end(&mut start);
         read.map_err(|error| input::failure(name, error))?;
-        let is_whole = start.len() < START_BYTES;
-        let first_plan = self.first_plan(name, &start, is_whole)?;
+        let extent = Extent::of(&start, START_BYTES);
+        let first_plan = self.first_plan(name, &start, extent)?;
         self.check_or_replace(first_plan, name, &reopen)
     }
 
-    /// Decides how to read an input that begins with `start`. `is_whole` says whether `start` is the whole
-    /// input.
-    pub(crate) fn plan_stream(&self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
-        let first_plan = self.first_plan(name, start, is_whole)?;
-        if is_whole { self.check_or_replace(first_plan, name, &|| start) } else { Ok(first_plan) }
+    /// Decides how to read an input that begins with `start`.
+    pub(crate) fn plan_stream(&self, name: &Path, start: &[u8], extent: Extent) -> Result<Plan> {
+        let first_plan = self.first_plan(name, start, extent)?;
+        if extent == Extent::Whole {
+            self.check_or_replace(first_plan, name, &|| start)
+        } else {
+            Ok(first_plan)
+        }
     }
 
     /// Guesses a plan from `start`, the beginning of the input.
-    fn first_plan(&self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
+    fn first_plan(&self, name: &Path, start: &[u8], extent: Extent) -> Result<Plan> {
         let Self { format, mut dialect, .. } = *self;
         let choice = self.choice.clone();
         let refused = |what: String| Failure::Input(format!("cannot import {}: {what}", name.display()));
 
         let coding = if dialect.text {
-            Coding::find(start, is_whole, self.encoding).map_err(refused)?
+            Coding::find(start, extent, self.encoding).map_err(refused)?
         } else {
             Coding::EXACT
         };
@@ -112,7 +116,7 @@ impl RowOptions {
             dialect.separator = separator;
         } else if dialect.text && format == Format::Csv {
             dialect.separator =
-                separator(&decode(start, coding), is_whole, choice.is_made()).map_err(refused)?;
+                separator(&decode(start, coding), extent, choice.is_made()).map_err(refused)?;
         }
 
         // A JSON input may be one object, whose members are the entries.
@@ -125,7 +129,7 @@ impl RowOptions {
 
         // A guessed header turns tsv with raw tabs into a table.
         let may_guess_header = plan.has_raw_tabs() && plan.is_plain_text_tsv() && !plan.is_header_settled;
-        if may_guess_header && begins_with_header(&decode(start, coding), is_whole) {
+        if may_guess_header && begins_with_header(&decode(start, coding), extent) {
             plan.dialect.header = Some(true);
             plan.note =
                 Some("left out the column names in the first row; --no-header imports them".to_owned());
@@ -295,8 +299,8 @@ pub(crate) fn reads_as_written(
 ) -> bool {
     let dialect = Dialect { text: true, ..read };
     let options = RowOptions { format, dialect, choice: Choice::default(), separator: None, encoding: None };
-    let is_whole = start.len() < START_BYTES;
-    let Ok(plan) = options.first_plan(Path::new(""), start, is_whole) else { return false };
+    let extent = Extent::of(start, START_BYTES);
+    let Ok(plan) = options.first_plan(Path::new(""), start, extent) else { return false };
     // A conversion of the encoding or of the line ends would change the bytes.
     if plan.coding != Coding::EXACT {
         return false;

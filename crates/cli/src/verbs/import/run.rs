@@ -1,7 +1,7 @@
 //! `import`: the steps of an import, in order.
 //!
-//! 1. `Source::find` classifies the input. It is a directory tree, *rows* (csv, JSON and the like) in a
-//!    file or a pipe, or a *container*, which is the data file of simd-r-drive.
+//! 1. `Source::find` classifies the input. It is a directory tree, rows (csv, JSON and the like) in a file or
+//!    a pipe, or a container of simd-r-drive.
 //! 2. `check_source` reads a file of rows or a container to its end. For rows this yields a `Plan`, which
 //!    says how to parse them.
 //! 3. The store is opened. `load` feeds the entries to a `Loader`, which commits and syncs them.
@@ -272,7 +272,7 @@ fn load(
         examples.table.clone_from(&arguments.table.name);
     } else {
         // The store records the key type of each table. The input may bring encoded rows of another key type
-        // for a table that is empty now, so the records of empty tables are deleted.
+        // for a table that is empty now, so the definitions of empty tables are deleted.
         forget_empty_tables(place)?;
     }
     let mut loader = Loader::new(place, arguments.batch, acknowledgements);
@@ -348,7 +348,7 @@ fn feed(
 
 /// Guesses the plan for a pipe from its first bytes, which stay in `input`.
 fn plan_pipe(name: &Path, options: &RowOptions, input: &mut Input) -> Result<Plan> {
-    let (start, is_whole) =
+    let (start, extent) =
         input.look_ahead(START_BYTES, LOOK_AHEAD_MAX).map_err(|error| input::failure(name, error))?;
-    options.plan_stream(name, start, is_whole)
+    options.plan_stream(name, start, extent)
 }

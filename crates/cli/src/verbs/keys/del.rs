@@ -21,6 +21,7 @@ use crate::place::session::{self, Access};
 use crate::terminal::output::Output;
 use crate::text::human;
 use crate::text::json::insert_bytes;
+use crate::text::table_keys::KeyParts;
 
 /// Deletes the keys or the range in the arguments.
 pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
@@ -43,8 +44,7 @@ pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
 
 /// Converts the keys in the arguments to the stored keys of `table`.
 fn stored_keys(table: &Table, arguments: &DelArgs) -> Result<Vec<Vec<u8>>> {
-    let is_whole_key = true;
-    arguments.keys.iter().map(|key| table.key("key", key, is_whole_key).map(Vec::from)).collect()
+    arguments.keys.iter().map(|key| table.key("key", key, KeyParts::All).map(Vec::from)).collect()
 }
 
 /// Deletes the `keys` that exist. Fails afterwards if some keys were absent.

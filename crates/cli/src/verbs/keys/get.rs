@@ -9,6 +9,7 @@ use crate::place::session;
 use crate::terminal;
 use crate::terminal::output::Output;
 use crate::text::json::write_row;
+use crate::text::table_keys::KeyParts;
 
 /// Writes the value to standard output.
 pub(crate) fn run(global: &Global, arguments: &GetArgs) -> Result<()> {
@@ -17,7 +18,7 @@ pub(crate) fn run(global: &Global, arguments: &GetArgs) -> Result<()> {
         let table = arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()?;
         let (key, name) = match &table {
             Some(table) => {
-                let key = table.key("key", &arguments.key, true)?;
+                let key = table.key("key", &arguments.key, KeyParts::All)?;
                 (key.to_vec(), table.show(&key).into_bytes())
             }
             None => (name.clone(), name),

@@ -49,7 +49,7 @@ pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
             Some(value) => stored_value(value, table.as_ref())?.into(),
             None => from_standard_input(place, table.as_ref()).map_err(explain_interruption)?,
         };
-        // A new table needs the record of its key type before its first row.
+        // A new table needs its definition before its first row.
         if let Some(table) = &table {
             table.record(place)?;
         }

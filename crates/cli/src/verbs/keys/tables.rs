@@ -1,7 +1,7 @@
 //! `tables`, which lists the typed tables, and `Table`, which serves the option `--table` of other verbs.
 //!
 //! The rows of a typed table are ordinary entries. The *stored key* of a row is the name of the table, a zero
-//! byte, and the encoded key of the row. An internal namespace records the *key type* of each table, such as
+//! byte, and the encoded key of the row. An internal namespace records the key type of each table, such as
 //! `u64` or a tuple of several parts. With that type, the command converts between a stored key and its text,
 //! in which commas separate the parts: `7,ada`.
 
@@ -20,7 +20,7 @@ use crate::place::Place;
 use crate::place::session::{self, Access};
 use crate::terminal::output::{Output, warn};
 use crate::text::escape::escape;
-use crate::text::table_keys::KeyFormat;
+use crate::text::table_keys::{KeyFormat, KeyParts};
 
 /// The marker in front of a table's value that is raw bytes, and not JSON; see `docs/format.md`.
 const RAW: u8 = 0xf6;
@@ -60,7 +60,7 @@ pub(super) fn marker_length(value: &[u8]) -> usize {
 pub(crate) struct Table {
     /// The prefix of all its stored keys: the name and a zero byte.
     pub(super) start: Bytes,
-    /// `None` if the store has no record of the key type. The keys then count as plain bytes.
+    /// `None` if the store has no definition of the table. The keys then count as plain bytes.
     key_type: Option<String>,
     /// Converts between the encoded key of a row and its text.
     format: KeyFormat,
@@ -91,21 +91,18 @@ impl Table {
         from: Option<&OsStr>,
         to: Option<&OsStr>,
     ) -> Result<KeyRange> {
-        const WHOLE_KEY: bool = true;
-        const FIRST_PARTS: bool = false;
         let prefix = match prefix {
-            Some(text) => self.key("prefix", text, FIRST_PARTS)?,
+            Some(text) => self.key("prefix", text, KeyParts::First)?,
             None => self.start.clone(),
         };
-        let from = from.map(|text| self.key("--from", text, FIRST_PARTS)).transpose()?;
-        let to = to.map(|text| self.key("--to", text, WHOLE_KEY)).transpose()?;
+        let from = from.map(|text| self.key("--from", text, KeyParts::First)).transpose()?;
+        let to = to.map(|text| self.key("--to", text, KeyParts::All)).transpose()?;
         Ok(key_range(Some(prefix), from, to))
     }
 
-    /// Converts the text in `argument` to a stored key. Unless `is_whole`, the text may lack the last parts
-    /// of the key. `what` names the argument in an error.
-    pub(super) fn key(&self, what: &str, argument: &OsStr, is_whole: bool) -> Result<Bytes> {
-        let parsed = self.format.parse(argument.as_encoded_bytes(), is_whole);
+    /// Converts the text in `argument` to a stored key. `what` names the argument in an error.
+    pub(super) fn key(&self, what: &str, argument: &OsStr, required: KeyParts) -> Result<Bytes> {
+        let parsed = self.format.parse(argument.as_encoded_bytes(), required);
         let encoded_key =
             parsed.map_err(|problem| Failure::Usage(format!("{what} {argument:?}: {problem}")))?;
         Ok([&self.start[..], &encoded_key].concat().into())

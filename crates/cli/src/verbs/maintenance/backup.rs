@@ -173,7 +173,7 @@ pub(crate) fn refusal(error: Error) -> Failure {
     }
 }
 
-/// Formats the result of a backup. With `shows_links`, the line also counts the *linked* files, which share
+/// Formats the result of a backup. With `shows_links`, the line also counts the linked files, which share
 /// their disk blocks with the store.
 fn report_line(report: &BackupReport, shows_links: bool) -> String {
     let BackupReport { backup, copied, copied_bytes, linked, reused, removed, .. } = report;

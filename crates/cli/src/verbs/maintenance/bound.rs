@@ -1,7 +1,6 @@
 //! `bound`: shows, sets or removes the size bound of a store in a directory.
 //!
-//! A *size bound* limits the bytes of a store. At its bound, the store either refuses more data or evicts its
-//! oldest writes. The store records the bound when it is opened with one, so setting a bound is just an open.
+//! The store records the bound when it is opened with one, so setting a bound is just an open.
 //!
 //! Invariant: the verb deletes nothing. A store that evicts does so at its next write.
 

@@ -29,7 +29,7 @@ const PREFIXES_SHOWN: usize = 5;
 const LABEL_COLUMNS_MIN: usize = 15;
 const BAR_COLUMNS_MAX: usize = 30;
 /// The spaces before and after a bar.
-const GAP_COLUMNS: usize = 2;
+const SPACING_COLUMNS: usize = 2;
 
 struct Chart {
     title: String,
@@ -85,7 +85,7 @@ fn draw(charts: &[Chart], columns: usize) -> Vec<String> {
         figure_columns = measure_text_width(&bar.figures()).max(figure_columns);
     }
     let bar_columns =
-        columns.saturating_sub(label_columns + figure_columns + GAP_COLUMNS).min(BAR_COLUMNS_MAX);
+        columns.saturating_sub(label_columns + figure_columns + SPACING_COLUMNS).min(BAR_COLUMNS_MAX);
 
     let mut lines = Vec::new();
     for chart in charts {

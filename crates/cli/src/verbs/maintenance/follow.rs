@@ -1,8 +1,8 @@
 //! `backup --follow`: runs a continuous backup until a signal ends it.
 //!
-//! The backup runs on a thread of its own, and copies the new commits in *rounds*. It reports each round, and
-//! each problem, as an event, which this file prints. The *lag* is how far the backup is behind the store, in
-//! time. The main thread only waits for a signal, and then stops the backup, which runs a last round.
+//! The backup runs on a thread of its own. It reports each round, and each problem, as an event, which this
+//! file prints. The *lag* is how far the backup is behind the store, in time. The main thread only waits for
+//! a signal, and then stops the backup, which runs a last round.
 
 use std::path::Path;
 use std::time::Duration;

@@ -35,8 +35,7 @@ impl Space {
             namespaces => namespaces?.names,
         };
         for name in names {
-            let create = false;
-            match place.part(&name, create).and_then(|namespace| Self::of(&namespace)) {
+            match place.part(&name).and_then(|namespace| Self::of(&namespace)) {
                 // The catalog of the typed tables is internal, so it appears only if it has keys.
                 Ok(space) if name == CATALOG && space.keys == 0 => {}
                 Ok(space) => spaces.push(space),

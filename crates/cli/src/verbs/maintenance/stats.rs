@@ -32,7 +32,7 @@ use crate::text::time::rfc3339;
 /// The width of one of the two columns on a terminal.
 const HALF_COLUMNS: usize = 34;
 /// The spaces that must stay free between the two columns.
-const GAP_COLUMNS: usize = 2;
+const SPACING_COLUMNS: usize = 2;
 
 /// The two forms of the report.
 struct Report {
@@ -85,7 +85,7 @@ fn lay_out_for_terminal(lines: &[String], place: &Place, spaces: &[Space], colum
 /// first half of them goes to the left, and the second half to the right. Five short lines `a` to `e` become
 /// the three lines `a c`, `b d` and `e`.
 fn in_two_columns(lines: &[String], columns: usize) -> Vec<String> {
-    let short_lines = lines.iter().take_while(|line| line.len() + GAP_COLUMNS <= HALF_COLUMNS).count();
+    let short_lines = lines.iter().take_while(|line| line.len() + SPACING_COLUMNS <= HALF_COLUMNS).count();
     let pairs = if columns >= 2 * HALF_COLUMNS { short_lines / 2 } else { 0 };
     let mut arranged = Vec::new();
     for index in 0..pairs {
@@ -169,7 +169,7 @@ fn describe_retention(retention: Retention) -> Option<String> {
     })
 }
 
-/// Formats a *row*, which is a label and its value, as a line.
+/// Formats a label and its value as a line.
 fn line((label, value): (&str, String)) -> String {
     format!("{label:<16}{value}")
 }

@@ -1,8 +1,8 @@
 //! The continuous backup of `serve --backup`.
 //!
 //! `serve` calls `check` before it opens anything, `ServerBackup::start` once the server runs, and
-//! `ServerBackup::stop` during its shutdown. In between, the backup copies the new commits in *rounds*, on a
-//! thread of its own. Its events go to the log, and its state appears in the metrics of the server.
+//! `ServerBackup::stop` during its shutdown. In between, the backup runs its rounds on a thread of its own.
+//! Its events go to the log, and its state appears in the metrics of the server.
 //!
 //! Invariant: a node of a cluster copies only while it leads. Each round begins with a confirmed read, so a
 //! deposed leader adds no stale state.

@@ -1,8 +1,7 @@
 //! `config`: checks or shows the settings of `serve` without starting a node.
 //!
-//! A *setting* is an option of `serve` whose value comes from a TOML file or from an environment variable. To
-//! check the settings, the verb turns them into a command line of `serve`, and runs the checks of `serve` on
-//! that line. `config show` then prints every setting with its value and the origin of that value.
+//! To check the settings, the verb turns them into a command line of `serve`, and runs the checks of `serve`
+//! on that line. `config show` then prints every setting with its value and the origin of that value.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;

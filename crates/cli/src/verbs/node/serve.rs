@@ -120,9 +120,9 @@ async fn serve_until_stopped(
     tracing::info!("the node is shutting down");
     notify_manager("STOPPING=1");
     limit_shutdown();
-    // A continuous backup copies the new commits in *rounds*, and stopping it runs a last round. A node gives
-    // the backup its files only while it runs, so that round comes before the shutdown. A plain store stays
-    // open after the shutdown, so its last round comes then, and includes the last write.
+    // Stopping a continuous backup runs a last round. A node gives the backup its files only while it runs,
+    // so that round comes before the shutdown. A plain store stays open after the shutdown, so its last round
+    // comes then, and includes the last write.
     if plain_store.is_none()
         && let Some(backup) = backup.take()
     {

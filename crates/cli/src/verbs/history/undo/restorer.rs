@@ -188,7 +188,7 @@ impl<'a> Restorer<'a> {
         Ok(())
     }
 
-    /// Restores the *prehashed* entries of a dropped namespace, which have only a hash and no key.
+    /// Restores the prehashed entries of a dropped namespace.
     ///
     /// A condition cannot name a hash, so a lookup before each put checks that the entry is absent.
     pub(super) fn restore_prehashed(&self, counts: &mut Counts) -> Result<()> {

@@ -1,8 +1,8 @@
 //! Converts the rows of a typed table between their stored form and their form in `put`, `import` and
 //! `export`.
 //!
-//! The stored key is the table's prefix and the key, encoded by the table's *key type*. Outside the store,
-//! the key is text. The catalog, an internal namespace, records the key type of each table.
+//! The stored key is the table's prefix and the key, encoded by the table's key type. Outside the store, the
+//! key is text.
 //!
 //! The stored value is JSON, or a marker byte and then postcard or raw bytes. The *codec* says how values
 //! look outside the store:
@@ -68,7 +68,7 @@ impl TableRows {
                 let text = format!("the table {name:?} has keys of the type {recorded:?}, not {key_type:?}");
                 return Err(Failure::Usage(text));
             }
-            // The table has no record yet, or has no rows and may change its key type.
+            // The table has no definition yet, or has no rows and may change its key type.
             _ => check_key_type(key_type, &format, &start)?,
         }
         let table = Table { start, key_type: Some(key_type.clone()), format };
@@ -76,7 +76,7 @@ impl TableRows {
     }
 
     /// Records the key type of a new table in the catalog. Until the table has a row, another writer may
-    /// still replace that record.
+    /// still replace that definition.
     pub(crate) fn record(&self, place: &Place) -> Result<()> {
         if self.is_new
             && let Some(key_type) = &self.table.key_type

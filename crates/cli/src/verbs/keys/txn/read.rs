@@ -10,7 +10,7 @@ use pentad_keyspace::{Batch, Content, Expect, Step};
 
 use super::parse::add_step;
 use crate::formats::decode::{Coding, Decoded};
-use crate::formats::{RowError, undecodable};
+use crate::formats::{Extent, RowError, undecodable};
 
 /// The encoding is detected in this many bytes.
 const START_BYTES: usize = 256 << 10;
@@ -94,12 +94,12 @@ fn bytes_of(step: &Step) -> Result<usize, String> {
 pub(super) fn batch_of(mut input: impl Read, limits: Limits) -> Result<Batch, RowError> {
     let mut start = Vec::new();
     input.by_ref().take(START_BYTES as u64).read_to_end(&mut start).map_err(RowError::Io)?;
-    let is_whole_input = start.len() < START_BYTES;
+    let extent = Extent::of(&start, START_BYTES);
     let named_encoding = None;
-    let coding = Coding::find(&start, is_whole_input, named_encoding)
-        .map_err(|what| RowError::Malformed { line: 1, what })?;
+    let coding =
+        Coding::find(&start, extent, named_encoding).map_err(|what| RowError::Malformed { line: 1, what })?;
     // After its end, a terminal would wait for further input.
-    let rest = input.take(if is_whole_input { 0 } else { u64::MAX });
+    let rest = input.take(if extent == Extent::Whole { 0 } else { u64::MAX });
     let mut text = Decoded::new(BufReader::new(start.chain(rest)), coding);
 
     let mut batch = Batch::new();
