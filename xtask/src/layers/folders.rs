@@ -67,7 +67,7 @@ pub(super) const ORDERS: &[Order] = &[
     Order {
         source: "crates/engine/src",
         folder: &["index", "ordered"],
-        modules: &["run", "merge", "gaps", "list", "cursor", "ordered_index", "walk"],
+        modules: &["run", "merge", "empty_spans", "list", "cursor", "ordered_index", "walk"],
     },
     Order {
         source: "crates/cluster-backend/src",
