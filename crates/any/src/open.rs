@@ -1,7 +1,6 @@
 //! Opens a store by its address, and holds the options for each backend.
 //!
-//! An address names a *place*: a directory, a cluster or a bucket. `Options::open` and
-//! `AsyncStore::open_with` take these steps:
+//! `Options::open` and `AsyncStore::open_with` take these steps:
 //!
 //! 1. The open waits for any cancelled asynchronous open of the same address, which may still have the store.
 //! 2. `Options::open_now` resolves the address, and derives the `OpenMode` from `read_only`.
@@ -24,6 +23,8 @@ use std::time::Duration;
 
 use pentad_keyspace::{Address, Durability, Result};
 
+#[cfg(any(feature = "directory", feature = "object"))]
+use crate::watch::Writers;
 use crate::{AsyncStore, Database, Store};
 
 impl Store {
@@ -107,9 +108,7 @@ impl Store {
         }
         let backend = options.directory_options().open_in_memory();
         let keyspace = backend.map_err(pentad_local_backend::keyspace_error)?.keyspace();
-        // No other handle can commit, so the drop of the last handle may end the watches.
-        let is_only_writer = true;
-        Ok(AsyncStore::opened(keyspace, is_only_writer).to_blocking())
+        Ok(AsyncStore::opened(keyspace, Writers::OnlyThisHandle).to_blocking())
     }
 }
 
@@ -479,7 +478,12 @@ impl Options {
                     OpenMode::Damaged => options.open_damaged(path),
                 };
                 let backend = backend.map_err(pentad_local_backend::keyspace_error)?;
-                Ok(AsyncStore::opened(backend.keyspace(), backend.store().is_only_writer()))
+                let writers = if backend.store().is_only_writer() {
+                    Writers::OnlyThisHandle
+                } else {
+                    Writers::OthersToo
+                };
+                Ok(AsyncStore::opened(backend.keyspace(), writers))
             }
             #[cfg(feature = "cluster")]
             Address::Cluster(nodes) => {
@@ -499,8 +503,9 @@ impl Options {
                     OpenMode::Read => self.bucket.open_reader(url)?.keyspace(),
                     OpenMode::ReadOnce | OpenMode::Damaged => self.bucket.open_snapshot(url)?,
                 };
-                let is_only_writer = mode == OpenMode::Write;
-                let mut store = AsyncStore::opened(keyspace, is_only_writer);
+                let writers =
+                    if mode == OpenMode::Write { Writers::OnlyThisHandle } else { Writers::OthersToo };
+                let mut store = AsyncStore::opened(keyspace, writers);
                 let origin = crate::backup::BucketOrigin { options: self.bucket.clone(), url: url.clone() };
                 store.origin = crate::backup::Origin::Bucket(origin.into());
                 Ok(store)

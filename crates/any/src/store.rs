@@ -164,12 +164,11 @@ impl AsyncStore {
         }
     }
 
-    /// Wraps a directory or a bucket that was opened for this handle. With `is_only_writer`, no commit can
-    /// follow the drop of the last handle, so that drop ends the watches.
+    /// Wraps a directory or a bucket that was opened for this handle.
     #[cfg(any(feature = "directory", feature = "object"))]
-    pub(crate) fn opened(keyspace: Arc<dyn Keyspace>, is_only_writer: bool) -> Self {
+    pub(crate) fn opened(keyspace: Arc<dyn Keyspace>, writers: crate::watch::Writers) -> Self {
         let shared = Shared {
-            watches: OpenWatches::new(is_only_writer),
+            watches: OpenWatches::new(writers),
             #[cfg(feature = "tables")]
             key_bytes_max: Some(keyspace.capabilities().key_bytes_max),
             ..Shared::default()

@@ -16,6 +16,8 @@ use pentad_keyspace::budget::Budget;
 use pentad_keyspace::{Error, Event, Result, wait, wait_for};
 
 pub(crate) use self::closing::OpenWatches;
+#[cfg(any(feature = "directory", feature = "object"))]
+pub(crate) use self::closing::Writers;
 
 /// The changes to some keys, in the order of their commits. [`Iterator::next`] waits for the next one.
 ///

@@ -29,7 +29,7 @@ pub use lease::{Call, CallStyle, Lease, Observer, Renewals};
 pub use queue::{FENCE, Queue, Ticket};
 #[doc(hidden)]
 pub use queue::{TURNED_AWAY, Timer};
-pub use retries::{Claim, Retries};
+pub use retries::{Claim, RangeExtent, Retries};
 pub use span::{Cut, Span, merge};
 pub use thread::{holding, turn_of_thread};
 #[doc(hidden)]

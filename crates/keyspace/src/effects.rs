@@ -19,7 +19,7 @@
 use std::ops::Bound;
 
 use pentad_core::limits::clip_key;
-use pentad_core::turns::{Cut, KeySet, Span};
+use pentad_core::turns::{Cut, KeySet, RangeExtent, Span};
 
 use crate::batch::{Batch, Content, Expect, Step};
 use crate::direct::Drafts;
@@ -286,9 +286,7 @@ impl Drafts<'_> {
             if !draft.reads.is_empty() {
                 visitor(Effect::on_store(Action::Inspect));
             }
-            // Of each range, only the part on which the commit depends counts.
-            let has_whole_ranges = false;
-            let reads = draft.reads.spans(has_whole_ranges).map(|span| (Action::Inspect, span));
+            let reads = draft.reads.spans(RangeExtent::PartRead).map(|span| (Action::Inspect, span));
             let writes = draft.writes.spans().map(|span| (Action::Write, span));
             for (action, span) in reads.chain(writes).filter(|(_, span)| !span.is_empty()) {
                 let effect = Effect::new(action, namespace, Target::between(Cut::borrowed_bounds(&span)));

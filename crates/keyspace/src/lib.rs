@@ -9,7 +9,7 @@
 //! | item | what it does on every backend |
 //! | --- | --- |
 //! | [`Transaction`] | optimistic read-write transactions |
-//! | [`page`] | listings that continue from a token |
+//! | [`page()`] | listings that continue from a token |
 //! | [`copy`], [`transfer`] | copy or move an entry from one keyspace to another |
 //! | [`Interfaces`], [`forward!`] | implement the five traits of `pentad-traits` over a keyspace |
 //! | [`wait`], [`Blocking`] | blocking calls, without a runtime |

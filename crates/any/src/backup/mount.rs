@@ -1,8 +1,7 @@
 //! Keeps the backups of a directory or a cluster in a bucket, or encrypted in a directory.
 //!
-//! The engine can keep backups only in a directory. The object backend offers an *archive*: named files that
-//! are stored as objects, the *chunks*, and an *index* object that lists them. Other programs see a change
-//! only after the archive has *published* a new index. Two types join these parts:
+//! The engine can keep backups only in a directory. The object backend offers an archive, which stores named files
+//! as objects, the *chunks*. Two types join these parts:
 //!
 //! - `Mount` is a `Disk` for the engine. Paths below the address of the backups map to the archive, and all
 //!   others to the real disk. So the same code takes, lists, removes and restores backups everywhere.
@@ -17,10 +16,10 @@
 //! reload also lists the bucket, and finds the chunks that are missing or were written after their index. The
 //! scrub, which rereads the backups, compares the hashes of the chunks.
 //!
-//! A failed attempt publishes nothing, unless the engine has changed its *markers*, the files that keep the
-//! next attempt from building on a bad file. The next attempt computes the same names for the same chunks,
-//! and skips their upload. If failed attempts have left more useless data than useful data, the next attempt
-//! first publishes an unchanged index and deletes these *leftovers*.
+//! A failed attempt publishes nothing, unless the engine has changed its markers, which keep the next attempt from
+//! building on a bad file. The next attempt computes the same names for the same chunks, and skips their upload. If
+//! failed attempts have left more useless data than useful data, the next attempt first publishes an unchanged
+//! index and deletes these *leftovers*.
 //!
 //! Invariant: the changes of the engine become durable together, in [`Target::publish`]. That call also
 //! detects a second writer. So locks and syncs of directories are no-ops here.

@@ -25,13 +25,21 @@ use pentad_keyspace::{Error, ErrorKind, Event, Keyspace, Result, Watch};
 /// store open until it has caught up.
 const POLLS_AHEAD_MAX: usize = 1_024;
 
+/// Who can commit to the store of a handle.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Writers {
+    /// No commit can follow the drop of the last clone of the handle, so that drop ends the watches.
+    OnlyThisHandle,
+    #[default]
+    OthersToo,
+}
+
 /// The open watches of a store and of its namespaces.
 #[derive(Debug, Default)]
 pub(crate) struct OpenWatches {
     /// The entries of dropped watches stay until `insert` sweeps them out.
     states: Mutex<Vec<Weak<SharedState>>>,
-    /// Whether no commit can follow the drop of this list.
-    is_only_writer: bool,
+    writers: Writers,
 }
 
 /// The state of one watch, which its stream shares with the list of open watches.
@@ -82,8 +90,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl OpenWatches {
     #[cfg(any(feature = "directory", feature = "object"))]
-    pub(crate) fn new(is_only_writer: bool) -> Self {
-        Self { states: Mutex::default(), is_only_writer }
+    pub(crate) fn new(writers: Writers) -> Self {
+        Self { states: Mutex::default(), writers }
     }
 
     /// Awaits `opening`, which opens a watch of `keyspace`, and wraps that watch so that this list can end
@@ -145,7 +153,7 @@ impl OpenWatches {
 
 impl Drop for OpenWatches {
     fn drop(&mut self) {
-        if self.is_only_writer {
+        if self.writers == Writers::OnlyThisHandle {
             self.end_each(State::read_ahead);
         }
     }

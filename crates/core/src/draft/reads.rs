@@ -17,7 +17,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::limits::clip_key;
-use crate::turns::{Cut, Span, merge};
+use crate::turns::{Cut, RangeExtent, Span, merge};
 use bytes::Bytes;
 
 use crate::draft::key_index::KeyIndex;
@@ -272,10 +272,9 @@ impl Reads {
         spans
     }
 
-    /// A span for each single key, followed by the parts of the ranges. With `has_whole_ranges`, each range
-    /// counts with its whole span, including the keys that it has not reached.
-    pub fn spans(&self, has_whole_ranges: bool) -> impl Iterator<Item = Span> {
-        let ranges = if has_whole_ranges {
+    /// A span for each single key, followed by the spans of the ranges.
+    pub fn spans(&self, extent: RangeExtent) -> impl Iterator<Item = Span> {
+        let ranges = if extent == RangeExtent::Whole {
             self.ranges.iter().map(|range| &range.span).chain(&self.closed_ranges).cloned().collect()
         } else {
             self.ranges()

@@ -207,6 +207,15 @@ fn is_locked_run(run: u32) -> bool {
     run == FIRST_LOCKED_RUN || (run > FIRST_LOCKED_RUN && run.is_multiple_of(2))
 }
 
+/// How much of a transaction's range counts among its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RangeExtent {
+    /// The part on which the commit depends.
+    PartRead,
+    /// Also the keys that the range has not reached.
+    Whole,
+}
+
 /// The runs of one transaction.
 #[derive(Debug)]
 pub struct Retries {
@@ -242,14 +251,13 @@ impl Retries {
         self.claim = Some(claim);
     }
 
-    /// Records a conflict, and makes the claim of the next run. `add_keys` adds the keys of the lost run to a
-    /// set. Its second argument says whether to add whole ranges, and not only the parts that the run has
-    /// read.
+    /// Records a conflict, and makes the claim of the next run. `add_keys` adds the keys of the lost run to a set.
+    /// Its second argument says how much of each range to add.
     ///
     /// # Errors
     ///
     /// The message for the caller, after a hundred runs.
-    pub fn lose(&mut self, add_keys: impl FnOnce(&mut KeySet, bool)) -> Result<(), String> {
+    pub fn lose(&mut self, add_keys: impl FnOnce(&mut KeySet, RangeExtent)) -> Result<(), String> {
         if self.run >= RUNS_MAX {
             return Err(format!(
                 "the transaction conflicted with other commits {RUNS_MAX} times; nothing was written"
@@ -268,8 +276,8 @@ impl Retries {
         }
 
         let mut keys = lost_claim.map(|claim| Arc::unwrap_or_clone(claim.keys)).unwrap_or_default();
-        let has_whole_ranges = self.run >= FIRST_LOCKED_RUN;
-        add_keys(&mut keys, has_whole_ranges);
+        let extent = if self.run >= FIRST_LOCKED_RUN { RangeExtent::Whole } else { RangeExtent::PartRead };
+        add_keys(&mut keys, extent);
         let mut claim = Claim::new(keys, run_time * LENGTH_FACTOR, is_locked_run(self.run));
         if self.run >= FIRST_JOINED_RUN {
             // All neighbours share a prefix of 0 bytes, so this leaves one range in each namespace.

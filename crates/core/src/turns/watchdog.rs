@@ -1,8 +1,7 @@
 //! `Watchdog`: takes the turn from a transaction whose future is woken, but not polled.
 //!
-//! A *turn* is a transaction's short lease on keys, during which other writers of those keys wait. A task may
-//! leave a future unpolled for long, as it does with the futures of `buffer_unordered` while it handles one
-//! result. The turn of such a future would delay all writers of its keys, often that same task too. The queue
+//! A task may leave a future unpolled for long, as it does with the futures of `buffer_unordered` while it handles
+//! one result. The turn of such a future would delay all writers of its keys, often that same task too. The queue
 //! of turns cannot tell such a future from a busy one, but the future's waker can.
 //!
 //! So after a conflict, the asynchronous `transact` runs under a watchdog:

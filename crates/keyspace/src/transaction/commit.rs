@@ -22,7 +22,7 @@
 //!
 //! Invariant: the turn leaves the transaction when its commit begins, so a dropped commit ends the turn.
 
-use pentad_core::turns::{Claim, Lease};
+use pentad_core::turns::{Claim, Lease, RangeExtent};
 
 use super::part::Part;
 use super::turn::{GrantedTurn, Holder, as_call, lock_lost};
@@ -253,9 +253,8 @@ impl Transaction {
         // The commit takes the writes away, so note their keys for the turn of the next attempt. A first
         // attempt has no turn and usually succeeds, so it skips this cost.
         if turn.is_some() && !is_exclusive {
-            let has_whole_ranges = false;
             for part in &self.parts {
-                part.add_keys(&mut self.targets, has_whole_ranges);
+                part.add_keys(&mut self.targets, RangeExtent::PartRead);
             }
         }
         self.retries.begin_commit();

@@ -27,7 +27,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_core::draft::{Dependency, End, Memory, Merge, OwnValue, Value, Write};
-use pentad_core::turns::{Claim, Cut, FENCE, KeySet, Span};
+use pentad_core::turns::{Claim, Cut, FENCE, KeySet, RangeExtent, Span};
 
 use super::scans::FirstScan;
 use super::stored_rows::{Loan, SpareRows, StoredRows, readable};
@@ -201,10 +201,9 @@ impl Part {
     }
 
     /// Adds the keys that were read or written to `set`, so that the next attempt can claim them.
-    /// `has_whole_ranges` also adds the unread rest of each range.
-    pub(super) fn add_keys(&self, set: &mut KeySet, has_whole_ranges: bool) {
+    pub(super) fn add_keys(&self, set: &mut KeySet, extent: RangeExtent) {
         let draft = self.lock();
-        for span in draft.reads.spans(has_whole_ranges).chain(draft.writes.spans()) {
+        for span in draft.reads.spans(extent).chain(draft.writes.spans()) {
             set.add(&self.name, span);
         }
     }

@@ -1,15 +1,14 @@
 //! How a transaction gets its turn.
 //!
-//! A *turn* is the right to commit next on some keys: other writes to these keys wait. A *claim* is the
-//! request for a turn. A transaction gets a turn in one of two ways:
+//! There are two ways:
 //!
 //! - An optimistic transaction begins without a turn. After a conflict, `Transaction::again` claims the keys
 //!   of the lost attempt, waits for the turn, and begins the next attempt.
-//! - An *exclusive* transaction claims whole namespaces first, and takes its view only when it has the turn.
-//!   It keeps this lock while it is active: each call renews its *lease*, which also reports a lost lock.
+//! - An exclusive transaction claims whole namespaces first, and takes its view only when it has the turn. It keeps
+//!   this lock while it is active: each call renews its lease, which also reports a lost lock.
 //!
-//! A turn that is a *lock* allows a *fence* in the commit. A fence is a condition that holds while the lock
-//! is intact. It replaces the conditions on keys that may expire, so an expiry is no conflict.
+//! A lock allows a fence in the commit. The fence replaces the conditions on keys that may expire, so an expiry is
+//! no conflict.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -182,9 +181,9 @@ impl Transaction {
         // Record the conflict. `retries` builds the next claim from the keys of the lost attempt: those of
         // each namespace (`parts`), and further keys of its commit (`targets`). This fails after too many
         // attempts.
-        let recorded = retries.lose(|keys, has_whole_ranges| {
+        let recorded = retries.lose(|keys, extent| {
             for part in parts {
-                part.add_keys(keys, has_whole_ranges);
+                part.add_keys(keys, extent);
             }
             keys.extend(targets);
         });

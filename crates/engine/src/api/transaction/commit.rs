@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_core::draft::{Dependency, HeldValue, Reads, Writes};
-use pentad_core::turns::{Claim, Cut, FENCE, KeySet, Span};
+use pentad_core::turns::{Claim, Cut, FENCE, KeySet, RangeExtent, Span};
 
 use super::Transaction;
 use super::scope::Scope;
@@ -82,11 +82,10 @@ impl Footprint {
         footprint
     }
 
-    /// Adds the footprint to `claimed`, the keys of the next turn. With `has_whole_ranges`, it also adds the
-    /// unread parts of the ranges.
-    pub(super) fn add_to(self, claimed: &mut KeySet, has_whole_ranges: bool) {
+    /// Adds the footprint to `claimed`, the keys of the next turn.
+    pub(super) fn add_to(self, claimed: &mut KeySet, extent: RangeExtent) {
         claimed.extend(self.keys);
-        if has_whole_ranges {
+        if extent == RangeExtent::Whole {
             claimed.extend(self.requested);
         }
     }

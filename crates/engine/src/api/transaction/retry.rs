@@ -104,7 +104,7 @@ impl Store {
             // fails after too many runs. It makes no claim for a transaction that keeps outlasting its turns.
             drop(turn);
             retries
-                .lose(|keys, has_whole_ranges| footprint.add_to(keys, has_whole_ranges))
+                .lose(|keys, extent| footprint.add_to(keys, extent))
                 .map_err(|message| Error::new(ErrorKind::Conflict, message))?;
             turn = match retries.claim() {
                 Some(claim) => self.writable()?.turn_blocking(claim)?,
