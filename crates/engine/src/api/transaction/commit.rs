@@ -62,20 +62,16 @@ pub(super) struct Footprint {
     requested: KeySet,
 }
 
-/// The arguments of `Reads::spans`: only the parts of ranges that were read, or the ranges as requested.
-const PARTS_READ: bool = false;
-const WHOLE_RANGES: bool = true;
-
 impl Footprint {
     /// The keys that `scopes` have read, together with the `written` keys.
     fn of(store: &Store, scopes: &[Scope], written: KeySet) -> Self {
         let mut footprint = Self { keys: written, requested: KeySet::default() };
         for scope in scopes {
             let namespace = namespace_name(store, scope);
-            for span in scope.draft.reads.spans(PARTS_READ) {
+            for span in scope.draft.reads.spans(RangeExtent::PartRead) {
                 footprint.keys.add(&namespace, span);
             }
-            for span in scope.draft.reads.spans(WHOLE_RANGES) {
+            for span in scope.draft.reads.spans(RangeExtent::Whole) {
                 footprint.requested.add(&namespace, span);
             }
         }
@@ -181,7 +177,8 @@ fn require_reads_unchanged(
         // Only `transact` asks for that, because it retries by itself.
         let is_retried = dependency == Dependency::PartRead;
         batch.deletes_live_since = is_retried.then_some(scope.snapshot.pinned.view);
-        batch.admission.are_reads_locked &= lock.is_some() && reads.spans(PARTS_READ).all(is_locked);
+        batch.admission.are_reads_locked &=
+            lock.is_some() && reads.spans(RangeExtent::PartRead).all(is_locked);
     }
     Ok(())
 }
