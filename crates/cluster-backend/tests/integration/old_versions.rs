@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use pentad_cluster_backend::{ErrorKind, Node};
 use pentad_protocol::Failure;
 use pentad_protocol::wire::{self, cluster_client::ClusterClient, peer_client::PeerClient};
-use pentad_testkit::eventually;
+use pentad_testkit::{PATIENCE, eventually};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::body::Body;
@@ -113,7 +113,7 @@ async fn a_node_does_not_join_an_old_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let builder = Node::builder(directory.path()).listen("127.0.0.1:0").threads(2);
     let node = builder.join(&old.identity.address).start().unwrap();
-    let error = node.failed().await;
+    let error = tokio::time::timeout(PATIENCE, node.failed()).await.expect("the node gives up");
     assert_eq!(error.kind(), ErrorKind::Mismatch);
     assert_refusal(&error.to_string(), "0.1.2");
     assert_eq!(old.other_calls.load(SeqCst), 0);
