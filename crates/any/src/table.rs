@@ -116,9 +116,8 @@ use crate::{
 /// - Of two simultaneous first writers with different types, the second fails, unless its batch has a
 ///   `request` id. An optimistic transaction with over 1 MiB of values misses a rival whose commit overlaps
 ///   its own.
-/// - A client skips the check if its token does not cover the whole table, or if a server before 0.1.1
-///   refuses it the definitions. `tables` needs a token for the whole namespace, and `--table` one for the whole
-///   table.
+/// - A client skips the check if its token does not cover the whole table. `tables` needs a token for the whole
+///   namespace, and `--table` one for the whole table.
 /// - `pentad copy` takes the definitions along, and refuses a table of another type. An export has them only with
 ///   `--all-namespaces`, and its import then replaces the definitions of the target. If a token cannot reach the
 ///   definitions, a copy moves the rows without them. Both verbs say when they leave types out.

@@ -68,7 +68,7 @@ use crate::{AsyncRange, AsyncStore, Range, Store};
 /// | a client pauses or disconnects | A pause usually delays other writers for two turns. A disconnect ends its turns. |
 /// | a woken `transact` is not polled for 50 ms, as under `buffer_unordered` | It loses its turn, and may run again. Awaiting a slow call is fine. |
 /// | several conflicts, or thousands of keys | The turn also covers keys nearby (`docs/internals/transactions.md`). |
-/// | `transact` conflicts a hundred times | Each run outlasts its turn, clients with short deadlines go first, a node runs a version before 0.1.1, or the function writes through the store. |
+/// | `transact` conflicts a hundred times | Each run outlasts its turn, clients with short deadlines go first, or the function writes through the store. |
 /// | a server grants no turn within the deadline | `transact` fails with `Unavailable`, and writes nothing. |
 /// | a program repeats `store.transaction()` on its own | It gets no turns. |
 /// | the holder of a lock writes through a second `open`, or through a lower crate | The write waits like that of a stranger, without `Locked`. |

@@ -67,7 +67,7 @@ pub enum Durability {
 /// | all segments, if every run deletes a range | The deleted entries, plus twice the live data and the batch log. Beyond that, one open reads the whole log, and that run compacts. |
 ///
 /// An undo ends below 1 GiB of free space, which is sixteen times `segment_bytes`. A store with a limit in
-/// `history_bytes` protects no undo, and neither does a server of version 0.1.1.
+/// `history_bytes` protects no undo.
 /// The default retention also ends an undo after 4,000 runs that did not close the store. A
 /// retention in commits counts those of the undo, one for each 1,000 keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

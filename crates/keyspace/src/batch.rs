@@ -230,8 +230,7 @@ pub struct Batch {
     /// - A rename and a condition on a key find the entry of [`Lookup::KeyOrHash`](crate::Lookup::KeyOrHash).
     ///
     /// This option has no effect for a token that is limited to a prefix, because such a token reaches no
-    /// entry without a key. A server of version 0.1.1 ignores the option, and so does a cluster with such a
-    /// node.
+    /// entry without a key.
     pub merges_hashes: bool,
     /// Refuses the batch if it adds keys and leaves more live keys than this.
     pub keys_max: Option<u64>,

@@ -79,8 +79,7 @@ async fn copy_and_delete(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspac
             // The condition has failed twice on an unchanged entry. So the source ignores `merges_hashes`,
             // and its condition does not find the entry.
             if previous.info.sequence == info.sequence {
-                let text = "the entry is stored under its hash alone, and the source needs version 0.1.2 to give \
-                            it up; both stores have it";
+                let text = "the source cannot delete an entry that is stored under its hash alone; both stores have it";
                 return Err(Error::new(ErrorKind::Unsupported, text));
             }
             let is_own_copy =

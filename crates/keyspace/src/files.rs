@@ -166,10 +166,9 @@ pub const HELD_FOR_BACKUP: &str = "a continuous backup keeps the log that it has
 pub async fn all_entries(keyspace: &dyn Keyspace) -> Result<u64> {
     let mut entries = 0;
     let names = keyspace.namespaces(Consistency::Eventual).await?.of_users().names;
-    let create = false;
     // The empty name means the main keyspace.
     for name in names.iter().map(String::as_str).chain([""]) {
-        if let Some(namespace) = keyspace.namespace(name, create).await? {
+        if let Some(namespace) = keyspace.find_namespace(name, Consistency::Linearizable).await? {
             entries += namespace.status(Consistency::Eventual).await?.entries;
         }
     }

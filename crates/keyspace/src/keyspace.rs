@@ -325,21 +325,13 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// The bytes that one copy of the whole store takes.
     async fn stored_bytes(&self) -> Result<u64>;
 
-    /// The namespace `name` of the same store, or the main keyspace if the name is empty. If the namespace is
-    /// missing, the call creates it with `create`, and returns `None` without. Creating a namespace takes no
-    /// sequence.
-    async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>>;
+    /// The namespace `name` of the same store, or the main keyspace if the name is empty. Creates a missing
+    /// namespace, which takes no sequence.
+    async fn open_namespace(&self, name: &str) -> Result<Arc<dyn Keyspace>>;
 
-    /// Like [`Keyspace::namespace`] without `create`, but the caller chooses how recent the answer must be.
-    /// The default ignores the consistency.
-    async fn find_namespace(
-        &self,
-        name: &str,
-        _consistency: Consistency,
-    ) -> Result<Option<Arc<dyn Keyspace>>> {
-        let create = false;
-        self.namespace(name, create).await
-    }
+    /// Like [`Keyspace::open_namespace`], but returns `None` for a missing namespace.
+    async fn find_namespace(&self, name: &str, consistency: Consistency)
+    -> Result<Option<Arc<dyn Keyspace>>>;
 
     /// The namespaces of the store.
     async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces>;

@@ -82,13 +82,8 @@ impl DroppedDefinitions {
             }
             match definitions_of(keyspace, name).await {
                 Ok(definitions) => keys.extend(definitions),
-                // The drop must also work for a token that cannot read, on an older server, and in a damaged
-                // store.
-                Err(error)
-                    if matches!(
-                        error.kind(),
-                        ErrorKind::PermissionDenied | ErrorKind::Unsupported | ErrorKind::Damaged
-                    ) => {}
+                // The drop must also work for a token that cannot read, and in a damaged store.
+                Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Damaged) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -135,8 +130,9 @@ async fn definitions_of(keyspace: &dyn Keyspace, namespace: &str) -> Result<Vec<
     if namespace.is_empty() {
         return Ok(Vec::new());
     }
-    let create = false;
-    let Some(catalog) = keyspace.namespace(CATALOG, create).await? else { return Ok(Vec::new()) };
+    let Some(catalog) = keyspace.find_namespace(CATALOG, Consistency::Linearizable).await? else {
+        return Ok(Vec::new());
+    };
     // The scan reads the values too, so that a damaged value fails here, and not in the commit.
     let scan = Scan::new(KeyRange::prefix(catalog_key(namespace, b"")));
     let (_sequence, rows) = catalog.scan(scan, Consistency::Linearizable).await?;

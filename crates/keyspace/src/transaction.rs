@@ -11,8 +11,7 @@
 //! The transaction has one *part* for each namespace that it uses. A part has the view of its namespace, and a
 //! draft.
 //!
-//! An exclusive transaction takes its view once it has its lock, and each call renews its lease. The lock is
-//! *honoured* if the store has confirmed that it keeps the lock while the transaction is active.
+//! An exclusive transaction takes its view once it has its lock, and each call renews its lease.
 //!
 //! Most reads begin with `begin_call`, which fails if the transaction has ended or has lost its lock. They
 //! wait for the view in `read`, and pass other results through `checked`. Both remember an error for the commit.

@@ -291,15 +291,19 @@ impl Keyspace for Directory {
         Ok(self.store.disk_bytes())
     }
 
-    async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
-        let mut found = batch::find(&self.store, name)?;
-        if found.is_none() && create {
-            // Creating a namespace blocks, so another thread does it.
-            let store = self.store.clone();
-            let name = name.to_owned();
-            let created = on_thread("pentad-create", move |_| store.namespace(&name))?.await?;
-            found = Some(created.map_err(keyspace_error)?);
+    async fn open_namespace(&self, name: &str) -> Result<Arc<dyn Keyspace>> {
+        if let Some(found) = self.find_namespace(name, Consistency::Linearizable).await? {
+            return Ok(found);
         }
+        // Creating a namespace blocks, so another thread does it.
+        let store = self.store.clone();
+        let name = name.to_owned();
+        let created = on_thread("pentad-create", move |_| store.namespace(&name))?.await?;
+        Ok(Arc::new(Self::with_limits(created.map_err(keyspace_error)?, self.limits)))
+    }
+
+    async fn find_namespace(&self, name: &str, _: Consistency) -> Result<Option<Arc<dyn Keyspace>>> {
+        let found = batch::find(&self.store, name)?;
         Ok(found.map(|store| Arc::new(Self::with_limits(store, self.limits)) as _))
     }
 

@@ -308,14 +308,12 @@ impl Keyspace for Bucket {
         self.store.around(self.store.object_bytes()).await
     }
 
-    async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
-        // The empty list of lookups asks only for an up-to-date set of namespaces.
-        let view = self.main_view_for(Some(&[]), Consistency::Linearizable).await?;
-        let mut found = self.store.around(view.namespace(name)).await?;
-        if found.is_none() && create {
-            found = Some(self.writer()?.create_namespace(name.to_owned()).await?);
+    async fn open_namespace(&self, name: &str) -> Result<Arc<dyn Keyspace>> {
+        if let Some(found) = self.find_namespace(name, Consistency::Linearizable).await? {
+            return Ok(found);
         }
-        Ok(found.map(|space| Arc::new(Self { name: name.to_owned(), space, ..self.clone() }) as _))
+        let space = self.writer()?.create_namespace(name.to_owned()).await?;
+        Ok(Arc::new(Self { name: name.to_owned(), space, ..self.clone() }))
     }
 
     async fn find_namespace(
@@ -323,7 +321,9 @@ impl Keyspace for Bucket {
         name: &str,
         consistency: Consistency,
     ) -> Result<Option<Arc<dyn Keyspace>>> {
-        let found = self.store.around(self.main_view(consistency).await?.namespace(name)).await?;
+        // The empty list of lookups asks only for an up-to-date set of namespaces.
+        let view = self.main_view_for(Some(&[]), consistency).await?;
+        let found = self.store.around(view.namespace(name)).await?;
         Ok(found.map(|space| Arc::new(Self { name: name.to_owned(), space, ..self.clone() }) as _))
     }
 

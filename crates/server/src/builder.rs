@@ -49,7 +49,6 @@ type Opened = (Arc<dyn Backend>, Option<BoxFuture<'static, Result<()>>>);
 /// | the leader does not apply the server's `--retention`, `--size-max`, `--compress` or `history_bytes` | fails with `Locked`, and names the setting |
 /// | the leader does not keep the history for `--etcd` or `whole_history` | warns, because reads at older revisions may fail |
 /// | a later leader overrides a setting | warns in its log and on its status page |
-/// | the leader runs a version before 0.1.1 | assumes no compression and no whole history, and refuses writes with request ids; upgrade or restart that process |
 #[derive(Clone, Debug)]
 #[must_use = "a server runs when it is started"]
 pub struct ServerBuilder {

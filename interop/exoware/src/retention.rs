@@ -35,7 +35,7 @@ pub(crate) struct Retainer {
 impl Retainer {
     /// Applies the stored rule, if there is one.
     pub(crate) fn restore(keyspace: Arc<dyn Keyspace>, store: Option<Store>) -> Result<Self, String> {
-        let rule = match (&store, wait(keyspace.namespace(NAMESPACE, false))?) {
+        let rule = match (&store, wait(keyspace.find_namespace(NAMESPACE, Linearizable))?) {
             (Some(store), _) => store.get_system(KEY).map_err(text)?.map(Bytes::from),
             (None, Some(rules)) => wait(rules.get(Lookup::Key(KEY.as_bytes()), Linearizable))?,
             (None, None) => None,
@@ -68,7 +68,7 @@ impl Retainer {
             batch.put_system(KEY, &rule).durability(Durability::Disk);
             store.commit(batch).map_err(text)?;
         } else {
-            wait(self.keyspace.namespace(NAMESPACE, true))?;
+            wait(self.keyspace.open_namespace(NAMESPACE))?;
             let mut batch = Batch::new();
             batch.in_namespace(NAMESPACE).put(KEY, &rule).durability = pentad_keyspace::Durability::Durable;
             self.keyspace.commit_blocking(batch)?;

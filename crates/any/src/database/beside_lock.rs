@@ -103,8 +103,12 @@ impl Keyspace for BesideLock {
         self.0.keyspace().stored_bytes().await
     }
 
-    async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
-        self.0.keyspace().namespace(name, create).await
+    async fn open_namespace(&self, name: &str) -> Result<Arc<dyn Keyspace>> {
+        self.0.keyspace().open_namespace(name).await
+    }
+
+    async fn find_namespace(&self, name: &str, level: Consistency) -> Result<Option<Arc<dyn Keyspace>>> {
+        self.0.keyspace().find_namespace(name, level).await
     }
 
     async fn namespaces(&self, level: Consistency) -> Result<Namespaces> {

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use pentad_keyspace::{Error, ErrorKind, Interfaces, Result, wait};
+use pentad_keyspace::{Consistency, Error, ErrorKind, Interfaces, Keyspace, Result, wait};
 
 use super::{AsyncStore, Store};
 use crate::blocking::unblock;
@@ -15,37 +15,43 @@ impl AsyncStore {
     /// The namespace `name`, of 1 to 255 bytes; see [`Store::open_namespace`]. Creates it if it does not
     /// exist, possibly also after you have dropped the future.
     pub async fn open_namespace(&self, name: &str) -> Result<Self> {
-        let create = true;
-        // With `create`, only the empty name gives `None`.
-        let text = "the name of a namespace must have 1 to 255 bytes, but \"\" has 0";
-        self.namespace_handle(name, create).await?.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
+        if name.is_empty() {
+            let text = "the name of a namespace must have 1 to 255 bytes, but \"\" has 0";
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
+        let keyspace = self.keyspace().open_namespace(name).await?;
+        self.forget_tables(name);
+        Ok(self.with_keyspace(keyspace))
     }
 
     /// The namespace `name`, if it exists; see [`Store::open_namespace`]. Dropping the future has no effect.
     pub async fn open_existing_namespace(&self, name: &str) -> Result<Option<Self>> {
-        let create = false;
-        self.namespace_handle(name, create).await
-    }
-
-    /// A clone of this handle for the namespace `name`. `None` if the name is empty, or if the namespace is
-    /// missing and `create` is false.
-    async fn namespace_handle(&self, name: &str, create: bool) -> Result<Option<Self>> {
-        let found = self.keyspace().namespace(name, create).await?;
-        // Another handle may have dropped the namespace, and with it the recorded key types of its tables. So
-        // the next put to each table must read its definition again.
-        #[cfg(feature = "tables")]
-        self.shared.catalog.forget_puts(name);
+        let found = self.keyspace().find_namespace(name, Consistency::Linearizable).await?;
+        self.forget_tables(name);
         // The empty name reaches the main keyspace, which is no namespace.
         if name.is_empty() {
             return Ok(None);
         }
-        Ok(found.map(|keyspace| Self {
+        Ok(found.map(|keyspace| self.with_keyspace(keyspace)))
+    }
+
+    /// Makes the next put to each table of the namespace `name` read its definition again. Another handle may
+    /// have dropped the namespace, and with it the definitions.
+    #[cfg_attr(not(feature = "tables"), expect(unused_variables, reason = "only tables have definitions"))]
+    fn forget_tables(&self, name: &str) {
+        #[cfg(feature = "tables")]
+        self.shared.catalog.forget_puts(name);
+    }
+
+    /// A clone of this handle for `keyspace`, which belongs to the same store.
+    fn with_keyspace(&self, keyspace: Arc<dyn Keyspace>) -> Self {
+        Self {
             #[cfg(feature = "directory")]
             directory: super::directory(&*keyspace).cloned().map(Arc::new),
             interfaces: Interfaces(keyspace),
             own_watches: Some(Arc::default()),
             ..self.clone()
-        }))
+        }
     }
 
     /// [`Store::close`] on another thread. Dropping the future does not stop that thread.

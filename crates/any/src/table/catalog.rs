@@ -321,9 +321,8 @@ impl Catalog {
         let verdict = match judge(access, view, old_key).await {
             Ok(verdict) => verdict,
             Err(error) => match error.kind() {
-                // No check is possible: the token cannot read the whole table, or an older server refuses
-                // access to the catalog.
-                ErrorKind::PermissionDenied | ErrorKind::Unsupported => {
+                // No check is possible: the token cannot read the whole table.
+                ErrorKind::PermissionDenied => {
                     Verdict::Cache { covers_puts: true, since: 0, trusted_ns: TRUSTED_NS }
                 }
                 // A damaged definition must not block an intact table. `verify` reports it.

@@ -93,8 +93,7 @@ impl NewDefinitions {
         }
         if !definitions.is_empty() {
             // The namespace of the catalog must exist before the commit writes to it.
-            let create = true;
-            keyspace.namespace(CATALOG, create).await?;
+            keyspace.open_namespace(CATALOG).await?;
         }
         Ok(Self { shared: Arc::clone(shared), keyspace: Arc::clone(keyspace), definitions, sequence: 0 })
     }

@@ -115,7 +115,7 @@ impl Place {
         if name.is_empty() {
             return Err(Failure::Usage("the name of a namespace cannot be empty".to_owned()));
         }
-        self.part_of(name, wait(self.namespace(name, true))?)
+        self.part_of(name, Some(wait(self.open_namespace(name))?))
     }
 
     /// The place of the namespace `name`, whose lookup has `found` a keyspace or none.

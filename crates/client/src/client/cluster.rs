@@ -161,13 +161,6 @@ impl<'c> Cluster<'c> {
         let response =
             self.request_change(|mut node| async move { node.transfer_leadership(request).await }).await?;
         self.client.inner.known_nodes.learn_leader(response.leader.as_ref());
-        // A leader of version 0.1.2 reports success even if another node than `to` has won the election.
-        if let (Some(to), Some(leader)) = (to, &response.leader)
-            && leader.id != to
-        {
-            let text = format!("node {} became the leader instead of node {to}; try again", leader.id);
-            return Err(Failure::new(FailureKind::Unavailable, text));
-        }
         Ok(response.leader)
     }
 

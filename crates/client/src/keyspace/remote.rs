@@ -259,13 +259,12 @@ impl Keyspace for Remote {
         Ok(read.fetch().await?.bytes)
     }
 
-    async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
-        let found = self.find_namespace(name, Consistency::Linearizable).await?;
-        if found.is_some() || !create {
+    async fn open_namespace(&self, name: &str) -> Result<Arc<dyn Keyspace>> {
+        if let Some(found) = self.find_namespace(name, Consistency::Linearizable).await? {
             return Ok(found);
         }
         calls::make_namespace(self.writer()?, name).await?;
-        Ok(Some(self.with_namespace(name)))
+        Ok(self.with_namespace(name))
     }
 
     async fn find_namespace(

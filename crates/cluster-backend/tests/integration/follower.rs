@@ -51,7 +51,7 @@ async fn three_with_stock() -> Linked {
 }
 
 async fn shop(node: &Node) -> Interfaces {
-    Interfaces(node.keyspace().namespace("shop", true).await.unwrap().unwrap())
+    Interfaces(node.keyspace().open_namespace("shop").await.unwrap())
 }
 
 /// Regression: after a write through another trait, `StoreEngine` read a replica that had not applied it yet.

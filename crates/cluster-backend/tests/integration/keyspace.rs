@@ -24,8 +24,8 @@ pub(crate) fn put(keyspace: &dyn Keyspace, key: &str, value: impl AsRef<[u8]>) -
 
 /// Uses a new namespace with blocking calls only.
 fn exercise(own: &Arc<dyn Keyspace>, name: &str) {
-    assert!(wait(own.namespace(name, false)).unwrap().is_none());
-    let keyspace = wait(own.namespace(name, true)).unwrap().unwrap();
+    assert!(wait(own.find_namespace(name, Consistency::Linearizable)).unwrap().is_none());
+    let keyspace = wait(own.open_namespace(name)).unwrap();
     let mut watch = wait(keyspace.watch(WatchRequest::default())).unwrap();
     let first = put(&*keyspace, "a", "1");
     let view = wait(keyspace.view(At::NOW)).unwrap();

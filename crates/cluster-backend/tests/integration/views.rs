@@ -31,7 +31,7 @@ async fn a_view_outlives_overwrites_prunes_and_compaction_until_it_is_dropped() 
     let (_dir, node, addresses) = start();
     let keyspace = Client::connect(addresses).await.unwrap().keyspace();
     let empty = keyspace.view(At::NOW).await.unwrap();
-    let other = keyspace.namespace("other", true).await.unwrap().unwrap();
+    let other = keyspace.open_namespace("other").await.unwrap();
     put(&*other, "a", "other");
     put(&*keyspace, "a", "old");
     let view = keyspace.view(At::NOW).await.unwrap();

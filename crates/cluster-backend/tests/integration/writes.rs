@@ -111,7 +111,7 @@ async fn f14_a_write_beyond_a_message_is_one_commit_and_ends_where_a_directory_d
     let dir = tempfile::tempdir().unwrap();
     let node = Node::builder(dir.path()).listen("127.0.0.1:0").start().unwrap();
     let own = connect([node.address().unwrap().to_string()]).await;
-    let keyspace = own.namespace("long", true).await.unwrap().unwrap();
+    let keyspace = own.open_namespace("long").await.unwrap();
     let (long, short) = (pattern(9 << 20), pattern(1 << 20));
     commit(&keyspace, |batch| batch.put("old", &long)).await.unwrap();
     let outcome = commit(&keyspace, |batch| {

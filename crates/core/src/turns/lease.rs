@@ -16,11 +16,10 @@
 //! locked namespace outside its transaction, it could wait for itself. `pentad-any` uses the record to detect
 //! this, and fails the write when the transactions involved have been idle for 30 s.
 //!
-//! Three flags only ever change from false to true:
+//! Two flags only ever change from false to true:
 //!
 //! | flag | set by | meaning |
 //! | --- | --- | --- |
-//! | honoured | `honour` | The store keeps the lock while the holder is active. An older store never says so. |
 //! | lost | `lose` | The lock is gone. |
 //! | ended | `end` | The transaction or its store has ended, so a loss no longer counts: `is_lost()` is false. |
 //!
@@ -70,8 +69,6 @@ pub struct Lease {
     task: AtomicU64,
     /// Returns the number of the calling task.
     current_task: OnceLock<fn() -> u64>,
-    /// Whether the store has promised to keep the lock while the holder is active.
-    is_honoured: AtomicBool,
     /// Whether the lock is gone.
     is_lost: AtomicBool,
     /// Whether the transaction or its store has ended.
@@ -169,17 +166,6 @@ impl Lease {
             // A task can move to another thread. Two threads without a task are different callers.
             is_same_task && task != NO_TASK
         }
-    }
-
-    /// Records that the store keeps the lock for as long as the holder is active. An older version of the
-    /// store does not: it grants the lock for a fixed time.
-    pub fn honour(&self) {
-        self.is_honoured.store(true, SeqCst);
-    }
-
-    /// Whether the store keeps the lock of an active holder; see [`Lease::honour`].
-    pub fn is_honoured(&self) -> bool {
-        self.is_honoured.load(SeqCst)
     }
 
     /// Marks the lock as lost. This wakes nobody, because a queue calls it under its mutex.
@@ -353,7 +339,6 @@ impl Renewals {
         // The queue counts from the arrival of the request, so counting from its start is on the safe side.
         let until = sent_at + self.length;
         self.confirmed_until = Some(until);
-        self.observer.lease.honour();
         self.observer.lease.confirm(until);
     }
 

@@ -51,7 +51,7 @@ use crate::turns::retries::Claim;
 /// so a fence never holds.
 ///
 /// A commit under a lock has a fence in place of its conditions on keys that may expire. The store removes
-/// the fence if [`Ticket::lifts_fence`] says so. In every other case, and in an older store, the commit is a
+/// the fence if [`Ticket::lifts_fence`] says so. In every other case, the commit is a
 /// conflict.
 pub const FENCE: u64 = u64::from_be_bytes(*b"\xff\xff\xfffence");
 

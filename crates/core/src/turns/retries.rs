@@ -109,14 +109,6 @@ impl Claim {
         self.lease.as_ref()
     }
 
-    /// Whether the claim is exclusive, and its store keeps the lock for as long as the holder is active. The
-    /// commit then needs no condition but a [fence](crate::turns::FENCE), so neither an expiry nor an eviction can
-    /// fail it.
-    #[doc(hidden)]
-    pub fn is_honoured(&self) -> bool {
-        self.lease.as_ref().is_some_and(|lease| lease.is_honoured())
-    }
-
     /// Sets whether a long exclusive transaction may turn this claim away; see
     /// [`Ticket::make_impatient`](crate::turns::Ticket::make_impatient).
     #[doc(hidden)]

@@ -367,10 +367,6 @@ impl Handle {
         match self.queue_turn(claim)? {
             QueuedTurn::Local(Some(ticket)) => {
                 ticket.ready().await;
-                if let Some(lease) = claim.lease() {
-                    // Tells the transaction that its lock lasts for as long as it stays active.
-                    lease.honour();
-                }
                 if claim.is_exclusive() && !ticket.is_intact() {
                     return Ok(None);
                 }

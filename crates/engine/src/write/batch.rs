@@ -211,8 +211,6 @@ impl Batch {
     /// - A rename and a condition on a key find the entry that
     ///   [`Store::get_with_hashed`](crate::Store::get_with_hashed) reads.
     ///
-    /// A shared store ignores this while Pentad 0.1.1 leads it.
-    ///
     /// ```
     /// # let store = pentad_engine::Store::in_memory()?;
     /// store.put("key", "old")?;

@@ -341,7 +341,7 @@ mod tests {
     #[tokio::test]
     async fn f33_an_unfinished_expiry_delays_no_other_lease() {
         let node = pentad_testkit_nodes::Member::start(&|builder| builder).await;
-        let namespace = node.keyspace().namespace(NAMESPACE, true).await.unwrap().unwrap();
+        let namespace = node.keyspace().open_namespace(NAMESPACE).await.unwrap();
         // Three leases, of 1,000, 3,000 and 9,000 seconds.
         let mut batch = Batch::new();
         batch.put(lease_key(1), "1000").put(lease_key(2), "3000").put(lease_key(3), "9000");

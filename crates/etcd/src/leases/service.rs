@@ -130,8 +130,7 @@ impl Lease for Session {
             return Err(errors::lease_too_long());
         }
         let keys = &self.member.keys;
-        let create = true;
-        keys.namespace(NAMESPACE, create).await.map_err(errors::of)?;
+        keys.open_namespace(NAMESPACE).await.map_err(errors::of)?;
         // The id 0 lets the node choose. The loop repeats only if a random id is taken.
         loop {
             let id = if requested_id == 0 { random_id()? } else { requested_id };

@@ -96,7 +96,7 @@ async fn leases_of_the_first_release_continue_or_lose_their_keys() {
     let served = Served::start().await;
     let (keys, mut batch, expired) = (served.node.keyspace(), Batch::new(), 8_i64.to_be_bytes());
     let record = [b"l", &ID.to_be_bytes()[..]].concat();
-    let leases = keys.namespace("etcd-leases", true).await.unwrap().unwrap();
+    let leases = keys.open_namespace("etcd-leases").await.unwrap();
     batch
         .put("a", "")
         .in_namespace("etcd-leases")

@@ -9,7 +9,7 @@
 //!    batch, and the writes become its operations (`build_batch`).
 //! 3. `finish_commit` turns a failed condition into a conflict, and records the result in the transaction.
 //!
-//! Under a lock, a fence replaces the conditions that an expiry could fail. Under an honoured lock, it replaces the
+//! Under a lock, a fence replaces the conditions that an expiry could fail. Under an exclusive lock, it replaces the
 //! conditions on all reads.
 //!
 //! A renewal has no effect once its key has expired. So a commit under a lock puts the renewed value again. A value
@@ -233,9 +233,7 @@ impl Transaction {
     /// if the commit needs a batch.
     fn take_drafts(&mut self, turn: Option<&GrantedTurn>) -> Option<(&dyn DirectKeyspace, Drafts<'_>)> {
         let keyspace = self.keyspace.direct()?;
-        // Here `is_exclusive` needs an honoured claim. Any other exclusive transaction counts as a plain lock
-        // below, and so needs a batch.
-        let is_exclusive = turn.is_some() && self.exclusive_claim().is_some_and(Claim::is_honoured);
+        let is_exclusive = turn.is_some() && self.exclusive_claim().is_some();
         let needs_batch = if is_exclusive {
             // Only a batch can renew a key that has expired, by putting its value again.
             self.has_renewals || !keyspace.takes_exclusive_drafts()

@@ -14,7 +14,7 @@
 //!
 //! - Without a lock, every read has its condition.
 //! - Under a plain lock, fences replace the conditions on the locked keys and ranges that have a deadline.
-//! - An exclusive lock covers the whole namespace. If it is honoured, one fence replaces the conditions on all
+//! - An exclusive lock covers the whole namespace. So one fence replaces the conditions on all
 //!   reads. Otherwise it is treated like a plain lock.
 //!
 //! A renewal has no effect on a key that has expired, so a fence is not enough for it. The commit turns the renewal
@@ -217,13 +217,11 @@ impl Part {
     /// Adds the conditions and then the writes to `batch`. `lock` has the keys that the transaction has
     /// locked, if any.
     pub(super) async fn add_steps(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<()> {
-        // An exclusive lock covers every renewed key, whether the transaction has read it or not.
         if lock.is_some_and(Claim::is_exclusive) {
+            // The lock covers every renewed key, whether the transaction has read it or not.
             self.replace_renewals().await?;
-        }
-        if lock.is_some_and(Claim::is_honoured) {
-            // The lock is exclusive and honoured, so one fence replaces the conditions on all reads. A fence
-            // never holds for any key, so the key `lock` is only a placeholder.
+            // One fence replaces the conditions on all reads. A fence never holds for any key, so the key `lock`
+            // is only a placeholder.
             batch.push(fence(Bytes::from_static(b"lock")));
             // These renewals could not become puts, so their keys must still exist at the commit.
             for key in self.renewed_keys() {

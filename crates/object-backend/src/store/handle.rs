@@ -307,10 +307,6 @@ impl Store {
     pub(crate) async fn turn(&self, claim: &Claim) -> Option<Turn> {
         let ticket = self.turns()?.turn(claim)?;
         ticket.ready().await;
-        // Tells an exclusive transaction that this store keeps its lock while the transaction is active.
-        if let Some(lease) = claim.lease() {
-            lease.honour();
-        }
         if claim.is_exclusive() && !ticket.is_intact() {
             return None;
         }

@@ -197,7 +197,7 @@ fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
         let mut batch = Batch::new();
         // Each namespace gets two long values, and more entries than the 256 that one write removes.
         for name in ["a", "b"] {
-            block_on(store.keyspace().namespace(name, true)).unwrap();
+            block_on(store.keyspace().open_namespace(name)).unwrap();
             batch.in_namespace(name).put("long", long(20_000)).put_hashed(7, long(20_000));
             for number in 0..300 {
                 batch.put_expiring(number.to_string(), "v", Duration::from_secs(3_600));
@@ -244,7 +244,7 @@ fn the_rows_have_the_bytes_of_their_format() {
 
     // The first round prints format 1. The second creates a namespace, which raises the store to format 2.
     for name in ["", "n"] {
-        let namespace = block_on(keyspace.namespace(name, true)).unwrap().unwrap();
+        let namespace = block_on(keyspace.open_namespace(name)).unwrap();
         let mut batch = Batch::new();
         batch.put_expiring("a", "1", Duration::from_nanos(0x20)).put_hashed(7, b"2".to_vec());
         batch.in_namespace("").put("b", "3").delete("b");
@@ -327,7 +327,7 @@ fn the_next_writer_finishes_the_indexes_beside_its_commits() {
     let store = open();
     let mut batch = Batch::new();
     for name in ["", "a", "b"] {
-        block_on(store.keyspace().namespace(name, true)).unwrap();
+        block_on(store.keyspace().open_namespace(name)).unwrap();
         for number in 0..400 {
             batch.in_namespace(name).put(format!("{number:03}"), "v");
         }

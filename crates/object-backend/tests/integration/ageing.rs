@@ -86,7 +86,8 @@ fn a_sweep_overlaps_its_lookups() {
 #[test]
 fn a_transaction_overlaps_the_lookups_that_it_prefetches() {
     assert_overlaps(&filled(100, 4_000), 1, |store| {
-        let main = wait(store.namespace("", false)).unwrap().unwrap();
+        let main =
+            wait(store.find_namespace("", pentad_keyspace::Consistency::Linearizable)).unwrap().unwrap();
         let mut transaction = wait(pentad_keyspace::Transaction::begin(main)).unwrap();
         let keys = Vec::from_iter((0..=100).map(|key| format!("{key:04}").into()));
         transaction.delete("0007");

@@ -34,7 +34,7 @@ fn fill(url: &str, format: u8) -> ObjectBackend {
         block_on(store.write_with_key_hash(7, b"no key")).unwrap();
     }
     if format > 1 {
-        let namespace = block_on(store.keyspace().namespace("n", true)).unwrap().unwrap();
+        let namespace = block_on(store.keyspace().open_namespace("n")).unwrap();
         let mut batch = Batch::new();
         batch.put("k", "within");
         block_on(namespace.commit(batch)).unwrap();
@@ -85,7 +85,8 @@ fn check(store: &ObjectBackend, format: u8) {
         (info.created, info.sequence, info.versions, info.deadline),
         (Some(1), 3, Some(2), Some(DEADLINE_NS))
     );
-    let namespace = block_on(store.keyspace().namespace("n", false)).unwrap();
+    let namespace =
+        block_on(store.keyspace().find_namespace("n", pentad_keyspace::Consistency::Linearizable)).unwrap();
     assert_eq!(namespace.and_then(|namespace| get(&*namespace, "k")), (format > 1).then(|| "within".into()));
 }
 
@@ -154,21 +155,26 @@ fn commits_keep_format_1_until_the_first_namespace() {
 
     let (own, reader) =
         (options().open(&url).unwrap().keyspace(), options().open_reader(&url).unwrap().keyspace());
-    assert_eq!(block_on(own.namespace(&"n".repeat(256), true)).unwrap_err().kind(), ErrorKind::InvalidInput);
-    assert_eq!(block_on(reader.namespace("n", true)).unwrap_err().kind(), ErrorKind::ReadOnly);
+    assert_eq!(block_on(own.open_namespace(&"n".repeat(256))).unwrap_err().kind(), ErrorKind::InvalidInput);
+    assert_eq!(block_on(reader.open_namespace("n")).unwrap_err().kind(), ErrorKind::ReadOnly);
     assert_eq!(marker(&directory), 1);
-    block_on(own.namespace("n", true)).unwrap();
+    block_on(own.open_namespace("n")).unwrap();
     assert_eq!(marker(&directory), 2);
-    assert!(block_on(reader.namespace("n", false)).unwrap().is_some());
+    assert!(
+        block_on(reader.find_namespace("n", pentad_keyspace::Consistency::Linearizable)).unwrap().is_some()
+    );
 }
 
 #[test]
 fn the_marker_does_not_fall_behind_the_rows() {
     let (directory, url) = image(1);
     let fenced = options().open(&url).unwrap().keyspace();
-    assert_eq!(block_on(fenced.namespace("n", false)).unwrap().map(drop), None);
+    assert_eq!(
+        block_on(fenced.find_namespace("n", pentad_keyspace::Consistency::Linearizable)).unwrap().map(drop),
+        None
+    );
     options().open(&url).unwrap().store().compact().unwrap();
-    assert!(block_on(fenced.namespace("n", true)).is_err());
+    assert!(block_on(fenced.open_namespace("n")).is_err());
     assert_eq!(marker(&directory), 3);
     fs::write(directory.path().join("pentad-store"), "Pentad store on object storage, format 2\n").unwrap();
     check(&options().open(&url).unwrap(), 1);

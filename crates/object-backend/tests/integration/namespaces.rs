@@ -13,7 +13,7 @@ use crate::service::{Service, noise};
 use crate::stores::{Stores, commit, get};
 
 fn namespace(keyspace: &dyn Keyspace, name: &str) -> Arc<dyn Keyspace> {
-    wait(keyspace.namespace(name, true)).unwrap().unwrap()
+    wait(keyspace.open_namespace(name)).unwrap()
 }
 
 fn entries(keyspace: &dyn Keyspace) -> u64 {
@@ -87,7 +87,7 @@ fn f31_a_dropped_namespace_fails_its_handles_and_stays_whole_for_older_views() {
 
     let dropped = commit(&*own, |batch| batch.drop_namespace("n").drop_namespace("n").drop_namespace(""));
     assert_eq!((dropped.deleted, dropped.sequence), (1, Some(2)));
-    assert!(wait(own.namespace("n", false)).unwrap().is_none());
+    assert!(wait(own.find_namespace("n", Consistency::Linearizable)).unwrap().is_none());
     assert_eq!(refusal(&*own, |batch| batch.put("k", "v").in_namespace("n")), ErrorKind::KeyNotFound);
     let new = namespace(&*own, "n");
     assert_eq!(rows(&*new, false), []);

@@ -29,7 +29,7 @@ async fn a_task_without_a_budget_can_wait_for_the_keyspace() {
         tokio::task::coop::consume_budget().await;
     }
     let mut watch = wait(keyspace.watch(WatchRequest::default())).unwrap();
-    let namespace = wait(keyspace.namespace("n", true)).unwrap().unwrap();
+    let namespace = wait(keyspace.open_namespace("n")).unwrap();
     drop(wait(namespace.claim(&Claim::of_range("n", &KeyRange::ALL))).unwrap());
     commit(&*keyspace, |batch| batch.put("k", vec![0; 20_000]));
     assert!(wait(watch.next()).unwrap().is_ok());

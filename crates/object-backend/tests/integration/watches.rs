@@ -39,9 +39,10 @@ fn a_watch_reports_commits_and_expiries_in_their_order() {
         let stores = Stores::in_memory();
         let place = stores.new_place();
         let own = stores.open(&place).keyspace();
-        let writer = wait(own.namespace("n", true)).unwrap().unwrap();
+        let writer = wait(own.open_namespace("n")).unwrap();
         let store = if on_a_reader { stores.open_reader(&place).keyspace() } else { own.clone() };
-        let watched = wait(store.namespace("n", false)).unwrap().unwrap();
+        let watched =
+            wait(store.find_namespace("n", pentad_keyspace::Consistency::Linearizable)).unwrap().unwrap();
         commit(&*writer, |batch| batch.put_expiring("a1", "v", SECOND).put_expiring("b", "v", SECOND));
         let mut all =
             watch(&*watched, WatchRequest { filter: WatchFilter::prefix("a"), ..Default::default() });

@@ -182,7 +182,7 @@ impl Attempt {
             // Create a missing namespace, even if the commands only read it: each read becomes a condition in
             // that namespace. All nodes learn of it before the write, so that they miss no notification.
             if !database.exists {
-                selected.namespace(&database.namespace, true).await?;
+                selected.open_namespace(&database.namespace).await?;
                 Box::pin(shared.ask_all(Request::NewNamespace(()))).await?;
             }
             database.add_transient(&mut transient_writes).await?;

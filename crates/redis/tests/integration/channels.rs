@@ -91,7 +91,7 @@ async fn notifications_cover_new_databases_and_other_interfaces() {
     expect("0__:set").await;
     client.pipeline("SELECT 0; FLUSHDB").await;
     expect("0__:del").await;
-    let orders = served.node.keyspace().namespace("orders", true).await.unwrap().unwrap();
+    let orders = served.node.keyspace().open_namespace("orders").await.unwrap();
     orders.commit(Batch::new().put("k", "v").clone()).await.unwrap();
     expect("orders__:set").await;
     served.node.keyspace().commit(Batch::new().drop_namespace("orders").clone()).await.unwrap();

@@ -190,8 +190,11 @@ impl BucketServer {
     ) -> Result<Arc<dyn Keyspace>> {
         let writer = if consistency == Consistency::Eventual { None } else { self.writer() };
         let Some(writer) = writer else { return self.keyspace(name, consistency).await };
-        let create = false;
-        let keyspace = writer.keyspace.namespace(name, create).await?.ok_or_else(|| no_namespace(name))?;
+        let keyspace = writer
+            .keyspace
+            .find_namespace(name, Consistency::Linearizable)
+            .await?
+            .ok_or_else(|| no_namespace(name))?;
         // The result does not matter. This read serves only to wait for a running commit of the key.
         keyspace.info(Lookup::Key(key), consistency).await?;
         Ok(keyspace)

@@ -223,14 +223,11 @@ impl Keyspace for GuestKeyspace {
         self.guest.source("", Consistency::Linearizable).await?.keyspace.stored_bytes().await
     }
 
-    async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
-        if !create {
-            return self.find_namespace(name, Consistency::Linearizable).await;
-        }
+    async fn open_namespace(&self, name: &str) -> Result<Arc<dyn Keyspace>> {
         if !self.guest.has_namespace(name, Consistency::Linearizable).await? {
             self.guest.make_namespace(name).await?;
         }
-        Ok(Some(self.sibling(name)))
+        Ok(self.sibling(name))
     }
 
     async fn find_namespace(

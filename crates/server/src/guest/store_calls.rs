@@ -75,8 +75,7 @@ impl Guest {
         let _reservation = self.reserve_namespaces([name].into(), None).await?;
         let name = name.to_owned();
         let make = async move {
-            let create = true;
-            writer.keyspace().namespace(&name, create).await?;
+            writer.keyspace().open_namespace(&name).await?;
             writer.keyspace().sync().await
         };
         self.run_write(CallKind::Write, make.boxed()).await

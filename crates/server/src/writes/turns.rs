@@ -325,11 +325,8 @@ impl<T: Timers> Turns<T> {
     fn grant(&self, turn: &Arc<OpenTurn>, Protection { store_turn, is_lock }: Protection) -> TurnResponse {
         let id = turn.ticket.id();
         let is_lock = is_lock && turn.ticket.is_intact();
-        // `is_held` is present only for an exclusive turn whose lease counts everywhere. An older store
-        // ignores leases, and grants a turn of a fixed length.
-        let is_lease_honoured =
-            turn.lease.as_ref().is_some_and(|lease| store_turn.is_none() || lease.is_honoured());
-        let is_held = is_lease_honoured.then_some(is_lock);
+        // Only an exclusive turn has a lease.
+        let is_held = turn.lease.is_some().then_some(is_lock);
         let mut open = self.open();
         if !turn.ticket.is_over() {
             open.granted.insert(id, Grant { turn: Arc::clone(turn), store_turn: store_turn.map(Arc::new) });

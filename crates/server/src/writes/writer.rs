@@ -254,8 +254,7 @@ impl Writer {
             Plan::of(write, &uploads)?
         };
         for name in &plan.new_namespaces {
-            let create = true;
-            keyspace.namespace(name, create).await?;
+            keyspace.open_namespace(name).await?;
         }
 
         plan.batch.request = request_id;

@@ -84,7 +84,8 @@ probe!(Keyspace {
     prune(before: u64) -> u64;
     status(consistency: Consistency) -> Status;
     stored_bytes() -> u64;
-    namespace(name: &str, create: bool) -> Option<Arc<dyn Keyspace>>;
+    open_namespace(name: &str) -> Arc<dyn Keyspace>;
+    find_namespace(name: &str, consistency: Consistency) -> Option<Arc<dyn Keyspace>>;
     namespaces(consistency: Consistency) -> Namespaces;
 ]);
 

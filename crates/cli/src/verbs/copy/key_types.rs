@@ -124,8 +124,7 @@ fn commit(into: &Place, batch: Batch) -> Result<()> {
     if batch.is_empty() {
         return Ok(());
     }
-    let create = true;
-    let committed = wait(into.namespace(CATALOG, create)).and_then(|_| into.commit_blocking(batch));
+    let committed = wait(into.open_namespace(CATALOG)).and_then(|_| into.commit_blocking(batch));
     or_warn(committed.map(drop), WITHOUT_TYPES)
 }
 

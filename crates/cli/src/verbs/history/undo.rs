@@ -214,8 +214,11 @@ impl Undo<'_> {
     /// The view of the namespace before the commit. `None` if the namespace does not exist now, or if the
     /// present namespace of that name did not exist then.
     fn view_before_if_survived(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
-        let create = false;
-        let Some(namespace) = wait(self.root.namespace(name, create))? else { return Ok(None) };
+        let Some(namespace) =
+            wait(self.root.find_namespace(name, pentad_keyspace::Consistency::Linearizable))?
+        else {
+            return Ok(None);
+        };
         match wait(namespace.view(At::Commit(self.commit - 1))) {
             Ok(view) => Ok(Some(view)),
             // The present namespace of this name was created by the commit or later.

@@ -228,8 +228,7 @@ fn outlook_of_server(place: &Place, commit: u64) -> Result<Outlook> {
     let status = match wait(place.status(place.consistency())) {
         // The commit has dropped the namespace of `place`, so the main keyspace is asked instead.
         Err(error) if error.kind() == ErrorKind::KeyNotFound => {
-            let create = false;
-            let main_keyspace = wait(place.namespace("", create))?.ok_or(error)?;
+            let main_keyspace = wait(place.find_namespace("", Consistency::Linearizable))?.ok_or(error)?;
             wait(main_keyspace.status(place.consistency()))?
         }
         status => status?,

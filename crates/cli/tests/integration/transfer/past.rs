@@ -70,7 +70,7 @@ fn f37_an_older_commit_leaves_renewed_and_leased_keys_alone() {
     };
     {
         let keys = Directory::new(pentad_engine::Store::open(sandbox.path("store")).unwrap());
-        wait(keys.namespace(pentad_etcd::LEASES, true)).unwrap();
+        wait(keys.open_namespace(pentad_etcd::LEASES)).unwrap();
         let mut batch = Batch::new();
         batch.put("lock", "held").put("released", "held").put("order", "tea");
         batch.in_namespace(pentad_etcd::LEASES).put("klock", [7; 8]).put("kreleased", [7; 8]);
@@ -103,7 +103,7 @@ fn an_import_from_a_server_leaves_out_leased_keys() {
     let sandbox = Sandbox::new();
     {
         let keys = Directory::new(pentad_engine::Store::open(sandbox.path("served")).unwrap());
-        wait(keys.namespace(pentad_etcd::LEASES, true)).unwrap();
+        wait(keys.open_namespace(pentad_etcd::LEASES)).unwrap();
         let mut batch = Batch::new();
         batch.put("lock", "held").put("order", "tea");
         batch.in_namespace(pentad_etcd::LEASES).put("klock", [7; 8]);

@@ -95,10 +95,11 @@ fn run(seed: u64, key_count: u64) {
     let url = format!("file://{}", directory.path().display());
     let options = ObjectOptions::new();
     let mut writer = options.open(&url).unwrap();
-    wait(writer.keyspace().namespace("n", true)).unwrap();
+    wait(writer.keyspace().open_namespace("n")).unwrap();
     let reader = options.open_reader(&url).unwrap().keyspace();
-    let readers: [Arc<dyn Keyspace>; 2] =
-        NAMES.map(|name| wait(reader.namespace(name, false)).unwrap().unwrap());
+    let readers: [Arc<dyn Keyspace>; 2] = NAMES.map(|name| {
+        wait(reader.find_namespace(name, pentad_keyspace::Consistency::Linearizable)).unwrap().unwrap()
+    });
     let mut random = Random::new(seed);
     let mut models = <[Entries; 2]>::default();
     // The retained commits, each with its puts in both namespaces.

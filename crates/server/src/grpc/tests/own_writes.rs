@@ -30,7 +30,7 @@ async fn a_client_reads_its_own_writes_beside_a_stale_replica() {
     other.delete("stock").await.unwrap();
     assert_eq!(other.get_eventual("stock").await.unwrap(), None);
 
-    let shop = Interfaces(writer.keyspace().namespace("shop", true).await.unwrap().unwrap());
+    let shop = Interfaces(writer.keyspace().open_namespace("shop").await.unwrap());
     shop.put("stock", "tea").await.unwrap();
     assert_eq!(shop.get_eventual("stock").await.unwrap().unwrap(), "tea");
 }

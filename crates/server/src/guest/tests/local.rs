@@ -92,7 +92,7 @@ async fn f24_a_batch_has_the_rights_and_the_outcome_of_its_message() {
     let (_dir, direct_owner) = start().await;
     let (_other_dir, message_owner) = start().await;
     for owner in [&direct_owner, &message_owner] {
-        owner.keyspace().namespace("orders", true).await.unwrap();
+        owner.keyspace().open_namespace("orders").await.unwrap();
     }
 
     for (grant_index, grant) in grants.iter().enumerate() {
@@ -194,7 +194,7 @@ async fn f01_batches_and_drafts_are_durable_whatever_their_options_say() {
 #[tokio::test]
 async fn f32_rival_transactions_take_the_turns_of_the_store() {
     let (_dir, owner) = start().await;
-    let keyspace = owner.keyspace().namespace("orders", true).await.unwrap().unwrap();
+    let keyspace = owner.keyspace().open_namespace("orders").await.unwrap();
     // Appends one byte to `marks`. After a conflict, the next attempt of the transaction must have a turn.
     let append_mark = async |_| {
         let mut transaction = Transaction::begin(Arc::clone(&keyspace)).await.unwrap();

@@ -83,8 +83,7 @@ impl TableRows {
         {
             let mut batch = Batch::new();
             batch.in_namespace(CATALOG).put(catalog_key(place.name(), &self.table.start), key_type.clone());
-            let create = true;
-            wait(place.namespace(CATALOG, create))?;
+            wait(place.open_namespace(CATALOG))?;
             place.commit_blocking(batch)?;
         }
         Ok(())
