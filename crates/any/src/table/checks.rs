@@ -259,10 +259,8 @@ impl AsyncStore {
             return self.commit_as_it_is(batch).await;
         }
         // A `Claim` serves here only as a sorted set of the batch's keys. Most checks never ask for it.
-        let written = std::sync::LazyLock::new(|| {
-            let is_lock = false;
-            Claim::new(batch.written_keys(keyspace.name()), Duration::ZERO, is_lock)
-        });
+        let written =
+            std::sync::LazyLock::new(|| Claim::new(batch.written_keys(keyspace.name()), Duration::ZERO));
         let is_written = |namespace: &str, key: &Bytes| written.covers(namespace, &Cut::around(key.clone()));
         let view = keyspace.view(At::NOW).await?;
         let mut definitions =

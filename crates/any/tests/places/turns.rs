@@ -21,7 +21,7 @@ use crate::site::{Place, Site};
 fn lock(store: &Database, key: &str, length: Duration) -> Result<Option<Turn>> {
     let mut keys = KeySet::default();
     keys.add_key("", key.as_bytes());
-    Ok(wait(store.keyspace().claim(&Claim::new(keys, length, true)))?.map(|(turn, _)| turn))
+    Ok(wait(store.keyspace().claim(&Claim::new(keys, length).into_lock()))?.map(|(turn, _)| turn))
 }
 
 /// Shows that `work` does not wait until a turn of `length` runs out: an older turn of that length outlives it.

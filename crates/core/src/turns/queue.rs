@@ -295,6 +295,12 @@ impl Queue {
         self.list_write(turn, has_fence, keys())
     }
 
+    /// [`Queue::write`] for a write without a fence.
+    #[inline]
+    pub fn write_unfenced(&self, turn: Option<u64>, keys: impl FnOnce() -> KeySet) -> Ticket {
+        self.write(turn, false, keys)
+    }
+
     /// Queues a commit within the keys of its exclusive `turn`, faster than [`Queue::write`]. `None` unless
     /// that turn is alone in the queue; the caller then uses [`Queue::write`].
     #[doc(hidden)]

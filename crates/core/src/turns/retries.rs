@@ -66,22 +66,28 @@ impl Claim {
     pub const SERVED_LENGTH_MAX: Duration = Duration::from_secs(7);
 
     /// A claim on `keys`. `length` is clamped to between a second and a minute.
-    pub fn new(mut keys: KeySet, length: Duration, is_lock: bool) -> Self {
+    pub fn new(mut keys: KeySet, length: Duration) -> Self {
         keys.sort();
         Self {
             keys: Arc::new(keys),
             length: length.clamp(LENGTH_MIN, LENGTH_MAX),
-            is_lock,
+            is_lock: false,
             lease: None,
             is_impatient: false,
         }
+    }
+
+    /// Asks for a turn that is a lock.
+    #[must_use]
+    pub fn into_lock(self) -> Self {
+        Self { is_lock: true, ..self }
     }
 
     /// The shortest claim on one range of a namespace, without a lock.
     pub fn of_range<K: AsRef<[u8]>>(namespace: &str, range: &impl RangeBounds<K>) -> Self {
         let mut keys = KeySet::default();
         keys.add(namespace, Cut::span(range));
-        Self::new(keys, LENGTH_MIN, false)
+        Self::new(keys, LENGTH_MIN)
     }
 
     /// The claim of an exclusive transaction: a lock on whole namespaces, for as long as its holder is active.
@@ -270,7 +276,8 @@ impl Retries {
         let mut keys = lost_claim.map(|claim| Arc::unwrap_or_clone(claim.keys)).unwrap_or_default();
         let extent = if self.run >= FIRST_LOCKED_RUN { RangeExtent::Whole } else { RangeExtent::PartRead };
         add_keys(&mut keys, extent);
-        let mut claim = Claim::new(keys, run_time * LENGTH_FACTOR, is_locked_run(self.run));
+        let mut claim = Claim::new(keys, run_time * LENGTH_FACTOR);
+        claim.is_lock = is_locked_run(self.run);
         if self.run >= FIRST_JOINED_RUN {
             // All neighbours share a prefix of 0 bytes, so this leaves one range in each namespace.
             Arc::make_mut(&mut claim.keys).join_neighbours(0);

@@ -326,8 +326,7 @@ impl Handle {
         let committer = &store.committer;
         committer.check_writable()?;
         let keys = || written_keys(&committer.state, jobs.iter().filter_map(Job::batch));
-        let has_fence = false;
-        let ticket = committer.turns.write(turn_of_thread(), has_fence, keys);
+        let ticket = committer.turns.write_unfenced(turn_of_thread(), keys);
         wait_for_turns(&ticket, &store.state.options)?;
         committer.run_all(jobs)
     }

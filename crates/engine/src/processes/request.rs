@@ -185,8 +185,7 @@ impl Request {
         let length = input.option(Decode::number)?.map(Duration::from_millis);
         let mut purpose = if length.is_some() { Purpose::Turn } else { Purpose::Write };
         // The wire has no field for `is_lock`. The lease, which follows, makes a claim exclusive.
-        let is_lock = false;
-        let claim = Claim::new(keys, length.unwrap_or_default(), is_lock);
+        let claim = Claim::new(keys, length.unwrap_or_default());
         // An impatient claim is refused instead of waiting for a long exclusive transaction.
         let is_impatient = input.flag()?;
         let lease = input.option(Decode::text)?.map(Lease::new);

@@ -268,9 +268,8 @@ impl Shared {
             return self.handover.resume(grant.epoch, resume).filter(Ticket::is_intact);
         }
         self.handover.finish();
-        let has_fence = false;
         let ticket = match purpose {
-            Purpose::Write => turns.write(None, has_fence, || claim.keys().clone()),
+            Purpose::Write => turns.write_unfenced(None, || claim.keys().clone()),
             _ => turns.turn(claim)?,
         };
         // A long lock turns an impatient ticket away, instead of making it wait.
@@ -290,8 +289,7 @@ fn pass_turns(store: &OpenStore, jobs: &[Result<Job>]) -> Option<Ticket> {
     let mut batches = batches.filter(|batch| batch.admission.returned.is_none()).peekable();
     batches.peek()?;
     let keys = || written_keys(&store.state, batches);
-    let has_fence = false;
-    let ticket = store.committer.turns.write(None, has_fence, keys);
+    let ticket = store.committer.turns.write_unfenced(None, keys);
     // The member has waited already, so the ticket goes ahead of the turns, and waits only for locks.
     ticket.overtake();
     // A long lock turns the ticket away, and the member takes all these batches back. The holder of the lock

@@ -161,8 +161,7 @@ struct ClaimReply {
 
 /// The claim of a write to `keys`. Only a turn has a length, or can be a lock.
 fn write_claim(keys: KeySet) -> Claim {
-    let is_lock = false;
-    Claim::new(keys, Duration::ZERO, is_lock)
+    Claim::new(keys, Duration::ZERO)
 }
 
 /// Lets the leader return `job`. Call the resulting function after the job has run: it gives the batch if the

@@ -245,7 +245,7 @@ async fn f32_a_write_that_waits_for_a_turn_lets_other_clients_pass() {
     // By chance a write of the other client shares the waiting batch, or a stall outlasts the turn.
     eventually("other writes pass", async || {
         other.ask("DEL held").await;
-        let turn = served.node.keyspace().claim(&Claim::new(keys.clone(), PATIENCE, false)).await.unwrap();
+        let turn = served.node.keyspace().claim(&Claim::new(keys.clone(), PATIENCE)).await.unwrap();
         waiting.send("SET held 1").await;
         for _ in 0..10 {
             assert_eq!(other.ask("SET free 1").await, "OK");

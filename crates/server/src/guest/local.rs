@@ -108,7 +108,10 @@ impl Guest {
         }
         self.admit_write()?;
         let length = claim.length().min(Claim::SERVED_LENGTH_MAX);
-        let shortened = Claim::new(keys, length, claim.is_lock()).with_lease(claim.lease().cloned());
+        let mut shortened = Claim::new(keys, length).with_lease(claim.lease().cloned());
+        if claim.is_lock() {
+            shortened = shortened.into_lock();
+        }
         let request =
             async { Ok(self.service.host.unless_closing(Arc::clone(writer).claim(&shortened)).await?) };
         let measured_request = self.measured(CallKind::Turn, request);

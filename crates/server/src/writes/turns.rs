@@ -286,8 +286,7 @@ impl<T: Timers> Turns<T> {
 
     /// Queues a write of this process that has no turn.
     pub(super) fn enter_local(&self, write: &dyn Effects) -> Ticket {
-        let has_fence = false;
-        self.queue.write(None, has_fence, || written_keys(write))
+        self.queue.write_unfenced(None, || written_keys(write))
     }
 
     /// The turn with this name if it has not ended, or else a new turn for `claim`. A new epoch first ends
@@ -467,7 +466,10 @@ fn claim_of(request: &TurnRequest) -> Result<Claim, Failure> {
     }
     let length = Duration::from_millis(request.length_ms.into()).min(Claim::SERVED_LENGTH_MAX);
     let lease = request.exclusive.then(|| Lease::new("a client of the server".to_owned()));
-    let claim = Claim::new(written_keys(request), length, request.lock).with_lease(lease);
+    let mut claim = Claim::new(written_keys(request), length).with_lease(lease);
+    if request.lock {
+        claim = claim.into_lock();
+    }
     // A long exclusive transaction turns an impatient claim away. Only another exclusive claim waits for it.
     Ok(claim.impatient(!request.exclusive))
 }

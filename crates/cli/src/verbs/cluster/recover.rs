@@ -36,14 +36,12 @@ pub(super) fn run(global: &Global, is_confirmed: bool) -> Result<()> {
         return Err(Failure::Refused(text));
     }
     if !is_confirmed {
-        let is_recovered = false;
-        print_state(global, &state, is_recovered)?;
+        print_state(global, &state, Recovery::Refused)?;
         return Err(Failure::Refused(warning(id, &state.membership)));
     }
 
     survivor.recover()?;
-    let is_recovered = true;
-    print_state(global, &state, is_recovered)?;
+    print_state(global, &state, Recovery::Done)?;
     if !global.json {
         let mut output = Output::new();
         output.line(&format!(
@@ -61,8 +59,14 @@ fn is_voter(membership: &Membership, member: &MemberInfo) -> bool {
     membership.voters.iter().any(|voters| voters.ids.contains(&member.id))
 }
 
-/// Prints the last log entry and the members of the old cluster. Only JSON shows `is_recovered`.
-fn print_state(global: &Global, state: &NodeState, is_recovered: bool) -> Result<()> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Recovery {
+    Done,
+    Refused,
+}
+
+/// Prints the last log entry and the members of the old cluster. Only JSON shows `recovery`.
+fn print_state(global: &Global, state: &NodeState, recovery: Recovery) -> Result<()> {
     let id = state.id;
     let NodeState { membership, last_entry, .. } = state;
     let mut output = Output::new();
@@ -75,7 +79,7 @@ fn print_state(global: &Global, state: &NodeState, is_recovered: bool) -> Result
             "term": last_entry.term,
             "last_log": last_entry.index,
             "members": members.collect::<Vec<_>>(),
-            "recovered": is_recovered,
+            "recovered": recovery == Recovery::Done,
         }))?;
         return output.finish();
     }

@@ -42,8 +42,7 @@ fn advance_clock(queue: &Queue, time: Duration) -> bool {
 
 /// Queues a turn. In this helper and the next three, each of the `letters` is a key.
 fn turn(queue: &Queue, letters: &str) -> Ticket {
-    let is_lock = true;
-    queue.turn(&Claim::new(keys("", letters.chars()), LENGTH, is_lock)).unwrap()
+    queue.turn(&Claim::new(keys("", letters.chars()), LENGTH).into_lock()).unwrap()
 }
 
 /// Queues a turn on free keys, and starts it.
@@ -173,7 +172,7 @@ fn f32_two_turns_that_write_the_keys_of_each_other_do_not_deadlock() {
 fn f24_a_full_queue_grants_no_turn_and_still_holds_writes_back() {
     let queue = queue();
     let _turns = Vec::from_iter((0..TURNS_MAX).map(|_| turn(&queue, "a")));
-    assert!(queue.turn(&Claim::new(keys("", ["other"]), LENGTH, false)).is_none());
+    assert!(queue.turn(&Claim::new(keys("", ["other"]), LENGTH)).is_none());
     let write = write(&queue, "a");
     assert!(!write.is_ready());
     queue.close();
@@ -285,7 +284,7 @@ fn f35_the_work_for_a_waiter_does_not_grow_with_the_queue() {
     for shape in shapes {
         let queue = queue();
         COMPARISONS.set(0);
-        let claims = (0..WAITERS).map(|number| Claim::new(shape(number), LENGTH, true));
+        let claims = (0..WAITERS).map(|number| Claim::new(shape(number), LENGTH).into_lock());
         let turns = Vec::from_iter(claims.map(|claim| queue.turn(&claim).unwrap()));
         for (number, turn) in turns.into_iter().enumerate() {
             assert!(turn.is_ready());
@@ -307,7 +306,7 @@ fn f32_ranges_and_single_keys_find_each_other() {
     for claimed in &sets {
         for written in &sets {
             let queue = queue();
-            let _turn = queue.turn(&Claim::new(claimed.clone(), LENGTH, false));
+            let _turn = queue.turn(&Claim::new(claimed.clone(), LENGTH));
             assert!(!queue.write(None, UNFENCED, || written.clone()).is_ready());
         }
     }

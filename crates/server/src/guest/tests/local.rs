@@ -237,8 +237,7 @@ async fn f31_a_wait_behind_the_program_ends_and_a_stopped_server_takes_no_writes
     // The wait for a turn ends too.
     let mut keys = KeySet::default();
     keys.add_key("", b"a");
-    let is_lock = false;
-    let error = keyspace.claim(&Claim::new(keys, Duration::ZERO, is_lock)).await.unwrap_err();
+    let error = keyspace.claim(&Claim::new(keys, Duration::ZERO)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     drop(lock);
 
@@ -264,8 +263,7 @@ async fn f35_writes_that_wait_for_a_lock_hold_up_no_other_keys() {
     };
     let mut keys = KeySet::default();
     keys.add_key("", b"locked");
-    let wants_lock = true;
-    let claim = Claim::new(keys, Claim::SERVED_LENGTH_MAX, wants_lock);
+    let claim = Claim::new(keys, Claim::SERVED_LENGTH_MAX).into_lock();
     let (lock, is_lock) = keyspace.claim(&claim).await.unwrap().unwrap();
     assert!(is_lock);
 
