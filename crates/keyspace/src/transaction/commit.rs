@@ -22,7 +22,7 @@
 //!
 //! Invariant: the turn leaves the transaction when its commit begins, so a dropped commit ends the turn.
 
-use pentad_core::turns::{Claim, Lease, RangeExtent};
+use pentad_core::turns::{Lease, RangeExtent};
 
 use super::part::Part;
 use super::turn::{GrantedTurn, Holder, as_call, lock_lost};
