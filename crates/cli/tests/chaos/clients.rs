@@ -194,7 +194,7 @@ async fn call_extended(
     let (key, nothing) = (bytes::Bytes::from(key.to_owned()), wire::Nothing {});
     let mut write = wire::Write { operations: vec![Kind::Tail(nothing).into()], ..Default::default() };
     if let Action::Swap { .. } = action {
-        let bounds = Some(wire::Bounds::inclusive(&key, Some(&key)));
+        let bounds = Some(pentad_keyspace::KeyRange::only(key.clone()).into());
         let expect = Some(Expect::Range(wire::RangeUnchanged { bounds, keys: 0, since: 0 }));
         write.conditions.push(wire::Condition { expect, ..Default::default() });
     }
