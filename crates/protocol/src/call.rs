@@ -111,6 +111,22 @@ fn operation_level(kind: &operation::Kind) -> u32 {
 }
 
 #[doc(hidden)]
+impl wire::StatusResponse {
+    /// Refuses a server from before 0.1.3. It lacks calls and guarantees on which later versions rely.
+    pub fn check_version(&self) -> Result<(), Failure> {
+        if !matches!(self.version.as_str(), "0.1.0" | "0.1.1" | "0.1.2") {
+            return Ok(());
+        }
+        let text = format!(
+            "the server runs Pentad {}, and this program needs 0.1.3 or later; upgrade the server to 0.1.3 first, \
+             or stop it for the upgrade",
+            self.version
+        );
+        Err(Failure::new(FailureKind::Mismatch, text))
+    }
+}
+
+#[doc(hidden)]
 impl Failure {
     /// The refusal of a call that `node` does not know.
     pub fn needs_upgrade(node: &str) -> Self {

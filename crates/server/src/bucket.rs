@@ -15,4 +15,6 @@ mod store;
 mod takeover;
 
 pub use backend::BucketRole;
+#[cfg(test)]
+pub(crate) use backend::check_writer;
 pub(crate) use backend::start;

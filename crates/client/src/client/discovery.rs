@@ -45,8 +45,6 @@ const OTHER_NODES_WAIT: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The wait that a failed connection recommends before the next one.
 const CONNECT_RETRY_AFTER_MS: u64 = 1_000;
-/// These versions lack calls or guarantees on which the client relies.
-const REFUSED_VERSIONS: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
 
 /// A node, and the result of asking it for its status.
 type StatusAnswer = (Arc<Link>, Result<StatusResponse, Failure>);
@@ -212,14 +210,7 @@ fn check_same_cluster(
 
 /// Returns `status` if this client can work with the version of the node.
 fn check_version(link: &Link, status: StatusResponse) -> Result<StatusResponse, Failure> {
-    if REFUSED_VERSIONS.contains(&status.version.as_str()) {
-        let text = format!(
-            "it runs Pentad {}, and this client needs 0.1.3 or later; upgrade the server, or take a cluster \
-             to 0.1.3 first",
-            status.version
-        );
-        return Err(Failure::new(FailureKind::Mismatch, text));
-    }
+    status.check_version()?;
     if status.protocol_versions.contains(&PROTOCOL_VERSION) {
         return Ok(status);
     }
@@ -329,22 +320,6 @@ mod tests {
     fn node_of(cluster: &'static [u8]) -> StatusResponse {
         let node = NodeIdentity { cluster_id: Bytes::from_static(cluster), ..NodeIdentity::default() };
         StatusResponse { node: Some(node), ..StatusResponse::default() }
-    }
-
-    #[tokio::test]
-    async fn a_server_from_before_0_1_3_is_refused_with_its_version_and_the_remedy() {
-        let link = Link::new("a:1", &Dialer::default()).unwrap();
-        let status = |version: &str| StatusResponse {
-            version: version.to_owned(),
-            protocol_versions: vec![PROTOCOL_VERSION],
-            ..StatusResponse::default()
-        };
-        let failure = check_version(&link, status("0.1.2")).unwrap_err();
-        assert!(failure.message.contains("runs Pentad 0.1.2"), "{failure}");
-        assert!(failure.message.contains("upgrade the server"), "{failure}");
-        for version in ["0.1.3", "0.1.20", env!("CARGO_PKG_VERSION")] {
-            check_version(&link, status(version)).unwrap();
-        }
     }
 
     /// Regression: a first node that had lost its disk founded a new cluster, and clients with the addresses

@@ -36,7 +36,7 @@ use super::store::BucketServer;
 use super::takeover::{self, Claim};
 use crate::backend::{Backend, Members, Place, Read, Source, plain_members, plain_status, reply_to, within};
 use crate::error::{
-    Failure, FailureKind, Result, failure, failure_of, no_cluster, timed_out, write_timed_out,
+    Failure, FailureKind, Result, failure, failure_of, no_cluster, stopped, timed_out, write_timed_out,
 };
 use crate::grpc::unary;
 use crate::host::{Host, random_id};
@@ -47,8 +47,7 @@ use crate::telemetry::Exposition;
 ///
 /// # Limits of a served bucket
 ///
-/// - A count downloads its range, page by page. Only `Keys::count` of `pentad-client` must end within one
-///   deadline.
+/// - A count downloads its range, page by page.
 /// - Views, scans and uploads end with their server; repeat them. Pages of `one_view` fail after any commit.
 /// - A resumed watch does not notice that its namespace was dropped and created again during the outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +71,10 @@ pub(crate) fn start(
     let reader = open_reader_or_create(&*bucket, role)?;
     // The random id becomes the id of the cluster only if the bucket has no claim yet.
     let claim = Claim::newest_or_create(&*bucket, random_id()?)?;
+    if !claim.writer.address.is_empty() && claim.writer.address != address {
+        let check = check_writer(Arc::clone(&host), claim.writer.address.clone());
+        wait(host.run(check)).ok_or_else(stopped)??;
+    }
     let me = wire::NodeIdentity {
         cluster_id: claim.writer.cluster_id.clone(),
         group_id: 0,
@@ -88,6 +91,21 @@ pub(crate) fn start(
     wait(server.reload(Consistency::Eventual))?;
     server.host.runtime.spawn(takeover::run(Arc::clone(&server), claim));
     Ok(server)
+}
+
+/// Refuses to serve beside a writer at `address` that is too old. A writer that does not answer will be replaced.
+pub(crate) async fn check_writer(host: Arc<Host>, address: String) -> Result<()> {
+    let Some(status) = ask_for_status(&host, &address).await else { return Ok(()) };
+    let name_writer =
+        |failure: Failure| Failure { message: format!("{address}: {}", failure.message), ..failure };
+    status.check_version().map_err(name_writer)
+}
+
+/// The status of the server at `address`; `None` if it does not answer in time.
+async fn ask_for_status(host: &Host, address: &str) -> Option<wire::StatusResponse> {
+    let mut client = ClusterClient::new(host.peers.channel(address).ok()?);
+    let answer = timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await.ok()?;
+    Some(answer.ok()?.into_inner())
 }
 
 /// Opens the store for reading. A server that may write creates a missing store first.
@@ -149,9 +167,7 @@ impl BucketServer {
         if member.id == self.me.node_id {
             return Some(self.status());
         }
-        let mut client = ClusterClient::new(self.host.peers.channel(&member.address).ok()?);
-        let answer = timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await.ok()?;
-        Some(answer.ok()?.into_inner())
+        ask_for_status(&self.host, &member.address).await
     }
 
     /// Refuses a message from a server of another store.

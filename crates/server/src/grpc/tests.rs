@@ -7,5 +7,6 @@ mod local;
 mod own_writes;
 mod retries;
 mod server;
+mod versions;
 mod watch_start;
 mod watches;

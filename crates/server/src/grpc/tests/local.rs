@@ -47,6 +47,8 @@ pub(super) struct Behavior {
     pub(super) hung_reads: AtomicU32,
     /// Whether the server has another cluster id, and so refuses the streams of its earlier clients.
     pub(super) is_foreign: AtomicBool,
+    /// The version that the server reports in place of its own.
+    pub(super) version: Option<&'static str>,
     /// The number of writes received, including repeated ones.
     pub(super) writes: AtomicU32,
     /// The number of requested changes of the members. None of them ends.
@@ -105,7 +107,11 @@ impl Backend for Local {
 
     fn status(&self) -> wire::StatusResponse {
         let leader = wire::LeaderHint { id: 1, address: self.identity().address };
-        plain_status(self, wire::Role::Leader, Some(leader))
+        let mut status = plain_status(self, wire::Role::Leader, Some(leader));
+        if let Some(version) = self.behavior.version {
+            status.version = version.to_owned();
+        }
+        status
     }
 
     async fn members(&self) -> Result<Members> {

@@ -21,7 +21,7 @@ pub(super) struct Server {
     pub(super) address: String,
     /// The backend, through which a test reaches the store and makes the server misbehave.
     pub(super) local: Arc<Local>,
-    running: crate::Server,
+    pub(super) running: crate::Server,
 }
 
 impl Server {
