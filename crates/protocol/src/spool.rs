@@ -15,6 +15,8 @@ use bytes::Bytes;
 use pentad_keyspace::{Error, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::staging::Senders;
+
 /// The memory for the buffers of one spool.
 const BUDGET_BYTES: usize = 64 << 20;
 const BLOCK_BYTES: usize = 16 << 10;
@@ -26,6 +28,8 @@ pub struct Spool {
     budget: Arc<Semaphore>,
     /// `None` while no buffer has a block.
     file: Mutex<Option<BlockFile>>,
+    /// The commits that read from the file.
+    pub(crate) senders: Senders,
 }
 
 #[derive(Debug)]
@@ -43,7 +47,7 @@ impl Default for Spool {
 
 impl Spool {
     fn with_budget(bytes: usize) -> Self {
-        Self { budget: Arc::new(Semaphore::new(bytes)), file: Mutex::default() }
+        Self { budget: Arc::new(Semaphore::new(bytes)), file: Mutex::default(), senders: Senders::default() }
     }
 
     fn file(&self) -> MutexGuard<'_, Option<BlockFile>> {
@@ -125,6 +129,10 @@ impl Buffer {
     /// Returns the bytes so far, and begins again without any.
     pub(crate) fn take(&mut self) -> Self {
         std::mem::replace(self, Self::new(&self.spool))
+    }
+
+    pub(crate) fn spool(&self) -> &Spool {
+        &self.spool
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -16,12 +16,14 @@
 //! and nothing of it is visible before that commit.
 
 mod pack;
+mod senders;
 
 use bytes::Bytes;
 use prost::Message;
 
-pub(crate) use self::pack::SpooledPut;
 pub use self::pack::decode_pack;
+pub(crate) use self::pack::{Origin, SpooledPut};
+pub(crate) use self::senders::Senders;
 use crate::limits::{STAGED_BYTES_MAX, VALUE_BYTES_MAX, check_key};
 use crate::security::random_bytes;
 use crate::transport::Transport;
@@ -109,11 +111,19 @@ pub(crate) async fn write(
     request: WriteRequest,
     spooled: &[SpooledPut],
 ) -> Result<WriteResult, Failure> {
-    if spooled.is_empty() && request.write.as_ref().is_none_or(fits_one_message) {
-        return send(transport, request).await;
+    if spooled.is_empty() {
+        return write_inline(transport, request).await;
     }
     // Boxed, because the future of every write is as large as its largest path.
-    Box::pin(write_staged(transport, request, spooled)).await
+    Box::pin(pack::write(transport, request, spooled)).await
+}
+
+/// Executes a write that has all its values, or names their uploads.
+async fn write_inline(transport: &impl Transport, request: WriteRequest) -> Result<WriteResult, Failure> {
+    if request.write.as_ref().is_none_or(fits_one_message) {
+        return send(transport, request).await;
+    }
+    Box::pin(write_staged(transport, request)).await
 }
 
 /// Whether `write` needs no staging. The first test spares all but the largest writes the full check. So a
@@ -123,23 +133,13 @@ fn fits_one_message(write: &Write) -> bool {
 }
 
 /// Stages a write that is too large for one message, and commits it.
-async fn write_staged(
-    transport: &impl Transport,
-    request: WriteRequest,
-    spooled: &[SpooledPut],
-) -> Result<WriteResult, Failure> {
+async fn write_staged(transport: &impl Transport, request: WriteRequest) -> Result<WriteResult, Failure> {
     let mut write = request.write.unwrap_or_default();
     check_totals(&write)?;
     let mut uploads = Vec::new();
     // The block catches each `?`, so that the uploads can be discarded after a failure.
     let stage_and_commit = async {
-        if !spooled.is_empty() {
-            let upload = uploads.push_mut(Staging::new()?);
-            pack::send(transport, &mut write, spooled, upload).await?;
-        }
-        if !fits_one_message(&write) {
-            stage_values(transport, &mut write, &mut uploads).await?;
-        }
+        stage_values(transport, &mut write, &mut uploads).await?;
         if !fits_one_message(&write) {
             // The leader does not look for a fence in the parts. So the fence stays in the last write, and so
             // does `merges_hashes`, which means nothing in a part.

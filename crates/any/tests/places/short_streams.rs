@@ -5,8 +5,10 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use pentad_any::keyspace::Staged;
+use futures_util::FutureExt as _;
+use pentad_any::keyspace::{Staged, wait};
 use pentad_any::{Batch, Expiry, Store};
+use pentad_testkit::until;
 
 use crate::site::{Place, Site};
 
@@ -89,8 +91,59 @@ fn f14_a_commit_through_a_server_or_a_node_takes_more_than_a_gibibyte_of_short_s
         // On a busy machine the commit may outlast its call. It still has to take place.
         if let Err(error) = store.commit(batch) {
             assert!(error.is_outcome_unknown(), "{error}");
-            pentad_testkit::until("the commit is applied", || store.len().is_ok_and(|keys| keys > 0));
+            until("the commit is applied", || store.len().is_ok_and(|keys| keys > 0));
         }
         check_values(&store, COUNT);
     }
+}
+
+/// Streams of 16 KiB that are spooled, because `_in_memory` has spent the client's budget.
+fn with_spooled_streams(store: &Store, count: usize, check: impl FnOnce(Vec<Staged>)) {
+    let stream = |length| {
+        let mut writer = store.stream().unwrap();
+        writer.write_all(&vec![7; length]).unwrap();
+        writer.finish().unwrap()
+    };
+    let _in_memory = Vec::from_iter((0..64).map(|_| stream(1 << 20)));
+    check((0..count).map(|_| stream(16 << 10)).collect());
+}
+
+/// Each commit with a spooled stream took one of the server's 256 uploads, so many of them were refused.
+#[test]
+fn f35_hundreds_of_commits_with_spooled_streams_run_side_by_side() {
+    const COUNT: usize = 600;
+    let site = Site::without_elections(Place::ServedDirectory);
+    let store = site.database();
+    with_spooled_streams(&store, COUNT, |streams| {
+        let store = store.to_async();
+        let commits = streams.into_iter().enumerate().map(|(number, stream)| {
+            let mut batch = Batch::new();
+            batch.put_content(number.to_string(), stream, Expiry::Never);
+            store.commit(batch)
+        });
+        wait(futures_util::future::try_join_all(commits)).unwrap();
+    });
+    assert_eq!(store.len().unwrap(), COUNT as u64);
+}
+
+/// A cancelled commit left its pack on the server for five minutes, where it kept other uploads out.
+#[test]
+fn f25_a_cancelled_commit_discards_its_pack() {
+    let site = Site::without_elections(Place::Client);
+    let store = site.database();
+    let uploads = || site.engine().unwrap().system_entries("raft/uploads/").unwrap().len();
+    with_spooled_streams(&store, 1_000, |streams| {
+        let mut batch = Batch::new();
+        for (number, stream) in streams.into_iter().enumerate() {
+            batch.put_content(number.to_string(), stream, Expiry::Never);
+        }
+        let store = store.to_async();
+        let mut commit = Box::pin(store.commit(batch));
+        until("the pack begins", || {
+            assert!(commit.as_mut().now_or_never().is_none());
+            uploads() == 1
+        });
+    });
+    until("the pack is discarded", || uploads() == 0);
+    assert!(store.is_empty().unwrap());
 }

@@ -202,7 +202,9 @@ impl Keyspace for Remote {
     fn upload(&self) -> Result<Box<dyn Upload>> {
         // This fails on a read-only keyspace. The upload itself always uses the private runtime.
         self.writer()?;
-        write::upload(self.origin.detached()?, self.origin.spool(), self)
+        let client = self.origin.detached()?;
+        let runtime = client.runtime().expect("a detached client has a runtime").clone();
+        write::upload(client, &runtime, self.origin.spool(), self)
     }
 
     /// Every commit of a cluster is durable when it returns.

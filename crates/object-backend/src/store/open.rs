@@ -182,7 +182,9 @@ async fn start_writer(
     let turns = pentad_keyspace::turns::Queue::default();
     background.spawn(committer.run(Queue::new(received, turns.clone())));
     let budget = Arc::new(Semaphore::new(stream::BUDGET_BYTES));
-    let streams = StreamContext { db, maintenance, background: background.clone(), ids, budget };
+    let piece_writers = Arc::new(Semaphore::new(stream::PIECE_WRITERS_MAX));
+    let streams =
+        StreamContext { db, maintenance, background: background.clone(), ids, budget, piece_writers };
     Ok(Opened { side: Side::Writer { requests, streams, turns }, published, clock })
 }
 

@@ -37,6 +37,8 @@ const DELETES_PER_WRITE: usize = 10_000;
 /// The memory that the streams of a store share. With the buffers that need no share, 2,000 unfinished
 /// streams stay within 64 MiB.
 pub(super) const BUDGET_BYTES: usize = 32 << 20;
+/// How many streams write a piece at a time. Each has its piece in memory outside the budget.
+pub(super) const PIECE_WRITERS_MAX: usize = 8;
 /// A finished value up to this length stays in memory without a share. It takes little more than its handle,
 /// and a counter must stand in the row of its entry.
 const TINY_BYTES_MAX: usize = 256;
@@ -51,6 +53,8 @@ pub(super) struct StreamContext {
     pub(super) ids: Arc<AtomicU64>,
     /// One permit for each free byte of the budget.
     pub(super) budget: Arc<Semaphore>,
+    /// One permit for each further stream that may write a piece.
+    pub(super) piece_writers: Arc<Semaphore>,
 }
 
 /// A writer for a long value. If it is dropped before the commit, it leaves nothing behind.
@@ -174,6 +178,11 @@ impl Stream {
 
     /// Writes the fragments, the buffer and `end` as a piece, and deletes the fragments.
     fn write_piece(&mut self, end: &[u8]) -> Result<()> {
+        // A holder of a permit blocks its own thread, and each of its calls has a time limit.
+        let permit = pentad_keyspace::wait(tokio::task::unconstrained(
+            Arc::clone(&self.context.piece_writers).acquire_owned(),
+        ));
+        let _permit = permit.expect("nobody closes the semaphore");
         let length = self.fragment_bytes + self.buffer.len() + end.len();
         let mut piece = Vec::with_capacity(length);
         let mut batch = WriteBatch::new();

@@ -113,7 +113,7 @@ async fn race<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -
 
 /// Sleeps until `end`. The timer runs in a task of `runtime`, because a timer panics if it is polled after
 /// its runtime has stopped. If `runtime` has stopped, this returns at once.
-async fn wait_until(runtime: &Handle, end: Instant) {
+pub(crate) async fn wait_until(runtime: &Handle, end: Instant) {
     let mut timer = tokio::task::JoinSet::new();
     timer.spawn_on(async move { sleep_until(end).await }, runtime);
     unconstrained(timer.join_next()).await;

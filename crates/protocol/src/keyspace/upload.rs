@@ -19,9 +19,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_keyspace::{Error, ErrorKind, Keyspace, Result, Staged, Upload, wait};
+use tokio::runtime::Handle;
 
 use crate::spool::{Buffer, Spool, Unsent};
-use crate::staging::{PIECE_BYTES, Staging};
+use crate::staging::{Origin, PIECE_BYTES, Staging};
 use crate::transport::Transport;
 use crate::wire::{self, stage::Step};
 
@@ -33,6 +34,7 @@ const DISCARD_WAIT_MAX: Duration = Duration::from_secs(1);
 /// [`Keyspace::upload`] of `keyspace`. The futures of `transport` must need no runtime.
 pub fn upload(
     transport: impl Transport + 'static,
+    runtime: &Handle,
     spool: &Arc<Spool>,
     keyspace: &dyn Keyspace,
 ) -> Result<Box<dyn Upload>> {
@@ -41,6 +43,7 @@ pub fn upload(
     let store_id = keyspace.store_id();
     Ok(Box::new(Sender {
         transport,
+        runtime: runtime.clone(),
         staging,
         store_id,
         buffer: Buffer::new(spool),
@@ -52,6 +55,8 @@ pub fn upload(
 /// An upload that is being written.
 struct Sender<T> {
     transport: Arc<T>,
+    /// Runs the timers and the cleanup of a commit with spooled values.
+    runtime: Handle,
     /// The id of the upload, and the number of bytes that the cluster has acknowledged.
     staging: Staging,
     /// Identifies the store, so that no other store is given the value.
@@ -125,9 +130,18 @@ impl<T: Transport + 'static> Upload for Sender<T> {
         if matches!(self.state, State::Sending(_)) && self.buffer.len() > 0 {
             self.send_buffer()?;
         }
-        let Self { staging, store_id, buffer, state, .. } = *self;
+        let Self { transport, runtime, staging, store_id, buffer, state, .. } = *self;
         let (length, value) = match state {
-            State::Unsent => (buffer.len() as u64, Value::Unsent(buffer.finish()?)),
+            State::Unsent => {
+                let length = buffer.len() as u64;
+                let value = match buffer.finish()? {
+                    Unsent::InMemory(bytes) => Value::InMemory(bytes),
+                    Unsent::Spooled(buffer) => {
+                        Value::Spooled(buffer, Arc::new(Origin::new(transport, runtime)))
+                    }
+                };
+                (length, value)
+            }
             State::Sending(lease) => {
                 // The staged value may be cloned and put again. The commit of its last clone clears `keep`.
                 let reference = wire::Staged { keep: true, ..staging.reference() };
@@ -148,8 +162,10 @@ struct Receipt {
 /// The value of a finished upload.
 #[derive(Clone)]
 pub(super) enum Value {
-    /// The value travels with its commit.
-    Unsent(Unsent),
+    /// The value travels in an ordinary put.
+    InMemory(Bytes),
+    /// The commit reads the value from the spool.
+    Spooled(Arc<Buffer>, Arc<Origin>),
     /// The cluster has the value. A put names it by this reference, and the lease keeps it alive.
     Uploaded(wire::Staged, Arc<Lease>),
 }

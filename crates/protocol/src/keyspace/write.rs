@@ -16,7 +16,6 @@ use pentad_keyspace::{Batch, Content, Expect, Expiry, Keyspace, Outcome, Result,
 
 pub use super::upload::upload;
 use super::upload::{Lease, Value};
-use crate::spool::Unsent;
 use crate::staging::{self, SpooledPut};
 use crate::transport::Transport;
 use crate::wire::{self, Write, WriteRequest, WriteResult, condition, expiry::When, operation::Kind};
@@ -161,9 +160,9 @@ impl Conversion<'_> {
             Content::Staged(staged) => staged,
         };
         Ok(match Value::of(&staged, &(self.store_id)())? {
-            Value::Unsent(Unsent::InMemory(bytes)) => (bytes, None),
-            Value::Unsent(Unsent::Spooled(value)) => {
-                self.spooled.push(SpooledPut { position: self.write.operations.len(), value });
+            Value::InMemory(bytes) => (bytes, None),
+            Value::Spooled(value, origin) => {
+                self.spooled.push(SpooledPut { position: self.write.operations.len(), value, origin });
                 (Bytes::new(), None)
             }
             Value::Uploaded(staged, lease) => {

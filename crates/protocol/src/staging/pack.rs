@@ -1,19 +1,23 @@
 //! Sends the spooled streams of a write as a *pack*: one upload with many short values.
 //!
 //! The receiver stores each value as a stream, and the write names it by its index. So the values are never in
-//! memory together, and do not count towards the bytes of the commit.
+//! memory together, and do not count towards the bytes of the commit. Values that fit into one step need no
+//! pack, and travel within their write.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_keyspace::on_thread;
 use prost::Message as _;
+use tokio::runtime::Handle;
 
-use super::{PIECE_BYTES, Staging};
+use super::{PIECE_BYTES, Senders, Staging, write_inline};
 use crate::limits::STAGED_BYTES_MAX;
 use crate::spool::Buffer;
 use crate::transport::Transport;
-use crate::wire::{self, Failure, FailureKind, Write, operation::Kind, stage::Step};
+use crate::wire::{
+    self, Failure, FailureKind, Write, WriteRequest, WriteResult, operation::Kind, stage::Step,
+};
 
 /// The most values of a step. The receiver may create a file for each, while other writes wait.
 const STEP_VALUES_MAX: usize = 256;
@@ -25,28 +29,91 @@ pub(crate) struct SpooledPut {
     /// The position of the put among the operations of its write.
     pub(crate) position: usize,
     pub(crate) value: Arc<Buffer>,
+    pub(crate) origin: Arc<Origin>,
+}
+
+/// The client or the node on which a stream was written. It outlasts the future of a commit.
+pub(crate) struct Origin {
+    runtime: Handle,
+    /// Discards an upload in the background.
+    discard: Box<dyn Fn(Staging) + Send + Sync>,
+}
+
+impl Origin {
+    pub(crate) fn new(transport: Arc<impl Transport + 'static>, runtime: Handle) -> Self {
+        let tasks = runtime.clone();
+        let discard = move |mut upload: Staging| {
+            let transport = Arc::clone(&transport);
+            // If the discard fails, the upload expires.
+            tasks.spawn(async move { drop(upload.discard(&*transport).await) });
+        };
+        Self { runtime, discard: Box::new(discard) }
+    }
+}
+
+/// Discards a pack when its commit ends or is cancelled, unless that commit has used it up.
+struct PackGuard<'o> {
+    upload: Option<Staging>,
+    origin: &'o Origin,
+}
+
+impl Drop for PackGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(upload) = self.upload.take() {
+            (self.origin.discard)(upload);
+        }
+    }
+}
+
+/// Executes a write whose `puts` have no values yet. There must be at least one.
+pub(super) async fn write(
+    transport: &impl Transport,
+    mut request: WriteRequest,
+    puts: &[SpooledPut],
+) -> Result<WriteResult, Failure> {
+    let origin = &*puts[0].origin;
+    let senders = &puts[0].value.spool().senders;
+    // The other senders may be waiting for the turn of this write.
+    let _share = if request.turn.is_none() { senders.join(&origin.runtime).await } else { None };
+
+    let write = request.write.get_or_insert_default();
+    super::check_totals(write)?;
+    let mut guard = PackGuard { upload: None, origin };
+    if next_step_count(puts) == puts.len() {
+        put_within_write(write, puts).await?;
+    } else {
+        send(transport, write, puts, guard.upload.insert(Staging::new()?), senders).await?;
+    }
+    let result = write_inline(transport, request).await?;
+    senders.note_progress();
+    if result.applied {
+        guard.upload = None;
+    }
+    Ok(result)
 }
 
 /// Sends the values of `puts` to `upload`, and makes these puts of `write` name them.
 ///
 /// A server of 0.1.3 knows no packs. It gets the values within the write, if they fit into a commit.
-pub(super) async fn send(
+async fn send(
     transport: &impl Transport,
     write: &mut Write,
     puts: &[SpooledPut],
     upload: &mut Staging,
+    senders: &Senders,
 ) -> Result<(), Failure> {
     let fits_into_commit = puts.iter().map(|put| put.value.len()).sum::<usize>() <= STAGED_BYTES_MAX;
     let mut unsent = puts;
     while !unsent.is_empty() {
         let (step, later) = unsent.split_at(next_step_count(unsent));
-        let pack = wire::Pack { values: read_values(step).await? };
-        match upload.step(transport, Step::Pack(pack.encode_to_vec().into())).await {
+        let pack = wire::Pack { values: read_values(step).await? }.encode_to_vec();
+        match upload.step(transport, Step::Pack(pack.into())).await {
             Err(failure) if failure.kind() == FailureKind::Unsupported && fits_into_commit => {
                 return put_within_write(write, puts).await;
             }
             sent => sent?,
         }
+        senders.note_progress();
         unsent = later;
     }
     for (put, index) in puts.iter().zip(0..) {

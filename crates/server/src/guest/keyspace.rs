@@ -175,7 +175,10 @@ impl Keyspace for GuestKeyspace {
     fn upload(&self) -> Result<Box<dyn Upload>> {
         match self.guest.service.backend.local_writer() {
             Some(writer) => self.guest.upload_locally(&**writer),
-            None => write::upload(Guest::clone(&self.guest), &self.guest.service.spool, self),
+            None => {
+                let service = &self.guest.service;
+                write::upload(Guest::clone(&self.guest), &service.host.runtime, &service.spool, self)
+            }
         }
     }
 
