@@ -140,7 +140,7 @@ impl ClientBuilder {
     /// Connects like [`ClientBuilder::connect`], but blocks, and needs no runtime. The client runs its
     /// connections on a thread of its own, which ends when the last clone of the client is dropped.
     ///
-    /// Any thread can call [`Client::keyspace`], [`Client::keys`] and the methods of the five traits in
+    /// Any thread can call [`Client::keyspace`] and the methods of the five traits in
     /// `pentad-traits`. Pass the futures of the other methods through [`Client::drive`].
     ///
     /// # Errors

@@ -5,7 +5,7 @@
 //!
 //! 1. It sorts the steps into these two lists. Each list selects its namespaces itself.
 //! 2. It sends the write, and converts the result.
-//! 3. If the commit has removed an upload, it ends the [`Lease`] that has kept the upload from expiring.
+//! 3. If the commit has removed an upload, it ends the lease that has kept the upload from expiring.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
