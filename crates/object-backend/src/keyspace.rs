@@ -309,10 +309,12 @@ impl Keyspace for Bucket {
     }
 
     async fn open_namespace(&self, name: &str) -> Result<Arc<dyn Keyspace>> {
-        if let Some(found) = self.find_namespace(name, Consistency::Linearizable).await? {
-            return Ok(found);
-        }
-        let space = self.writer()?.create_namespace(name.to_owned()).await?;
+        // The empty list of lookups asks only for an up-to-date set of namespaces.
+        let view = self.main_view_for(Some(&[]), Consistency::Linearizable).await?;
+        let space = match self.store.around(view.namespace(name)).await? {
+            Some(space) => space,
+            None => self.writer()?.create_namespace(name.to_owned()).await?,
+        };
         Ok(Arc::new(Self { name: name.to_owned(), space, ..self.clone() }))
     }
 
@@ -321,8 +323,8 @@ impl Keyspace for Bucket {
         name: &str,
         consistency: Consistency,
     ) -> Result<Option<Arc<dyn Keyspace>>> {
-        // The empty list of lookups asks only for an up-to-date set of namespaces.
-        let view = self.main_view_for(Some(&[]), consistency).await?;
+        // Servers rely on this view for their eventual reads, so it covers all entries.
+        let view = self.main_view(consistency).await?;
         let found = self.store.around(view.namespace(name)).await?;
         Ok(found.map(|space| Arc::new(Self { name: name.to_owned(), space, ..self.clone() }) as _))
     }

@@ -88,6 +88,8 @@ pub(crate) enum CountingRules {
     Standalone,
     /// A short stream counts even if it has a file, because another replica may store it without one.
     Replica,
+    /// Like `Replica`, but no put of a stream counts, in memory or in a file.
+    ReplicaOfStreams,
     /// Like `Replica`, with the rules of 0.1.2. A long stream keeps its file, and every moved value without a
     /// file counts. A range delete also counts the keys that the commit has already deleted one by one.
     BesideOlderReplicas,
@@ -448,6 +450,12 @@ impl Batch {
     #[doc(hidden)]
     pub fn count_as_replica(&mut self) {
         self.counting_rules = CountingRules::Replica;
+    }
+
+    /// For `pentad-cluster-backend`: like `count_as_replica`, and takes any number of short streams.
+    #[doc(hidden)]
+    pub fn count_as_replica_of_streams(&mut self) {
+        self.counting_rules = CountingRules::ReplicaOfStreams;
     }
 
     /// For `pentad-cluster-backend`: stores long streams, and counts them and ranges, as version 0.1.2 does.

@@ -190,13 +190,13 @@ impl BucketServer {
     ) -> Result<Arc<dyn Keyspace>> {
         let writer = if consistency == Consistency::Eventual { None } else { self.writer() };
         let Some(writer) = writer else { return self.keyspace(name, consistency).await };
-        let keyspace = writer
-            .keyspace
-            .find_namespace(name, Consistency::Linearizable)
-            .await?
-            .ok_or_else(|| no_namespace(name))?;
-        // The result does not matter. This read serves only to wait for a running commit of the key.
-        keyspace.info(Lookup::Key(key), consistency).await?;
+        // The results do not matter. These reads only wait for a running commit of the key or of a namespace.
+        writer.keyspace.info(Lookup::Key(key), consistency).await?;
+        let found = writer.keyspace.find_namespace(name, Consistency::Eventual).await?;
+        let keyspace = found.ok_or_else(|| no_namespace(name))?;
+        if !name.is_empty() {
+            keyspace.info(Lookup::Key(key), consistency).await?;
+        }
         Ok(keyspace)
     }
 

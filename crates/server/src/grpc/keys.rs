@@ -109,9 +109,6 @@ impl Handler for Session {
 impl Session {
     /// Executes a call. Calls for views and turns go through the parts of the session that remember them.
     fn answer(&self, call: Call) -> BoxFuture<'static, Reply> {
-        // The unit tests play a node of the first release, which does not know calls for views.
-        #[cfg(test)]
-        let call = Call { kind: call.kind.filter(|kind| !matches!(kind, call::Kind::View(_))), ..call };
         match call {
             Call { number, kind: Some(call::Kind::View(view)), .. } => self.answer_view(number, view),
             Call { kind: Some(call::Kind::Turn(_)), .. } => Arc::clone(&self.turns).answer(call).boxed(),

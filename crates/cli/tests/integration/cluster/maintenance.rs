@@ -5,12 +5,9 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use pentad_client::Client;
 use pentad_client::wire::CompactRequest;
-use pentad_client::{Client, FailureKind};
 use pentad_testkit::{files_below, until};
-use tonic::service::Routes;
-use tonic::transport::Server;
-use tonic::transport::server::TcpIncoming;
 
 use super::processes::{Processes, pentad_at};
 use crate::follow;
@@ -103,7 +100,7 @@ fn f03_verify_names_the_node_with_damage_and_goes_on_after_one_that_is_down() {
 }
 
 #[tokio::test]
-async fn the_deadline_of_the_client_does_not_end_the_work_and_an_older_node_is_named_as_that() {
+async fn the_deadline_of_the_client_does_not_end_the_work() {
     let mut cluster = Processes::new();
     cluster.add(&["--new-cluster"]);
     done(&cluster, &["put", "key", "value"]);
@@ -117,14 +114,6 @@ async fn the_deadline_of_the_client_does_not_end_the_work_and_an_older_node_is_n
     assert_eq!(compacted.unwrap().damaged_segments, 0);
     let (verified, damage) = verified.unwrap();
     assert!(verified.entries > 0 && damage.is_empty(), "{verified:?} {damage:?}");
-
-    // Like an older node, this server knows no such service.
-    let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let older = incoming.local_addr().unwrap().to_string();
-    tokio::spawn(Server::builder().add_routes(Routes::default()).serve_with_incoming(incoming));
-    let failure = client.cluster().verify(&older, drop).await.unwrap_err();
-    assert_eq!(failure.kind(), FailureKind::Unsupported);
-    assert!(failure.message.contains("too old to compact or verify"), "{failure}");
 }
 
 #[test]

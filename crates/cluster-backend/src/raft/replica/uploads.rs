@@ -194,6 +194,10 @@ impl Uploads {
         Ok(())
     }
 
+    pub(super) fn is_pack(&self, id: &Bytes) -> bool {
+        self.stored.get(id).is_some_and(|upload| upload.kind == UploadKind::Pack)
+    }
+
     /// Adds the removal of an upload to `batch`. Call [`Uploads::forget`] after its commit.
     pub(super) fn add_removal(&self, id: &Bytes, batch: &mut Batch) {
         let Some(upload) = self.stored.get(id) else { return };

@@ -163,6 +163,11 @@ impl Machine {
         if !do_rules_matter {
             return Ok(());
         }
+        // Only members that know this rule can have a pack.
+        if uploads::used_by(write).any(|staged| self.uploads.is_pack(&staged.upload)) {
+            batch.count_as_replica_of_streams();
+            return Ok(());
+        }
         let known = known_level(&self.store)?;
         // A cluster of one records no level.
         let may_have_older_member = known.level < NEW_COUNTING_LEVEL && self.membership().nodes().count() > 1;

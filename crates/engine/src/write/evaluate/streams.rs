@@ -46,13 +46,19 @@ impl<'g> Evaluation<'g> {
                 "a staged stream can be put only into the store that it was written to, until that is closed";
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
+        let is_exempt = self.counting_rules == CountingRules::ReplicaOfStreams;
         let file = match stream.place() {
-            Staged::Short(short) => return Ok(ItemValue::Borrowed(&short.bytes)),
+            Staged::Short(short) => {
+                if is_exempt {
+                    plan.stream_bytes += short.bytes.len() as u64;
+                }
+                return Ok(ItemValue::Borrowed(&short.bytes));
+            }
             Staged::File(file) => file,
             Staged::Spooled(_) => unreachable!("a spooled stream belongs to no store"),
         };
         let is_short = file.length() <= SHORT_STREAM_BYTES_MAX;
-        if is_short && self.is_replica() {
+        if is_short && self.is_replica() && !is_exempt {
             // Another replica may hold this stream in memory, where it counts towards the limit of the batch.
             // A copy below adds its length to both counts, so the stream counts once in either case.
             plan.bytes += file.length();
