@@ -1,4 +1,4 @@
-//! What the small programs in `src/bin` share.
+//! The shared code of the small programs in `src/bin`.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! What the engine and the keyspace of Pentad share.
+//! The shared code of the engine and the keyspace of Pentad.
 //!
 //! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. This crate only serves
 //! the other crates of Pentad, and any item may change in any version.

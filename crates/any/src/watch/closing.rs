@@ -25,7 +25,7 @@ use pentad_keyspace::{Error, ErrorKind, Event, Keyspace, Result, Watch};
 /// store open until it has caught up.
 const POLLS_AHEAD_MAX: usize = 1_024;
 
-/// Who can commit to the store of a handle.
+/// The possible writers of the store of a handle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Writers {
     /// No commit can follow the drop of the last clone of the handle, so that drop ends the watches.

@@ -18,7 +18,7 @@ use super::known_nodes::KnownNodes;
 use super::session::Session;
 use super::watch_start::WatchStarts;
 
-/// What a client has learned and begun, whichever connection it has used.
+/// The state that a client shares with its twin.
 #[derive(Debug, Default)]
 pub(super) struct Knowledge {
     /// The failure of all further calls, if the nodes that the user named turn out to belong to two clusters.

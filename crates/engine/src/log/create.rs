@@ -36,7 +36,7 @@ pub(crate) struct Plan {
     pub(crate) alignment: Alignment,
 }
 
-/// What an open does if it finds no store.
+/// The behaviour of an open that finds no store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IfMissing {
     Create,

@@ -28,7 +28,7 @@ use crate::state::store_state::StoreState;
 /// The pause between two attempts to take the compaction lock.
 const LOCK_PAUSE: Duration = Duration::from_millis(5);
 
-/// Who can change the files during a replay.
+/// The possible writers of the files during a replay.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Writers {
     /// This process has the lock of the directory.

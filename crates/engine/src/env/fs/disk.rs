@@ -51,7 +51,7 @@ pub enum Access {
     CreateNew,
 }
 
-/// What a process may do with a file that it shares with other processes.
+/// The rights of a process to a file that it shares with other processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permission {
     Read,

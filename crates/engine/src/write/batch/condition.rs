@@ -12,7 +12,7 @@ pub(crate) struct Condition {
     pub(crate) if_unmet: IfUnmet,
 }
 
-/// What becomes of a commit whose condition does not hold.
+/// The result of a commit whose condition does not hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IfUnmet {
     /// It fails with an error.
