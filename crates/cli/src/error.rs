@@ -16,7 +16,6 @@ use pentad_local_backend::keyspace_error;
 /// The result of every function in this crate whose error reaches the user.
 pub(crate) type Result<T, E = Failure> = std::result::Result<T, E>;
 
-/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// The arguments are invalid or contradict each other.
@@ -51,7 +50,6 @@ pub(crate) enum Failure {
     Io {
         /// The attempted action and the file: "cannot read data.tsv".
         doing: String,
-        /// The operating system's error.
         error: io::Error,
     },
     /// `verify` found damage, or damaged data was left out.
@@ -69,7 +67,6 @@ pub(crate) enum Failure {
     /// The command failed after part of the work.
     #[error("{cause}\npentad: {state}")]
     Partial {
-        /// The reason.
         cause: Box<Failure>,
         /// Describes the finished and the unfinished work.
         state: String,
@@ -101,7 +98,6 @@ impl Failure {
         }
     }
 
-    /// Whether stored bytes are damaged.
     pub(crate) fn is_damage(&self) -> bool {
         match self {
             Self::Damage(_) => true,

@@ -44,7 +44,6 @@ impl Drop for Threads {
     }
 }
 
-/// A handle to the runtime of a store.
 #[derive(Clone, Debug)]
 pub(crate) struct Background(pub(crate) Handle);
 

@@ -35,7 +35,6 @@ impl Clock {
     }
 }
 
-/// The clock of the machine.
 pub(crate) fn of_the_machine() -> Source {
     Arc::new(|| {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -60,7 +60,6 @@ impl Bucket {
         Self { store, reads, name: String::new(), space: Space::OWN }
     }
 
-    /// A view of the main keyspace.
     async fn main_view(&self, consistency: Consistency) -> Result<RowView> {
         self.main_view_for(None, consistency).await
     }
@@ -81,7 +80,6 @@ impl Bucket {
         self.store.view()
     }
 
-    /// A view of this keyspace.
     async fn current_view(&self, consistency: Consistency) -> Result<RowView> {
         self.enter(self.main_view(consistency).await?).await
     }

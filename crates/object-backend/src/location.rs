@@ -48,12 +48,10 @@ const FEATURES: [(&str, &str); 3] = [("s3", "s3"), ("gs", "gcs"), ("az", "azure"
 const URL_FORMS: &str =
     "use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
 
-/// The location of a store or an archive.
 #[derive(Clone, Debug)]
 pub(crate) struct Location {
     /// The object store with all its layers.
     pub(crate) objects: Arc<dyn ObjectStore>,
-    /// The prefix of all its objects.
     pub(crate) prefix: Path,
     /// The name of the store in messages.
     pub(crate) name: Arc<str>,
@@ -203,7 +201,6 @@ mod tests {
     use crate::error::ErrorKind;
     use crate::options::{IfMissing, ObjectOptions};
 
-    /// The message with which `url` is refused.
     fn refused(url: &str) -> String {
         let error = Location::of_url(url, &ObjectOptions::new(), IfMissing::Fail).unwrap_err();
         assert!(matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::StoreNotFound), "{error:?}");

@@ -114,7 +114,6 @@ pub(crate) enum IfMissing {
     Fail,
 }
 
-/// The limits of keys and values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// Longest key in bytes.

@@ -71,7 +71,6 @@ pub(crate) struct Reader<R> {
 }
 
 impl<R: BufRead> Reader<R> {
-    /// Reads the rows of `input`.
     pub(crate) fn new(input: R, dialect: Dialect, choice: Choice) -> Self {
         Self {
             records: Records::new(input, dialect.separator).with_limit_of(&dialect),

@@ -48,12 +48,10 @@ pub(crate) struct Input {
     buffer: Vec<u8>,
     /// The offset of the first byte in `buffer` that is not consumed.
     position: usize,
-    /// Counts the bytes as they are received.
     progress: Progress,
 }
 
 impl Input {
-    /// Starts reading `origin`.
     pub(crate) fn start(origin: Origin, gzip: Gzip, progress: Progress) -> Result<Self> {
         if matches!(origin, Origin::Standard) && io::stdin().is_terminal() {
             let end = if cfg!(windows) { "Ctrl-Z" } else { "Ctrl-D" };

@@ -93,7 +93,6 @@ struct RowBuilder {
 }
 
 impl<R: BufRead> Reader<R> {
-    /// Reads the rows of `input`.
     pub(crate) fn new(input: R, dialect: Dialect, choice: Choice) -> Self {
         let builder = RowBuilder { choice, allows_namespaces: dialect.namespaces, ..RowBuilder::default() };
         Self { objects: Objects::new(input), builder, frame: None }

@@ -14,7 +14,6 @@ use crate::text::escape::{escape, unescape};
 
 const KEY_DIGITS: usize = 12;
 
-/// The key of the entry on `line`.
 fn key_of(line: u64) -> Vec<u8> {
     format!("{line:0KEY_DIGITS$}").into_bytes()
 }
@@ -28,7 +27,6 @@ pub(crate) struct Reader<R> {
 }
 
 impl<R: BufRead> Reader<R> {
-    /// Reads the lines of `input`.
     pub(crate) fn new(input: R, dialect: Dialect) -> Self {
         Self { lines: Lines::new(input, dialect.text), escaped: dialect.escaped }
     }

@@ -129,7 +129,6 @@ pub(crate) struct Reader<R> {
 }
 
 impl<R: BufRead> Reader<R> {
-    /// Reads the object in `input`.
     pub(crate) fn new(input: R) -> Self {
         Self { members: Objects::of_members(input), nulls: Nulls::default(), nested_rows_note: None }
     }

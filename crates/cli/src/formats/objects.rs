@@ -23,7 +23,6 @@ use crate::formats::rows::{ROW_BYTES_MAX, reserve, shown, too_long, undecodable}
 /// Messages show at most this much of a row.
 const EXCERPT_BYTES: usize = 256;
 
-/// Finds the objects of an input.
 #[derive(Debug)]
 pub(crate) struct Objects<R> {
     input: R,
@@ -91,7 +90,6 @@ impl Scanner {
 }
 
 impl<R: BufRead> Objects<R> {
-    /// Finds the objects of `input`.
     pub(crate) fn new(input: R) -> Self {
         Self { input, object: Vec::new(), line: 1, position: Position::Start }
     }

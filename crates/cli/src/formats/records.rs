@@ -19,12 +19,10 @@ use std::io::BufRead;
 use crate::formats::rows::{reserve, row_bytes_max, shown, too_long, undecodable};
 use crate::formats::{Dialect, RowError};
 
-/// A field of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Field<'r> {
     /// The text, without the enclosing quotes.
     pub(crate) bytes: &'r [u8],
-    /// Whether the field was quoted.
     pub(crate) quoted: bool,
 }
 
@@ -50,7 +48,6 @@ struct Parser {
     separator: u8,
     /// The line of the next byte, counted from 1.
     current_line: u64,
-    /// The line on which the record began.
     record_line: u64,
     /// The texts of all fields of the record, with nothing between them.
     bytes: Vec<u8>,
@@ -70,7 +67,6 @@ struct Parser {
 #[derive(Clone, Copy, Debug)]
 struct FieldEnd {
     offset: usize,
-    /// Whether the field was quoted.
     quoted: bool,
 }
 
@@ -170,7 +166,6 @@ impl<R: BufRead> Records<R> {
         }
     }
 
-    /// The line on which the record begins.
     pub(crate) fn line(&self) -> u64 {
         self.parser.record_line
     }
@@ -190,7 +185,6 @@ impl<R: BufRead> Records<R> {
         Field { bytes: &bytes[start..end], quoted }
     }
 
-    /// All fields of the record.
     pub(crate) fn fields(&self) -> impl Iterator<Item = Field<'_>> {
         (0..self.width()).map(|index| self.field(index))
     }

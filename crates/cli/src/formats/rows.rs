@@ -78,7 +78,6 @@ impl From<io::Error> for RowError {
     }
 }
 
-/// Reads rows.
 pub(crate) trait ReadRows {
     /// The next row; `None` after the last one.
     fn next_row(&mut self) -> Result<Option<Row>, RowError>;
@@ -129,7 +128,6 @@ impl From<io::Error> for WriteError {
     }
 }
 
-/// Writes entries.
 pub(crate) trait WriteRows {
     /// Writes the text in front of the first entry.
     fn begin(&mut self, _out: &mut dyn Write) -> io::Result<()> {
@@ -172,7 +170,6 @@ pub(crate) struct Dialect {
     pub(crate) header: Option<bool>,
     /// Whether an export to `lines`, which writes only values, accepts any key and drops it.
     pub(crate) drop_keys: bool,
-    /// The separator of csv fields.
     pub(crate) separator: u8,
     /// The meaning of quotes, if tsv is read as a table of any width.
     pub(crate) quoting: Quoting,
@@ -255,7 +252,6 @@ pub(crate) fn writer(format: Format, dialect: Dialect) -> Option<Box<dyn WriteRo
     }
 }
 
-/// Reads lines and counts them.
 #[derive(Debug)]
 pub(crate) struct Lines<R> {
     input: R,

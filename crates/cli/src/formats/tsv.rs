@@ -35,7 +35,6 @@ pub(crate) struct Reader<R> {
 }
 
 impl<R: BufRead> Reader<R> {
-    /// Reads the rows of `input`.
     pub(crate) fn new(input: R, dialect: Dialect) -> Self {
         Self {
             lines: Lines::new(input, dialect.text),

@@ -27,7 +27,6 @@ use crate::error::{Failure, Result};
 #[derive(Clone, Debug)]
 pub(crate) struct Place {
     keyspace: Arc<dyn Keyspace>,
-    /// The address as the user gave it.
     pub(crate) shown: String,
     /// The engine's handle of the keyspace, if the place is a directory.
     pub(crate) store: Option<Store>,
@@ -55,7 +54,6 @@ impl Deref for Place {
 }
 
 impl Place {
-    /// A place whose view shows the state `at`.
     pub(crate) fn new(keyspace: Arc<dyn Keyspace>, shown: String, store: Option<Store>, at: At) -> Self {
         let was_new = store.as_ref().is_some_and(|store| store.sequence().0 == 0);
         Self {
@@ -82,7 +80,6 @@ impl Place {
         self.dropped_name.as_deref().unwrap_or_else(|| self.keyspace.name())
     }
 
-    /// The state that the view shows.
     pub(crate) fn at(&self) -> At {
         self.at
     }
@@ -92,7 +89,6 @@ impl Place {
         self.store.as_ref().map(Store::path)
     }
 
-    /// The consistency of the verb's reads.
     pub(crate) fn consistency(&self) -> Consistency {
         match self.at {
             At::Now(consistency) => consistency,

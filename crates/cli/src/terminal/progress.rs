@@ -52,7 +52,6 @@ impl Progress {
         Self { bar }
     }
 
-    /// A bar that is never drawn.
     pub(crate) fn hidden() -> Self {
         Self { bar: ProgressBar::hidden() }
     }
@@ -78,7 +77,6 @@ impl Progress {
         self.bar.suspend(|| warn(text));
     }
 
-    /// Removes the bar.
     pub(crate) fn clear(&self) {
         self.bar.finish_and_clear();
     }

@@ -49,7 +49,6 @@ pub(crate) fn write_escaped(out: &mut dyn io::Write, mut bytes: &[u8]) -> io::Re
     Ok(())
 }
 
-/// `bytes` in escaped form.
 pub(crate) fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     escape_into(bytes, &mut text);

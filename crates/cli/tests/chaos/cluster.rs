@@ -56,7 +56,6 @@ impl Cluster {
         cluster
     }
 
-    /// Starts every member that was stopped.
     pub(crate) fn start_stopped(&mut self) {
         for &member in &self.members {
             let others = self.members.iter().filter(|other| **other != member);

@@ -11,7 +11,6 @@ use pentad_testkit::Random;
 const PROGRAM: &str = "PENTAD_CHAOS_PROGRAM";
 /// The duration of a run.
 const MINUTES: &str = "PENTAD_CHAOS_MINUTES";
-/// The number of rounds.
 const ROUNDS: &str = "PENTAD_CHAOS_ROUNDS";
 /// The seed of an earlier run that is to be repeated.
 const SEED: &str = "PENTAD_CHAOS_SEED";

@@ -26,7 +26,6 @@ impl From<Output> for Ran {
 }
 
 impl Ran {
-    /// Standard output as text.
     pub(crate) fn text(&self) -> &str {
         str::from_utf8(&self.bytes).unwrap()
     }
@@ -60,7 +59,6 @@ impl Sandbox {
         ran
     }
 
-    /// Runs a command with `input` on standard input.
     pub(crate) fn run_with(&self, arguments: &[&str], input: &[u8]) -> Ran {
         let mut child = self.pentad(arguments).stdin(Stdio::piped()).spawn().unwrap();
         let mut pipe = child.stdin.take().unwrap();
@@ -79,7 +77,6 @@ impl Sandbox {
         fs::write(path, contents).unwrap();
     }
 
-    /// Reads a file.
     pub(crate) fn read(&self, path: impl AsRef<Path>) -> Vec<u8> {
         fs::read(self.path(path)).unwrap()
     }

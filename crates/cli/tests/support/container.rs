@@ -2,7 +2,6 @@
 
 use pentad_engine::key_hash;
 
-/// A container that grows in memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Container {
     pub(crate) bytes: Vec<u8>,
@@ -15,14 +14,12 @@ impl Container {
         Self { bytes: Vec::new(), alignment }
     }
 
-    /// Writes a value.
     pub(crate) fn put(&mut self, key: impl AsRef<[u8]>, payload: impl AsRef<[u8]>) -> &mut Self {
         let previous = self.bytes.len();
         self.bytes.resize(previous.next_multiple_of(self.alignment), 0);
         self.entry(key.as_ref(), payload.as_ref(), previous)
     }
 
-    /// Deletes a key.
     pub(crate) fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
         self.entry(key.as_ref(), &[0], self.bytes.len())
     }

@@ -31,7 +31,6 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::IfMissing;
 
-/// The greatest length of a chunk.
 const CHUNK_BYTES: usize = 8 << 20;
 /// A continuous archive keeps unused objects for this long, because a restore may be reading them.
 const UNUSED_AGE: Duration = Duration::from_secs(3_600);

@@ -24,7 +24,6 @@ use crate::location::Location;
 
 #[derive(Debug)]
 pub(super) struct Folder {
-    /// The object store that holds the chunks.
     objects: Arc<dyn ObjectStore>,
     /// The chunks of each file in order, by the path under which the file is presented.
     files: BTreeMap<Path, Vec<Part>>,

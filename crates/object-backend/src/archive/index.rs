@@ -70,7 +70,6 @@ pub(super) struct Index {
     pub(super) files: Vec<Vec<Chunk>>,
 }
 
-/// The length of the file with these chunks.
 pub(super) fn length_of(chunks: &[Chunk]) -> u64 {
     chunks.last().map_or(0, |chunk| chunk.end)
 }

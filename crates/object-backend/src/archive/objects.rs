@@ -281,7 +281,6 @@ impl Objects {
         self.losses.as_ref().is_some_and(|losses| losses.names.contains(&chunk.name))
     }
 
-    /// Fails if `chunk` is known to be lost.
     pub(super) fn refuse_lost(&self, chunk: &Chunk) -> Result<()> {
         if self.is_lost(chunk) {
             return Err(self.damaged(&self.chunk_path(&chunk.name), "is missing, or fails its checksum"));

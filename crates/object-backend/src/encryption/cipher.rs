@@ -138,7 +138,6 @@ impl Cipher {
     }
 }
 
-/// Decrypts a whole object.
 pub(super) fn open_whole(key: &[u8], name: &str, bytes: Vec<u8>) -> Option<Vec<u8>> {
     let whole = 0..bytes.len() as u64;
     Cipher::new(key, name, &bytes)?.open(bytes, whole, OnDamage::Fail)

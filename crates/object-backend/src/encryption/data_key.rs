@@ -33,7 +33,6 @@ const MAC_BYTES: usize = 32;
 pub(super) struct DataKey(Arc<Zeroizing<Vec<u8>>>);
 
 impl DataKey {
-    /// Creates a random data key.
     pub(super) fn draw() -> Result<Self> {
         let mut bytes = Zeroizing::new(vec![0; 2 * KEY_BYTES]);
         fill_random(&mut bytes)?;

@@ -119,7 +119,6 @@ fn missing_key(location: &Location) -> Error {
     Error::new(ErrorKind::InvalidInput, text)
 }
 
-/// The path of the key object `number`.
 fn path_of(location: &Location, number: u64) -> Path {
     name_of(number).split('/').fold(location.prefix.clone(), Path::join)
 }
@@ -140,12 +139,10 @@ async fn key_numbers(location: &Location) -> object_store::Result<Vec<u64>> {
     Ok(numbers)
 }
 
-/// The folder `keys/` of one location.
 #[derive(Debug)]
 pub(super) struct KeyFolder {
     /// The location without the encryption layer, which shows the objects as they are stored.
     pub(super) stored: Location,
-    /// The user's key.
     pub(super) key: EncryptionKey,
     /// The name under which `key` remembers this location.
     pub(super) id: String,

@@ -77,7 +77,6 @@ pub(super) fn client_settings(
     ])
 }
 
-/// The policy for repeating a failed request.
 pub(super) fn retry(options: &ObjectOptions) -> RetryConfig {
     // The number of retries is so high that in practice the timeout ends them.
     RetryConfig { retry_timeout: options.patience, max_retries: 1_000, ..RetryConfig::default() }

@@ -21,7 +21,6 @@ const NO_PROFILES: &str = "Pentad reads neither AWS_PROFILE nor ~/.aws; \
                            `aws configure export-credentials --format env` prints the variables of a \
                            profile";
 
-/// Builds the client for `bucket`.
 pub(super) fn connect(bucket: &str, options: &ObjectOptions) -> Connected {
     let mut builder = configured_builder(bucket, options);
 

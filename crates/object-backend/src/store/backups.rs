@@ -56,7 +56,6 @@ enum CommonTables {
 #[derive(Debug)]
 pub struct Backups {
     archive: Archive,
-    /// The location of the archive.
     location: Location,
     options: ObjectOptions,
 }

@@ -7,7 +7,6 @@ use pentad_keyspace::{Batch, Content, Expect, Step, escape_key};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Limits;
 
-/// Most operations in a batch.
 pub(super) const BATCH_OPERATIONS_MAX: usize = 1_048_576;
 /// Most bytes of keys and values in a batch, without streams.
 const BATCH_BYTES_MAX: u64 = 1 << 30;

@@ -400,7 +400,6 @@ impl Committer {
         }
     }
 
-    /// Raises the store to the newest format.
     async fn upgrade(&mut self) -> Result<()> {
         if self.state.format < FORMAT {
             self.write_state(self.state.raised_to(FORMAT)).await?;

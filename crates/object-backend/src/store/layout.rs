@@ -324,7 +324,6 @@ impl Retention {
     }
 }
 
-/// A stored value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stored {
     /// A short value.

@@ -202,7 +202,6 @@ impl Logged {
         fields.u64()
     }
 
-    /// Decodes the commit `sequence`.
     pub(super) fn from_parts(sequence: u64, parts: &[Bytes]) -> Result<Self> {
         let Some((first, later_parts)) = parts.split_first() else {
             return Err(damaged("a commit of the batch log has no rows"));

@@ -243,7 +243,6 @@ impl Maintenance {
         self.watchdog.bound(&self.error_context(), self.await_idle().map(Ok)).await
     }
 
-    /// Returns when `stop` has been called.
     async fn stopped(&self) {
         _ = self.is_stopped.subscribe().wait_for(|is_stopped| *is_stopped).await;
     }

@@ -29,7 +29,6 @@ pub(super) fn reply<T>(answer: Answer<T>, result: Result<T>) {
     let _nobody_waits = answer.send(result);
 }
 
-/// Work for the committer.
 pub(super) enum Job {
     Commit(Submitted),
     CreateNamespace(String, Answer<Space>),
@@ -41,7 +40,6 @@ pub(super) enum Job {
     Sweep(Answer<()>),
     /// Takes one step of the build of the indexes, which then continues between commits.
     Index(Answer<()>),
-    /// Raises the store to the newest format.
     Upgrade(Answer<()>),
     Close(Answer<()>),
 }
@@ -93,7 +91,6 @@ impl Queue {
         self.try_next()
     }
 
-    /// The next job, if one has arrived.
     pub(super) fn try_next(&mut self) -> Option<Job> {
         // The bound keeps busy senders from holding the committer in this loop.
         for _ in 0..self.requests.len() {

@@ -31,12 +31,10 @@ pub(super) const LANES: usize = 32;
 /// The start and the end of a range of row keys.
 pub(super) type RowBounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
-/// Converts a read error of SlateDB.
 pub(super) fn unread(error: &slatedb::Error) -> Error {
     error::of_slate("cannot read the store", error)
 }
 
-/// All rows whose key begins with `prefix`.
 pub(super) fn beginning_with(prefix: Vec<u8>) -> RowBounds {
     // The end is the prefix with its last byte incremented. Bytes 0xff cannot be incremented, and are
     // dropped.

@@ -39,7 +39,6 @@ pub(super) fn checkpoint_lifetime(interval: Duration) -> Duration {
     interval.saturating_mul(10).max(20 * VISIBLE_MAX)
 }
 
-/// A request to the refresher.
 pub(super) enum Request {
     CatchUp(Answer<()>),
     Close(Answer<()>),

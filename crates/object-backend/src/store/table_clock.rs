@@ -28,7 +28,6 @@ impl TableClock {
             .fetch_max(time_ms.saturating_sub(self.monotonic.now().timestamp_millis()), Ordering::Relaxed);
     }
 
-    /// Advances to the stamps in `manifest`.
     pub(super) fn reach_manifest(&self, manifest: &VersionedManifest) {
         self.reach(manifest.last_l0_clock_tick());
         let tables = manifest.all_sst_views().flat_map(|view| [view.id, view.sst.id.value()]);

@@ -71,7 +71,6 @@ impl RowView {
         reading::namespace(&self.rows, name).await
     }
 
-    /// The names of all namespaces, in order.
     pub(crate) async fn namespaces(&self) -> Result<Vec<String>> {
         let bounds = reading::beginning_with(vec![layout::NAME]);
         let mut found = reading::scan(&self.rows, bounds, IterationOrder::Ascending).await?;
@@ -133,7 +132,6 @@ impl RowView {
         self.state.indexes != Indexes::Absent
     }
 
-    /// The value of an entry.
     pub(crate) async fn value(&self, entry: &Entry) -> Result<Bytes> {
         reading::value(&self.rows, &entry.value).await
     }
@@ -337,7 +335,6 @@ impl RowView {
     }
 }
 
-/// The pieces of a value, in their order.
 pub(crate) struct ValuePieces {
     /// A short value, which is its own only piece.
     short: Option<Bytes>,
@@ -345,7 +342,6 @@ pub(crate) struct ValuePieces {
     rows: Option<DbIterator>,
     /// How many bytes of the next piece lie before the start.
     bytes_to_skip: u64,
-    /// How many bytes are still to come.
     bytes_left: u64,
 }
 

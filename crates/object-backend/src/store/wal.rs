@@ -118,7 +118,6 @@ impl Wal {
         Ok(if is_uncounted { holes } else { Vec::new() })
     }
 
-    /// The newest manifest.
     async fn manifest(&self) -> Result<Option<VersionedManifest>> {
         let Location { prefix, name, .. } = &self.location;
         let watchdog = Watchdog::new(&self.location, Duration::ZERO);

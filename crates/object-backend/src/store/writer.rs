@@ -99,7 +99,6 @@ struct Commit {
     sequence: u64,
     /// The number of the next change in the commit.
     ordinal: u32,
-    /// The number of steps in the batch.
     step_count: usize,
     /// The changes so far, encoded for the batch log.
     log: LogWriter,

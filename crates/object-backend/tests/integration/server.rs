@@ -62,12 +62,10 @@ impl Server {
         self.wait_until_ready();
     }
 
-    /// The URL of the bucket.
     pub(crate) fn url(&self) -> String {
         format!("s3://{BUCKET}")
     }
 
-    /// The address of the server.
     pub(crate) fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.ports[6])
     }

@@ -18,7 +18,6 @@ const VALUE_BYTES_MAX: usize = 4 << 20;
 /// A day in 2026, in nanoseconds since 1970.
 const START_NS: u64 = 1_780_000_000_000_000_000;
 
-/// The location of the stores.
 #[derive(Debug)]
 enum Ground {
     /// One object store in memory, with a prefix for each store. It outlives the stores.
@@ -65,7 +64,6 @@ impl Stores {
         }
     }
 
-    /// The options of every store.
     pub(crate) fn options(&self) -> ObjectOptions {
         let now_ns = Arc::clone(&self.now_ns);
         let options = match &self.ground {
@@ -134,7 +132,6 @@ impl Stores {
     }
 }
 
-/// Commits the batch that `fill` fills.
 pub(crate) fn commit(keyspace: &dyn Keyspace, fill: impl FnOnce(&mut Batch) -> &mut Batch) -> Outcome {
     let mut batch = Batch::new();
     fill(&mut batch);

@@ -11,7 +11,6 @@ use std::ffi::OsString;
 use super::known::Schema;
 use crate::error::{Failure, Result};
 
-/// The prefix of the variables.
 const PREFIX: &str = "PENTAD_SERVE_";
 /// Names the file with settings, and is not a setting itself.
 const CONFIG: &str = "PENTAD_SERVE_CONFIG";

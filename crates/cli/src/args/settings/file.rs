@@ -19,7 +19,6 @@ use toml::de::{DeTable, DeValue};
 use super::known::{Schema, Setting};
 use crate::error::{Failure, Result};
 
-/// A setting in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FileSetting {
     pub(super) name: String,

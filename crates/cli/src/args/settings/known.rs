@@ -27,7 +27,6 @@ pub(crate) struct Schema {
 /// One setting of `serve`.
 #[derive(Clone, Debug)]
 pub(crate) struct Setting {
-    /// The id of the argument in clap.
     pub(crate) id: String,
     /// The long name of the option, which is also the key of the setting.
     pub(crate) name: String,

@@ -18,7 +18,6 @@ use ignore::{DirEntry, Walk, WalkBuilder};
 use crate::error::{Failure, Result};
 use crate::formats::dir::paths::key_of;
 
-/// An iterator over the files of a tree.
 pub(crate) struct Tree {
     root: PathBuf,
     walk: Walk,
@@ -27,7 +26,6 @@ pub(crate) struct Tree {
 /// One result of the walk.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum TreeEntry {
-    /// A file.
     File {
         /// Its path inside the tree.
         key: Vec<u8>,

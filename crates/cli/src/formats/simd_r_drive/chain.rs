@@ -66,7 +66,6 @@ pub(super) enum Region {
 /// The location of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Payload {
-    /// The hash of the key.
     pub(super) hash: u64,
     /// The offset of the value in the file, after any padding.
     pub(super) start: u64,
@@ -83,7 +82,6 @@ struct Trailer {
     checksum: u32,
 }
 
-/// A walk through a container.
 #[derive(Debug)]
 pub(super) struct Chain<'f> {
     /// A buffer over the file. `window.at(offset, n)` returns at least `n` bytes from `offset` on.

@@ -30,7 +30,6 @@ pub(crate) struct Stored {
     pub(crate) offset: u64,
     /// The length in bytes.
     pub(crate) length: u64,
-    /// The CRC-32 of the value.
     checksum: u32,
 }
 

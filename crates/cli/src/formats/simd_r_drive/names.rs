@@ -52,7 +52,6 @@ impl Names {
         Ok(Self(names))
     }
 
-    /// The key with this hash.
     pub(crate) fn get(&self, hash: u64) -> Option<&[u8]> {
         self.0.get(&hash).map(Vec::as_slice)
     }
@@ -65,7 +64,6 @@ impl Names {
         )
     }
 
-    /// The number of keys.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }

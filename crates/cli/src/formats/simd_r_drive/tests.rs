@@ -24,7 +24,6 @@ const TRAILER_BYTES: usize = 20;
 /// The length of the key hash, with which the trailer begins.
 const HASH_BYTES: usize = 8;
 
-/// A file with these bytes.
 fn file(bytes: &[u8]) -> File {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(bytes).unwrap();

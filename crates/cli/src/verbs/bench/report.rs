@@ -22,7 +22,6 @@ const SIGNIFICANT_DIGITS: u8 = 2;
 
 /// The result of one workload, for one client or for all. The histograms hold latencies in nanoseconds.
 pub(super) struct Measured {
-    /// The workload and its parameters.
     mix: Mix,
     /// How long the workload ran.
     pub(super) time: Duration,
@@ -54,7 +53,6 @@ impl Measured {
         self.missed += other.missed;
     }
 
-    /// The operations per second.
     fn rate(&self) -> u64 {
         human::per_second(self.reads.len() + self.writes.len(), self.time)
     }

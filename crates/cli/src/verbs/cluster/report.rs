@@ -60,7 +60,6 @@ fn or_dash(number: Option<u64>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }
 
-/// The health of a member; empty if unknown.
 fn health_of(answer: &MembersResponse, id: u32) -> MemberHealth {
     answer.health.iter().find(|health| health.id == id).cloned().unwrap_or_default()
 }
@@ -69,7 +68,6 @@ fn non_empty(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// Prints all members of the cluster.
 pub(super) fn members(global: &Global, answer: &MembersResponse) -> Result<()> {
     let mut output = Output::new();
     if global.json {

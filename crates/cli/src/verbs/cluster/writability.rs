@@ -4,7 +4,6 @@
 use pentad_client::Failure;
 use pentad_client::wire::MembersResponse;
 
-/// Whether a cluster accepts writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Writability {
     /// `None` if unknown.

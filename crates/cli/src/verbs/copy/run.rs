@@ -46,7 +46,6 @@ const BATCH_ROWS: u64 = 1_000;
 const INCOMPLETE: &str = "the target is incomplete; repeat the command with --force, or with an empty target \
                           if keys were deleted from the source since";
 
-/// The result of a copy.
 #[derive(Debug, Default)]
 pub(crate) struct Copied {
     pub(crate) entries: u64,

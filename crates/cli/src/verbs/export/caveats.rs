@@ -109,7 +109,6 @@ impl Caveats {
         }
     }
 
-    /// The warnings for the complete export.
     pub(super) fn warnings(&self) -> Vec<String> {
         self.import_warning().into_iter().chain(self.formula_warning()).collect()
     }

@@ -45,7 +45,6 @@ struct Export<'e> {
     dialect: Dialect,
     /// The typed table of `--table`.
     table: Option<&'e TableRows>,
-    /// The output.
     target: Target,
     policy: Policy,
     progress: &'e Progress,

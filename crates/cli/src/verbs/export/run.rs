@@ -34,7 +34,6 @@ use crate::verbs::copy::{Copied, copy_store, leased_keys_of, tables_of};
 use crate::verbs::export::rows::{RowFormat, write_rows};
 use crate::verbs::keys::tables::{Table, TableRows};
 
-/// Writes all entries.
 pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
     if arguments.skip_damaged && matches!(global.address()?, Address::Bucket(_)) {
         // A scan of a bucket cannot continue after a damaged block. For a bucket this call always fails, and

@@ -32,7 +32,6 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Writes to standard output.
     pub(crate) fn standard() -> Self {
         Self { stream: buffered(io::stdout().lock()), path: None, partial: None }
     }

@@ -137,7 +137,6 @@ fn with_export_state(failure: Failure, complete_count: u64, key_count: u64, targ
     failure.after(state)
 }
 
-/// Whether the exported view has `key`.
 fn has_key(place: &Place, key: &[u8]) -> Result<bool> {
     Ok(wait(place.held()?.info(Lookup::Key(key)))?.is_some())
 }

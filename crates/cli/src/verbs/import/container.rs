@@ -26,7 +26,6 @@ use crate::verbs::import::report::Examples;
 /// A container to import. `names` and `contents` are empty until `Container::check` has run.
 #[derive(Debug)]
 pub(crate) struct Container {
-    /// The path of `file`.
     name: PathBuf,
     file: File,
     /// The length of `file` in bytes.
@@ -40,7 +39,6 @@ pub(crate) struct Container {
 }
 
 impl Container {
-    /// Wraps an open container without reading it.
     pub(crate) fn new(name: PathBuf, file: File, length: u64, keys: Option<PathBuf>) -> Self {
         Self { name, file, length, keys, names: Names::default(), contents: Contents::default() }
     }

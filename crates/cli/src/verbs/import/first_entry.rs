@@ -57,7 +57,6 @@ const NAMES: [&str; 32] = [
 /// The first entry, and how the later ones differ from it.
 #[derive(Debug, Default)]
 pub(crate) struct FirstEntry {
-    /// How many rows were seen.
     rows: u64,
     /// The first entry, if its key and value are short enough to be the names of columns.
     first: Option<Candidate>,
@@ -69,7 +68,6 @@ pub(crate) struct FirstEntry {
 #[derive(Debug)]
 struct Candidate {
     line: u64,
-    /// The key and the value.
     fields: [String; 2],
 }
 

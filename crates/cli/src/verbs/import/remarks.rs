@@ -25,11 +25,9 @@ pub(crate) struct Remarks {
     are_columns_chosen: bool,
     /// Whether the user has said that there is a header, or that there is none.
     is_header_settled: bool,
-    /// How many rows were seen.
     rows: u64,
     /// Judges whether the first row was a header.
     first: FirstEntry,
-    /// Finds the rows that repeat a key.
     repeats: Repeats,
     /// Keys that begin or end with white space.
     spaced: Occurrences,
@@ -104,7 +102,6 @@ impl Remarks {
         matches!(self.format, Format::Tsv | Format::Csv)
     }
 
-    /// Examines the next row.
     pub(crate) fn see(&mut self, row: &Row) {
         self.rows += 1;
         self.in_namespaces += u64::from(row.namespace.is_some());

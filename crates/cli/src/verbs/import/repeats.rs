@@ -21,7 +21,6 @@ const KEYS_MAX: usize = 3_500_000;
 /// The values of this many rows are examined for swapped columns.
 const VALUES_MAX: usize = 1_000;
 
-/// The state of the search for repeated keys.
 #[derive(Debug)]
 pub(crate) struct Repeats {
     /// The hashes of the first keys, each combined with the hash of its namespace.
@@ -56,7 +55,6 @@ impl Repeats {
         }
     }
 
-    /// Examines the next row.
     pub(crate) fn see(&mut self, row: &Row) {
         let repeats_previous_key = self.compare_with_previous(row);
         let hash = hash_with_namespace(row);

@@ -40,7 +40,6 @@ impl Destination {
 /// Keys of this import to use in example commands.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Examples {
-    /// The first key.
     first: Option<Vec<u8>>,
     /// The key of a readme file, which people look for first.
     readme: Option<Vec<u8>>,

@@ -8,7 +8,6 @@ use crate::error::Result;
 use crate::place::session::{self, Access};
 use crate::terminal::output::Output;
 
-/// Sets or removes the time to live.
 pub(crate) fn run(global: &Global, arguments: &ExpireArgs) -> Result<()> {
     let key = global.bytes("key", &arguments.key)?;
     let done = session::open(global, Access::Write, |place| {

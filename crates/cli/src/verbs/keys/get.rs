@@ -11,7 +11,6 @@ use crate::terminal::output::Output;
 use crate::text::json::write_row;
 use crate::text::table_keys::KeyParts;
 
-/// Writes the value to standard output.
 pub(crate) fn run(global: &Global, arguments: &GetArgs) -> Result<()> {
     let name = global.bytes("key", &arguments.key)?;
     session::read(global, arguments.reading, arguments.as_of, |place| {

@@ -12,7 +12,6 @@ use crate::text::human;
 use crate::text::json::insert_bytes;
 use crate::text::time::rfc3339;
 
-/// Prints the metadata of a key's entry.
 pub(crate) fn run(global: &Global, arguments: &InfoArgs) -> Result<()> {
     let key = global.bytes("key", &arguments.key)?;
     let info = session::read(global, arguments.reading, AsOf::default(), |place| {

@@ -20,7 +20,6 @@ use crate::terminal::output::Output;
 use crate::text::escape::{escape, write_escaped};
 use crate::text::json::write_row;
 
-/// Lists the entries within the bounds.
 pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
     let prefix = global.key("prefix", arguments.prefix.as_deref())?;
     let from = global.key("--from", arguments.from.as_deref())?;

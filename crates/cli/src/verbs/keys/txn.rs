@@ -105,7 +105,6 @@ fn read_batch(path: &Path) -> Result<Batch> {
     })
 }
 
-/// The name of the input in messages.
 fn input_name(path: &Path) -> String {
     if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() }
 }

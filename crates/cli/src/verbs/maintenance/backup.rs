@@ -233,7 +233,6 @@ pub(super) fn object(backup: &BackupInfo) -> Map<String, Value> {
     fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-/// Formats the result of a backup as JSON.
 fn report_object(report: &BackupReport) -> Value {
     let mut object = object(&report.backup);
     for (name, value) in [

@@ -101,7 +101,6 @@ fn incomplete(report: &RepairReport, path: &Path) -> Failure {
     })
 }
 
-/// Formats the report as JSON.
 fn object(report: &RepairReport, time: Duration, new_store: &Path) -> Value {
     let mut object = Map::new();
     object.insert("entries".to_owned(), report.entries.into());

@@ -42,7 +42,6 @@ struct Report {
     object: Value,
 }
 
-/// Prints the report.
 pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
     let report = session::read(global, arguments.reading, AsOf::default(), |place| {
         let mut report = match &place.store {

@@ -146,7 +146,6 @@ pub(super) fn damage_line(label: &str, damage: &Damage) -> String {
     format!("{line}: {}", damage.what)
 }
 
-/// Formats a report as JSON.
 fn object(report: &VerifyReport) -> Value {
     let torn_tail = report.torn_tail.as_ref().map(|tail| {
         let mut object = Map::new();

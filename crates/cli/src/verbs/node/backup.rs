@@ -30,7 +30,6 @@ const START_MAX: Duration = Duration::from_secs(10);
 /// How long a shutdown waits for the last round.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
-/// The backup of a running server.
 #[derive(Debug)]
 pub(super) struct ServerBackup {
     backup: ContinuousBackup,

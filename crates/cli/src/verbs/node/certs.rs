@@ -53,7 +53,6 @@ const BACKDATING: Duration = Duration::from_secs(24 * 3_600);
 /// The certificates of every node are also valid for these hosts.
 const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Creates or checks certificates.
 pub(crate) fn run(global: &Global, arguments: &CertsArgs) -> Result<()> {
     match &arguments.verb {
         CertsVerb::Ca { dir, valid } => make_cas(dir, *valid),
@@ -265,7 +264,6 @@ fn check(global: &Global, dir: &Path, host: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// The parameters of the certificate of a CA.
 fn ca_params(name: &str, valid: Duration) -> Result<CertificateParams> {
     let mut params = CertificateParams::default();
     set_validity(&mut params, valid)?;
@@ -329,7 +327,6 @@ fn make_directory(dir: &Path) -> Result<()> {
     builder.recursive(true).create(dir).map_err(|error| Failure::io("make", dir, error))
 }
 
-/// The users who may read a file.
 #[derive(Clone, Copy, PartialEq)]
 enum Readers {
     Owner,

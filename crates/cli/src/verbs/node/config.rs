@@ -15,7 +15,6 @@ use crate::args::{Arguments, ConfigArgs, ConfigVerb, Global, Verb};
 use crate::error::Result;
 use crate::terminal::output::Output;
 
-/// Checks or shows the settings.
 pub(crate) fn run(global: &Global, arguments: &ConfigArgs) -> Result<()> {
     match &arguments.verb {
         ConfigVerb::Check { file } => {

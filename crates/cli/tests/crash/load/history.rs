@@ -13,7 +13,6 @@ use super::process::Reports;
 use super::program::{COUNTER, Change, Model, SHORT_LIFE, Step, THREADS, prefix};
 use crate::health::{self, Rows, difference};
 
-/// The history of one store.
 #[derive(Debug)]
 pub(crate) struct History {
     seed: u64,

@@ -96,7 +96,6 @@ fn maintain(store: &Store, random: &mut Random) {
 /// The reports of a child.
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
-    /// Whether the child has opened the store.
     pub(crate) opened: bool,
     /// The sequences of the steps of each thread; 0 for a step that changed nothing.
     pub(crate) steps: Vec<Vec<u64>>,
@@ -134,7 +133,6 @@ impl Reports {
     }
 }
 
-/// A running child.
 pub(crate) struct Load {
     child: Child,
     lines: Receiver<String>,

@@ -7,7 +7,6 @@ use std::time::Duration;
 use pentad_engine::{Batch, Durability, Expiry, Store};
 use pentad_testkit::Random;
 
-/// The number of writing threads.
 pub(crate) const THREADS: u64 = 4;
 /// The key that all threads increment.
 pub(crate) const COUNTER: &str = "counter";
@@ -31,13 +30,11 @@ impl Content {
         Self { seed: random.bits(), length: random.index(longest) }
     }
 
-    /// Its bytes.
     pub(crate) fn bytes(self) -> Vec<u8> {
         Random::new(self.seed).bytes(self.length)
     }
 }
 
-/// A change to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Put(Content),
@@ -61,7 +58,6 @@ pub(crate) enum Step {
 /// The expected contents of a thread's keys: the value, and whether it has a deadline.
 pub(crate) type Model = BTreeMap<String, (Content, bool)>;
 
-/// The prefix of the keys of `thread`.
 pub(crate) fn prefix(thread: u64) -> String {
     format!("t{thread}/")
 }

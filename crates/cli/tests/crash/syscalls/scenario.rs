@@ -18,7 +18,6 @@ const BATCH: u64 = 20;
 /// Long enough to be written as a stream.
 const STREAMED: usize = (8 << 20) + 5_000;
 
-/// One run of the program.
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
     /// The directory with the initial store, if there is one.

@@ -31,7 +31,6 @@ pub(crate) fn unavailable() -> Option<String> {
     }
 }
 
-/// A failure to inject.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Injection<'a> {
     pub(crate) call: &'a str,

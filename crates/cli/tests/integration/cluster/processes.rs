@@ -8,7 +8,6 @@ use pentad_testkit::{Process, free_address, until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// Nodes in one directory, each with its process.
 pub(crate) struct Processes {
     pub(crate) nodes: Vec<Node>,
     dir: tempfile::TempDir,
@@ -16,7 +15,6 @@ pub(crate) struct Processes {
     certs: Option<PathBuf>,
 }
 
-/// A node.
 pub(crate) struct Node {
     pub(crate) address: String,
     store: PathBuf,
@@ -58,7 +56,6 @@ impl Processes {
         self.members().iter().filter(|member| member["status"] == "active").count()
     }
 
-    /// Starts another node.
     pub(crate) fn add(&mut self, arguments: &[&str]) {
         self.add_in(&format!("n{}", self.nodes.len() + 1), arguments);
     }
@@ -103,7 +100,6 @@ impl Processes {
         members
     }
 
-    /// The index of the leader.
     pub(crate) fn leader(&self) -> usize {
         until("someone leads", || {
             let members = self.members();
@@ -138,7 +134,6 @@ impl Node {
         self.child = Some(child);
     }
 
-    /// The directory of the node.
     pub(crate) fn store(&self) -> &Path {
         &self.store
     }

@@ -57,7 +57,6 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether `key` is in the state `expect`.
     async fn key_holds(&self, space: Space, key: &Bytes, expect: &Expect) -> Result<bool> {
         let Some(entry) = self.live_merged(space, key).await? else { return Ok(*expect == Expect::Absent) };
         Ok(match expect {

@@ -7,7 +7,6 @@ use crate::error::Result;
 use crate::terminal::output::Output;
 use crate::text::human;
 
-/// Counts the keys.
 pub(super) fn count(view: &dyn View, range: KeyRange, json: bool) -> Result<()> {
     let count = wait(view.count(range))?;
     let mut output = Output::new();
@@ -19,7 +18,6 @@ pub(super) fn count(view: &dyn View, range: KeyRange, json: bool) -> Result<()> 
     output.finish()
 }
 
-/// Prints the estimated size.
 pub(super) fn estimate(view: &dyn View, range: KeyRange, json: bool) -> Result<()> {
     let Estimate { keys, bytes } = wait(view.estimate(range))?;
     let mut output = Output::new();

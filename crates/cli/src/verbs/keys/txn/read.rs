@@ -17,7 +17,6 @@ const START_BYTES: usize = 256 << 10;
 /// A long line is read in pieces of this length.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// The limits of an input.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     /// The most changes, and also the most conditions.

@@ -18,7 +18,6 @@ use tonic::{Request, Status};
 use super::certs::{Certs, done};
 use crate::cluster::processes::Processes;
 
-/// A single-node cluster.
 pub(super) struct Served {
     pub(super) cluster: Processes,
     pub(super) certs: Certs,
@@ -135,7 +134,6 @@ pub(super) fn field(number: u8, contents: impl AsRef<[u8]>) -> Vec<u8> {
     [&[number << 3 | 2, u8::try_from(contents.len()).unwrap()], contents].concat()
 }
 
-/// A connection to the Redis port.
 pub(super) struct Redis(BufReader<StreamOwned<ClientConnection, TcpStream>>);
 
 impl Redis {
