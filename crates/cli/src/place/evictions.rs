@@ -42,7 +42,7 @@ impl Capacity {
 /// The eviction counter of a store at one moment.
 #[derive(Clone, Debug)]
 pub(crate) enum Evictions {
-    /// The store does not evict, or its server is too old to say so.
+    /// The store does not evict.
     Never,
     /// The number of entries that the leader of `term` has evicted. A directory has the term 0.
     Counted { term: u64, entries: u64 },

@@ -189,8 +189,7 @@ impl<'c> Cluster<'c> {
     ///
     /// # Errors
     ///
-    /// If the node does not respond, or cannot reach a majority; [`FailureKind::Unsupported`] if it is too
-    /// old for backups.
+    /// If the node does not respond, or cannot reach a majority.
     pub async fn backup_from(self, address: &str) -> Result<BackupStream, Failure> {
         // The empty name asks for a single backup, which is no round of a continuous backup.
         self.backup_round_from(address, "", 0).await

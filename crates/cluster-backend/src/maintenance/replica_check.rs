@@ -188,8 +188,7 @@ impl Health {
                 end: end.clone(),
             };
             let mut client = peers::client(self.node.channel(address).ok()?);
-            // A member that fails or is late is left out of this comparison. It may lag behind, or run an
-            // older version that does not know this call.
+            // A member that fails or is late is left out of this comparison. It may just lag behind.
             let answer = env::timeout(ANSWER_MAX, client.digest(request)).await.ok()?.ok()?.into_inner();
             Some((id, Digest { checksum: answer.checksum, rows: answer.rows }))
         });

@@ -63,7 +63,7 @@ impl Writes {
         let forwarded = pin!(self.forward(leader, call::Kind::Turn(request), deadline));
         match group.while_leader_stays(deadline, forwarded).await {
             Some(Ok(answer)) => Ok(answer),
-            // The leader is too old, or gone. The transaction continues without a turn.
+            // The leader has failed the request, or is gone. The transaction continues without a turn.
             Some(Err(_)) | None => Ok(reply::Kind::Turn(TurnResponse::default())),
         }
     }

@@ -14,7 +14,7 @@
 //! Each end of a connection buffers its reads and writes.
 //!
 //! The greeting and its answer are the same in all versions of the protocol. The member sends its version,
-//! and the leader answers with the version that the connection uses. Each end refuses an older peer.
+//! and the leader answers with its own. Each end refuses an older peer.
 //!
 //! Invariant: the leader executes a request only after it has received all of it.
 
