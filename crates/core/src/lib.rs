@@ -5,6 +5,7 @@
 //!
 //! | module | job |
 //! | --- | --- |
+//! | [`stream_budget`] | bounds the memory of short streams |
 //! | [`draft`] | buffers the reads and writes of a transaction |
 //! | [`turns`] | lets a transaction finish under contention |
 //! | `tables` | converts typed rows to bytes and back; needs the feature `tables` |
@@ -20,6 +21,7 @@ pub mod keys;
 pub mod limits;
 pub mod numbers;
 pub mod reports;
+pub mod stream_budget;
 #[cfg(feature = "tables")]
 pub mod tables;
 pub mod turns;

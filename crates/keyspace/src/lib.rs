@@ -100,7 +100,7 @@ pub use bytes::Bytes;
 pub use pentad_core::keys::key_hash;
 pub use pentad_core::{WatchFilter, turns};
 #[doc(hidden)]
-pub use pentad_core::{draft, warnings};
+pub use pentad_core::{draft, stream_budget, warnings};
 #[doc(hidden)]
 pub use pentad_traits as traits;
 pub use pentad_traits::{

@@ -8,7 +8,7 @@ use std::panic::{UnwindSafe, catch_unwind};
 
 use pentad_keyspace::Batch;
 use pentad_object_backend::ObjectBackend;
-use pentad_testkit::{files_below, until};
+use pentad_testkit::files_below;
 use slatedb_common::DbRand;
 
 /// Runs `work` in a forked child, and expects its success.
@@ -23,19 +23,9 @@ fn in_child(work: impl FnOnce() + UnwindSafe) {
         unsafe { libc::_exit(i32::from(has_failed)) }
     }
     let mut status = 0;
-    let waited = catch_unwind(move || {
-        until("the child ends", || {
-            // SAFETY: The pointer refers to a local variable.
-            let ended = unsafe { libc::waitpid(child, &raw mut status, libc::WNOHANG) };
-            (ended != 0).then_some((ended, status))
-        })
-    });
-    if waited.is_err() {
-        // A child that hangs would hold the test's output open.
-        // SAFETY: `kill` has no requirements. Nobody has reaped the child, so the id is still its own.
-        unsafe { libc::kill(child, libc::SIGKILL) };
-    }
-    assert_eq!(waited.ok(), Some((child, 0)), "the child has failed");
+    // SAFETY: The pointer refers to a local variable.
+    let ended = unsafe { libc::waitpid(child, &raw mut status, 0) };
+    assert_eq!((ended, status), (child, 0), "the child has failed");
 }
 
 fn overwrite_and_compact(url: &str, value: &'static str) {

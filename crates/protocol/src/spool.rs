@@ -12,10 +12,10 @@ use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use pentad_keyspace::stream_budget::{Reservation, StreamBudget};
 use pentad_keyspace::{Error, Result};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::staging::Senders;
+use crate::staging::{PIECE_BYTES, Senders};
 
 /// The memory for the buffers of one spool.
 const BUDGET_BYTES: usize = 64 << 20;
@@ -24,8 +24,7 @@ const BLOCK_BYTES: usize = 16 << 10;
 /// The memory budget and the temporary file of the streams of one client.
 #[derive(Debug)]
 pub struct Spool {
-    /// A permit stands for one byte.
-    budget: Arc<Semaphore>,
+    budget: StreamBudget,
     /// `None` while no buffer has a block.
     file: Mutex<Option<BlockFile>>,
     /// The commits that read from the file.
@@ -47,7 +46,7 @@ impl Default for Spool {
 
 impl Spool {
     fn with_budget(bytes: usize) -> Self {
-        Self { budget: Arc::new(Semaphore::new(bytes)), file: Mutex::default(), senders: Senders::default() }
+        Self { budget: StreamBudget::new(bytes), file: Mutex::default(), senders: Senders::default() }
     }
 
     fn file(&self) -> MutexGuard<'_, Option<BlockFile>> {
@@ -102,7 +101,7 @@ pub(crate) struct Buffer {
     /// The bytes after `blocks`.
     memory: Vec<u8>,
     /// Pays for the capacity of `memory`.
-    reservation: Option<OwnedSemaphorePermit>,
+    reservation: Reservation,
     length: usize,
 }
 
@@ -114,6 +113,22 @@ pub(crate) enum Unsent {
     Spooled(Arc<Buffer>),
 }
 
+impl Unsent {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::InMemory(bytes) => bytes.len(),
+            Self::Spooled(buffer) => buffer.len(),
+        }
+    }
+
+    pub(crate) fn read(&self) -> Result<Bytes> {
+        match self {
+            Self::InMemory(bytes) => Ok(bytes.clone()),
+            Self::Spooled(buffer) => buffer.read(),
+        }
+    }
+}
+
 impl Buffer {
     pub(crate) fn new(spool: &Arc<Spool>) -> Self {
         Self {
@@ -121,7 +136,7 @@ impl Buffer {
             blocks: Vec::new(),
             checksum: crc32fast::Hasher::new(),
             memory: Vec::new(),
-            reservation: None,
+            reservation: spool.budget.reservation(),
             length: 0,
         }
     }
@@ -131,7 +146,7 @@ impl Buffer {
         std::mem::replace(self, Self::new(&self.spool))
     }
 
-    pub(crate) fn spool(&self) -> &Spool {
+    pub(crate) fn spool(&self) -> &Arc<Spool> {
         &self.spool
     }
 
@@ -142,41 +157,13 @@ impl Buffer {
     /// Whether the buffer can take `more_bytes` and finish without the file, unless another buffer takes the
     /// memory first.
     pub(crate) fn stays_in_memory(&self, more_bytes: usize) -> bool {
-        self.blocks.is_empty() && self.missing_bytes(more_bytes) <= self.spool.budget.available_permits()
-    }
-
-    fn reserved_bytes(&self) -> usize {
-        self.reservation.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
-    }
-
-    /// How much the reservation must grow for `more_bytes`. It doubles, as the capacity of a `Vec` does.
-    fn missing_bytes(&self, more_bytes: usize) -> usize {
-        let reserved_bytes = self.reserved_bytes();
-        match (self.length + more_bytes).saturating_sub(reserved_bytes) {
-            0 => 0,
-            missing_bytes => missing_bytes.max(reserved_bytes),
-        }
+        self.blocks.is_empty() && self.reservation.has_room(self.length + more_bytes, PIECE_BYTES)
     }
 
     /// Makes room within the budget for all bytes and `more_bytes`. Returns whether that has worked.
     fn reserve(&mut self, more_bytes: usize) -> bool {
-        if !self.blocks.is_empty() {
-            return false;
-        }
-        let missing_bytes = u32::try_from(self.missing_bytes(more_bytes)).unwrap_or(u32::MAX);
-        if missing_bytes == 0 {
-            return true;
-        }
-        let Ok(mut permit) = Arc::clone(&self.spool.budget).try_acquire_many_owned(missing_bytes) else {
-            return false;
-        };
-        if let Some(earlier) = self.reservation.take() {
-            permit.merge(earlier);
-        }
-        self.memory.reserve_exact(permit.num_permits() - self.memory.len());
-        self.memory.shrink_to(permit.num_permits());
-        self.reservation = Some(permit);
-        true
+        let length = self.length + more_bytes;
+        self.blocks.is_empty() && self.reservation.make_room(&mut self.memory, length, PIECE_BYTES)
     }
 
     /// Appends `bytes`. The buffer is useless after an error.
@@ -198,7 +185,7 @@ impl Buffer {
         }
         self.memory.drain(..count);
         self.memory.shrink_to(BLOCK_BYTES);
-        self.reservation = None;
+        self.reservation.release();
         Ok(())
     }
 
@@ -253,13 +240,6 @@ fn file_error(error: io::Error) -> Error {
 mod tests {
     use super::*;
 
-    fn bytes_of(unsent: &Unsent) -> Bytes {
-        match unsent {
-            Unsent::InMemory(bytes) => bytes.clone(),
-            Unsent::Spooled(buffer) => buffer.read().unwrap(),
-        }
-    }
-
     #[test]
     fn f14_buffers_side_by_side_keep_their_bytes_within_the_budget() {
         const BUDGET: usize = 100_000;
@@ -273,15 +253,15 @@ mod tests {
                 for (buffer, value) in buffers.iter_mut().zip(&values) {
                     let piece = value.iter().skip(start).take(piece_bytes);
                     buffer.append(&Vec::from_iter(piece.copied())).unwrap();
-                    assert!(buffer.memory.capacity() <= buffer.reserved_bytes().max(BLOCK_BYTES));
+                    assert!(buffer.memory.capacity() <= buffer.reservation.bytes().max(BLOCK_BYTES));
                 }
             }
             let finished = buffers.map(|buffer| buffer.finish().unwrap());
-            assert!(finished.iter().map(bytes_of).eq(values.iter().cloned()));
+            assert!(finished.iter().map(|unsent| unsent.read().unwrap()).eq(values.iter().cloned()));
             assert!(spool.file().is_some());
 
             drop(finished);
-            assert_eq!(spool.budget.available_permits(), BUDGET);
+            assert_eq!(spool.budget.free_bytes(), BUDGET);
             assert!(spool.file().is_none(), "the file ends with its last block");
         }
     }

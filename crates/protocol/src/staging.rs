@@ -38,8 +38,9 @@ pub(crate) const PIECE_BYTES: usize = 2 << 20;
 /// The most operations or conditions of a part. The limit on bytes is not enough, because short operations
 /// take far more memory decoded than encoded.
 const PART_ITEMS_MAX: usize = 32_768;
-/// In a write that does not fit into a message, longer values get uploads of their own.
-const INLINE_BYTES_MAX: usize = 8 << 20;
+/// In a write that does not fit into a message, longer values get uploads of their own. The short streams
+/// within any write have at most this length together.
+pub(crate) const INLINE_BYTES_MAX: usize = 8 << 20;
 /// The length of the random id of an upload.
 const UPLOAD_ID_BYTES: usize = 16;
 /// The bytes that a hash counts as, in place of a key.

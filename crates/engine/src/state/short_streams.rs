@@ -1,15 +1,15 @@
 //! `ShortStreams`: the room in which the short streams of a store wait for their commits.
 //!
-//! A stream reserves its memory before it allocates it. If the budget is used up, the stream appends its bytes
-//! to a *spool*: a file without a name, which ends with its descriptor. The streams share that file, so that
-//! thousands of them need only a few descriptors.
+//! If their [`StreamBudget`] is used up, a stream appends its bytes to a *spool*: a file without a name, which ends with
+//! its descriptor. The streams share that file, so that thousands of them need only a few descriptors.
 //!
 //! Invariant: bytes from a spool are verified before their use, because a spool is never synced.
 
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, Weak};
+
+use pentad_core::stream_budget::StreamBudget;
 
 use crate::env::lock::Mutex;
 use crate::env::{Access, Environment, File};
@@ -19,12 +19,15 @@ use crate::log::create::{discard, new_nonce};
 
 /// A spool frees its space only when all its streams have ended. So a new one begins after this many bytes.
 const SPOOL_BYTES: u64 = 64 << 20;
+/// The short streams of a store take at most as much memory as this many of the greatest length.
+const STREAMS_IN_MEMORY: usize = 64;
 
 /// The memory budget and the spool of a store.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ShortStreams {
-    /// The sum of all reservations.
-    reserved_bytes: Arc<AtomicU64>,
+    /// A longer stream gets a file of its own.
+    pub(crate) length_max: usize,
+    pub(crate) budget: StreamBudget,
     spool_end: Mutex<SpoolEnd>,
 }
 
@@ -36,9 +39,13 @@ struct SpoolEnd {
 }
 
 impl ShortStreams {
-    /// A reservation of no bytes.
-    pub(crate) fn reservation(&self) -> Reservation {
-        Reservation { bytes: 0, total_bytes: Arc::clone(&self.reserved_bytes) }
+    pub(crate) fn new(length_max: u64) -> Self {
+        let length_max = usize::try_from(length_max).expect("a short stream fits into memory");
+        Self {
+            length_max,
+            budget: StreamBudget::new(STREAMS_IN_MEMORY * length_max),
+            spool_end: Mutex::default(),
+        }
     }
 
     /// Appends `bytes` to the spool, which lies in `dir`.
@@ -71,41 +78,6 @@ fn create_spool(environment: &Environment, dir: &Path) -> Result<Arc<dyn File>> 
     let file = environment.disk.open(&path, Access::CreateNew).map_err(|e| Error::io("create", &path, &e))?;
     discard(&environment.disk, &path);
     Ok(file.into())
-}
-
-/// The share of one stream in the memory budget. A drop gives it back.
-#[derive(Debug)]
-pub(crate) struct Reservation {
-    bytes: u64,
-    total_bytes: Arc<AtomicU64>,
-}
-
-impl Reservation {
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// Whether [`Reservation::grow_to`] would succeed now.
-    pub(crate) fn can_grow_to(&self, bytes: u64, budget_bytes: u64) -> bool {
-        self.total_bytes.load(Ordering::Relaxed) - self.bytes + bytes <= budget_bytes
-    }
-
-    /// Raises the reservation to `bytes`. Returns `false` instead if all reservations together would then
-    /// exceed `budget_bytes`.
-    pub(crate) fn grow_to(&mut self, bytes: u64, budget_bytes: u64) -> bool {
-        let raise = |total: u64| Some(total - self.bytes + bytes).filter(|total| *total <= budget_bytes);
-        let has_grown = self.total_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, raise).is_ok();
-        if has_grown {
-            self.bytes = bytes;
-        }
-        has_grown
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.total_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
 }
 
 /// Bytes of one stream in a spool. The extent keeps that spool open.

@@ -181,7 +181,7 @@ async fn start_writer(
     let (requests, received) = mpsc::unbounded_channel();
     let turns = pentad_keyspace::turns::Queue::default();
     background.spawn(committer.run(Queue::new(received, turns.clone())));
-    let budget = Arc::new(Semaphore::new(stream::BUDGET_BYTES));
+    let budget = pentad_keyspace::stream_budget::StreamBudget::new(stream::BUDGET_BYTES);
     let piece_writers = Arc::new(Semaphore::new(stream::PIECE_WRITERS_MAX));
     let streams =
         StreamContext { db, maintenance, background: background.clone(), ids, budget, piece_writers };

@@ -7,7 +7,7 @@
 //!    entry stays in memory, and has no pieces.
 //! 3. A batch puts the staged value under a key. That commit deletes the mark.
 //!
-//! The streams of a store share one *budget* of memory. An unfinished stream needs a share of it for a buffer
+//! The streams of a store share one [`StreamBudget`] of memory. An unfinished stream needs a share of it for a buffer
 //! beyond `INLINE_BYTES_MAX`, and a finished one to stay in memory. A finished stream without a share becomes
 //! a long value. An unfinished one writes its bytes as *fragments*: rows whose key is that of the piece and a
 //! number. Reads find a piece by its offset, so the stream later reads the fragments back, and replaces them
@@ -21,8 +21,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use pentad_keyspace::Upload;
+use pentad_keyspace::stream_budget::{Reservation, StreamBudget};
 use slatedb::{Db, IterationOrder, WriteBatch};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
 use super::layout::{self, Long};
 use super::maintenance::Maintenance;
@@ -51,8 +52,7 @@ pub(super) struct StreamContext {
     pub(super) background: Background,
     /// The next id for a long value. The committer shares this counter.
     pub(super) ids: Arc<AtomicU64>,
-    /// One permit for each free byte of the budget.
-    pub(super) budget: Arc<Semaphore>,
+    pub(super) budget: StreamBudget,
     /// One permit for each further stream that may write a piece.
     pub(super) piece_writers: Arc<Semaphore>,
 }
@@ -82,7 +82,7 @@ pub(crate) struct Staged {
     /// The whole value, if it fits into the row of an entry. It has no pieces then.
     pub(super) short: Option<Bytes>,
     /// The part of the budget that pays for the stream's buffer, and later for `short`.
-    share: Option<OwnedSemaphorePermit>,
+    share: Reservation,
     context: StreamContext,
     /// Whether the pieces must be removed when this is dropped.
     must_remove_pieces: AtomicBool,
@@ -96,7 +96,7 @@ impl Stream {
             long,
             checksum: 0,
             short: None,
-            share: None,
+            share: context.budget.reservation(),
             context: context.clone(),
             must_remove_pieces,
         };
@@ -142,7 +142,7 @@ impl Stream {
             return true;
         }
         let capacity = length.next_power_of_two();
-        if capacity > INLINE_BYTES_MAX && !self.staged.try_grow_share(capacity) {
+        if capacity > INLINE_BYTES_MAX && !self.staged.share.grow_to(capacity) {
             return false;
         }
         self.buffer.reserve_exact(capacity - self.buffer.len());
@@ -178,16 +178,14 @@ impl Stream {
 
     /// Writes the fragments, the buffer and `end` as a piece, and deletes the fragments.
     fn write_piece(&mut self, end: &[u8]) -> Result<()> {
-        // A holder of a permit blocks its own thread, and each of its calls has a time limit.
-        let permit = pentad_keyspace::wait(tokio::task::unconstrained(
-            Arc::clone(&self.context.piece_writers).acquire_owned(),
-        ));
+        let StreamContext { maintenance, background, piece_writers, .. } = &self.context;
+        let permit = async { Ok(Arc::clone(piece_writers).acquire_owned().await) };
+        let permit = background.wait(maintenance.watchdog.bound(ERROR_CONTEXT, permit))?;
         let _permit = permit.expect("nobody closes the semaphore");
         let length = self.fragment_bytes + self.buffer.len() + end.len();
         let mut piece = Vec::with_capacity(length);
         let mut batch = WriteBatch::new();
         if self.fragment_bytes > 0 {
-            let StreamContext { maintenance, background, .. } = &self.context;
             let collect = self.collect_fragments(&mut piece, &mut batch);
             background.wait(maintenance.watchdog.bound(ERROR_CONTEXT, collect))?;
         }
@@ -234,7 +232,7 @@ impl Upload for Stream {
     /// Another stream can take the last of the budget before this one finishes.
     fn stays_in_memory(&self, more_bytes: usize) -> bool {
         self.inline_length(more_bytes)
-            .is_some_and(|length| length <= self.context.budget.available_permits().max(TINY_BYTES_MAX))
+            .is_some_and(|length| length <= self.context.budget.free_bytes().max(TINY_BYTES_MAX))
     }
 
     fn write(&mut self, piece: &[u8]) -> Result<()> {
@@ -249,9 +247,9 @@ impl Upload for Stream {
     fn finish(mut self: Box<Self>) -> Result<pentad_keyspace::Staged> {
         self.check_not_failed()?;
         // The buffer ends with this call, and so needs its share no longer.
-        self.staged.share = None;
+        self.staged.share.release();
         let is_kept = match self.inline_length(0) {
-            Some(length) => length <= TINY_BYTES_MAX || self.staged.try_grow_share(length),
+            Some(length) => length <= TINY_BYTES_MAX || self.staged.share.grow_to(length),
             None => false,
         };
         if is_kept {
@@ -266,20 +264,6 @@ impl Upload for Stream {
 }
 
 impl Staged {
-    /// Raises the share to `bytes`, unless the budget lacks them.
-    fn try_grow_share(&mut self, bytes: usize) -> bool {
-        let held_bytes = self.share.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        let missing_bytes = u32::try_from(bytes - held_bytes).expect("a share is at most a piece");
-        let Ok(more) = Arc::clone(&self.context.budget).try_acquire_many_owned(missing_bytes) else {
-            return false;
-        };
-        match &mut self.share {
-            Some(share) => share.merge(more),
-            None => self.share = Some(more),
-        }
-        true
-    }
-
     /// Unwraps a receipt. `ids` is the id counter of the calling writer. Each open has its own counter, so
     /// its address shows whether that writer has staged the value.
     pub(super) fn of_receipt<'s>(staged: &'s pentad_keyspace::Staged, ids: &AtomicU64) -> Result<&'s Self> {
@@ -340,4 +324,38 @@ async fn remove(db: &Db, id: u64) -> Result<()> {
     batch.delete(layout::numbered(layout::UNFINISHED, id));
     db.write(batch).await.map_err(failed)?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use pentad_testkit::until;
+
+    use super::*;
+    use crate::backend::ObjectBackend;
+
+    /// Streams that finished at the same time all had a piece in memory.
+    #[test]
+    fn f14_a_stream_waits_for_the_other_piece_writers_but_not_through_an_outage() {
+        let store = ObjectBackend::options().patience(Duration::from_millis(100)).open("memory:///").unwrap();
+        let long_stream = || {
+            let mut stream = Box::new(store.store.stream().unwrap());
+            stream.write(&[7; INLINE_BYTES_MAX + 1]).unwrap();
+            stream
+        };
+        let stream = long_stream();
+        let StreamContext { piece_writers, maintenance, .. } = stream.context.clone();
+        let others = piece_writers.try_acquire_many(PIECE_WRITERS_MAX.try_into().unwrap()).unwrap();
+        let finishing = std::thread::spawn(|| stream.finish());
+        until("the stream gives up", || {
+            maintenance.watchdog.record(Error::new(ErrorKind::Unavailable, "an outage"));
+            finishing.is_finished()
+        });
+        let error = finishing.join().unwrap().unwrap_err();
+        assert!(error.to_string().contains("an outage"), "{error}");
+
+        drop(others);
+        long_stream().finish().unwrap();
+    }
 }

@@ -55,7 +55,7 @@ pub fn upload(
 /// An upload that is being written.
 struct Sender<T> {
     transport: Arc<T>,
-    /// Runs the timers and the cleanup of a commit with spooled values.
+    /// Runs the timers and the cleanup of a commit with a pack.
     runtime: Handle,
     /// The id of the upload, and the number of bytes that the cluster has acknowledged.
     staging: Staging,
@@ -134,13 +134,8 @@ impl<T: Transport + 'static> Upload for Sender<T> {
         let (length, value) = match state {
             State::Unsent => {
                 let length = buffer.len() as u64;
-                let value = match buffer.finish()? {
-                    Unsent::InMemory(bytes) => Value::InMemory(bytes),
-                    Unsent::Spooled(buffer) => {
-                        Value::Spooled(buffer, Arc::new(Origin::new(transport, runtime)))
-                    }
-                };
-                (length, value)
+                let origin = Origin::new(transport, runtime, buffer.spool());
+                (length, Value::Short(buffer.finish()?, Arc::new(origin)))
             }
             State::Sending(lease) => {
                 // The staged value may be cloned and put again. The commit of its last clone clears `keep`.
@@ -162,10 +157,8 @@ struct Receipt {
 /// The value of a finished upload.
 #[derive(Clone)]
 pub(super) enum Value {
-    /// The value travels in an ordinary put.
-    InMemory(Bytes),
-    /// The commit reads the value from the spool.
-    Spooled(Arc<Buffer>, Arc<Origin>),
+    /// The commit sends the value.
+    Short(Unsent, Arc<Origin>),
     /// The cluster has the value. A put names it by this reference, and the lease keeps it alive.
     Uploaded(wire::Staged, Arc<Lease>),
 }

@@ -16,7 +16,8 @@ use pentad_keyspace::{Batch, Content, Expect, Expiry, Keyspace, Outcome, Result,
 
 pub use super::upload::upload;
 use super::upload::{Lease, Value};
-use crate::staging::{self, SpooledPut};
+use crate::spool::Unsent;
+use crate::staging::{self, INLINE_BYTES_MAX, SpooledPut};
 use crate::transport::Transport;
 use crate::wire::{self, Write, WriteRequest, WriteResult, condition, expiry::When, operation::Kind};
 
@@ -62,8 +63,14 @@ fn convert(batch: Batch, namespace: &str, store_id: &dyn Fn() -> Vec<u8>) -> Res
         merges_hashes,
         ..Write::default()
     };
-    let mut conversion =
-        Conversion { store_id, write, pending_selection: None, spooled: Vec::new(), leases: BTreeMap::new() };
+    let mut conversion = Conversion {
+        store_id,
+        write,
+        pending_selection: None,
+        inline_stream_bytes: 0,
+        spooled: Vec::new(),
+        leases: BTreeMap::new(),
+    };
     if !namespace.is_empty() {
         conversion.select(namespace.to_owned());
     }
@@ -84,6 +91,8 @@ struct Conversion<'k> {
     write: Write,
     /// The namespace that the operations have selected, but the conditions have not yet.
     pending_selection: Option<wire::Namespace>,
+    /// The bytes of the streams that travel in ordinary puts. The message copies them, so they are bounded.
+    inline_stream_bytes: usize,
     spooled: Vec<SpooledPut>,
     /// The leases of the uploads that the write puts, by their ids.
     leases: BTreeMap<Bytes, Arc<Lease>>,
@@ -160,8 +169,13 @@ impl Conversion<'_> {
             Content::Staged(staged) => staged,
         };
         Ok(match Value::of(&staged, &(self.store_id)())? {
-            Value::InMemory(bytes) => (bytes, None),
-            Value::Spooled(value, origin) => {
+            Value::Short(Unsent::InMemory(bytes), _)
+                if self.inline_stream_bytes + bytes.len() <= INLINE_BYTES_MAX =>
+            {
+                self.inline_stream_bytes += bytes.len();
+                (bytes, None)
+            }
+            Value::Short(value, origin) => {
                 self.spooled.push(SpooledPut { position: self.write.operations.len(), value, origin });
                 (Bytes::new(), None)
             }

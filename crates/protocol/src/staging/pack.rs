@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 
 use super::{PIECE_BYTES, Senders, Staging, write_inline};
 use crate::limits::STAGED_BYTES_MAX;
-use crate::spool::Buffer;
+use crate::spool::{Spool, Unsent};
 use crate::transport::Transport;
 use crate::wire::{
     self, Failure, FailureKind, Write, WriteRequest, WriteResult, operation::Kind, stage::Step,
@@ -24,30 +24,31 @@ const STEP_VALUES_MAX: usize = 256;
 /// The longest step that a receiver takes: a piece, and room for the framing of its values.
 const STEP_BYTES_MAX: usize = 3 << 20;
 
-/// A put whose value is still in the spool.
+/// A put whose value is still in the spool, in its file or its memory.
 pub(crate) struct SpooledPut {
     /// The position of the put among the operations of its write.
     pub(crate) position: usize,
-    pub(crate) value: Arc<Buffer>,
+    pub(crate) value: Unsent,
     pub(crate) origin: Arc<Origin>,
 }
 
 /// The client or the node on which a stream was written. It outlasts the future of a commit.
 pub(crate) struct Origin {
     runtime: Handle,
+    spool: Arc<Spool>,
     /// Discards an upload in the background.
     discard: Box<dyn Fn(Staging) + Send + Sync>,
 }
 
 impl Origin {
-    pub(crate) fn new(transport: Arc<impl Transport + 'static>, runtime: Handle) -> Self {
+    pub(crate) fn new(transport: Arc<impl Transport + 'static>, runtime: Handle, spool: &Arc<Spool>) -> Self {
         let tasks = runtime.clone();
         let discard = move |mut upload: Staging| {
             let transport = Arc::clone(&transport);
             // If the discard fails, the upload expires.
             tasks.spawn(async move { drop(upload.discard(&*transport).await) });
         };
-        Self { runtime, discard: Box::new(discard) }
+        Self { runtime, spool: Arc::clone(spool), discard: Box::new(discard) }
     }
 }
 
@@ -72,9 +73,9 @@ pub(super) async fn write(
     puts: &[SpooledPut],
 ) -> Result<WriteResult, Failure> {
     let origin = &*puts[0].origin;
-    let senders = &puts[0].value.spool().senders;
+    let senders = &origin.spool.senders;
     // The other senders may be waiting for the turn of this write.
-    let _share = if request.turn.is_none() { senders.join(&origin.runtime).await } else { None };
+    let _share = if request.turn.is_none() { Some(senders.join(&origin.runtime).await?) } else { None };
 
     let write = request.write.get_or_insert_default();
     super::check_totals(write)?;
@@ -154,8 +155,8 @@ async fn put_within_write(write: &mut Write, puts: &[SpooledPut]) -> Result<(), 
 
 /// Reads on another thread, because a poll must not wait for the disk.
 async fn read_values(puts: &[SpooledPut]) -> Result<Vec<Bytes>, Failure> {
-    let buffers = Vec::from_iter(puts.iter().map(|put| Arc::clone(&put.value)));
-    let read_all = move || buffers.iter().map(|buffer| buffer.read()).collect::<pentad_keyspace::Result<_>>();
+    let unsent = Vec::from_iter(puts.iter().map(|put| put.value.clone()));
+    let read_all = move || unsent.iter().map(Unsent::read).collect::<pentad_keyspace::Result<_>>();
     let values = async { on_thread("pentad-spool", move |_| read_all())?.await? };
     values.await.map_err(|error: pentad_keyspace::Error| Failure::new(FailureKind::Io, error.to_string()))
 }

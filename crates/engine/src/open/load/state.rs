@@ -20,6 +20,7 @@ use crate::state::namespaces::Namespaces;
 use crate::state::pins::Pins;
 use crate::state::published::Published;
 use crate::state::replayed_history::ReplayedHistory;
+use crate::state::short_streams::ShortStreams;
 use crate::state::store_state::{LogFiles, StoreState};
 use crate::state::wakeups::Wakeups;
 
@@ -54,7 +55,7 @@ impl Loader<'_> {
             namespaces: Namespaces::default(),
             published: Published::new(log.state.last_sequence, log.tail),
             pins: Pins::new(history_begin),
-            short_streams: Default::default(),
+            short_streams: ShortStreams::new(self.options.short_stream_bytes()),
             receipts: Default::default(),
             space_requests: Default::default(),
             batches,

@@ -15,15 +15,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use pentad_core::stream_budget::Reservation;
+
 use super::{FileWriter, Staged};
 use crate::error::{Error, Result};
 use crate::log::leadership::Permit;
-use crate::state::short_streams::{Extent, Reservation};
+use crate::state::short_streams::Extent;
 use crate::state::size::space_wait::StreamWait;
 use crate::state::store_state::StoreState;
 
-/// The short streams of a store take at most as much memory as this many of the greatest length.
-const SHORT_STREAMS_IN_MEMORY: u64 = 64;
 /// A stream beyond the budget still collects this many bytes, so that a short write needs no system call.
 const UNRESERVED_BYTES_MAX: usize = 8 << 10;
 
@@ -34,7 +34,7 @@ pub(super) struct Buffer {
     /// The bytes after `spooled`.
     bytes: Vec<u8>,
     /// The length of `spooled` and `bytes` together.
-    length: u64,
+    length: usize,
     reservation: Reservation,
     state: Arc<StoreState>,
     /// The counter from which a file takes its segment id. `None` in a process without the lock, which can
@@ -50,15 +50,19 @@ impl Buffer {
             spooled: Vec::new(),
             bytes: Vec::new(),
             length: 0,
-            reservation: state.short_streams.reservation(),
+            reservation: state.short_streams.budget.reservation(),
             state: Arc::clone(state),
             next_segment,
             permit,
         }
     }
 
+    fn length_max(&self) -> usize {
+        self.state.short_streams.length_max
+    }
+
     pub(super) fn stays_short(&self, more_bytes: usize) -> bool {
-        self.length + more_bytes as u64 <= self.state.options.short_stream_bytes()
+        more_bytes <= self.length_max() - self.length
     }
 
     /// Whether the stream can take `more_bytes` and finish without the disk, unless another stream takes the
@@ -66,39 +70,13 @@ impl Buffer {
     pub(super) fn stays_in_memory(&self, more_bytes: usize) -> bool {
         self.stays_short(more_bytes)
             && self.spooled.is_empty()
-            && self.reservation.can_grow_to(self.capacity_for(more_bytes), self.budget_bytes())
-    }
-
-    fn budget_bytes(&self) -> u64 {
-        SHORT_STREAMS_IN_MEMORY * self.state.options.short_stream_bytes()
-    }
-
-    /// The memory that the stream needs with `more_bytes`. It doubles, as that of a `Vec` does.
-    fn capacity_for(&self, more_bytes: usize) -> u64 {
-        let length = self.length + more_bytes as u64;
-        let reserved_bytes = self.reservation.bytes();
-        if length <= reserved_bytes {
-            return reserved_bytes;
-        }
-        (2 * reserved_bytes).min(self.state.options.short_stream_bytes()).max(length)
+            && self.reservation.has_room(self.length + more_bytes, self.length_max())
     }
 
     /// Makes room within the budget for the whole stream and `more_bytes`. Returns whether that has worked.
     fn reserve(&mut self, more_bytes: usize) -> bool {
-        if !self.spooled.is_empty() {
-            return false;
-        }
-        let capacity = self.capacity_for(more_bytes);
-        if capacity == self.reservation.bytes() {
-            return true;
-        }
-        let has_grown = self.reservation.grow_to(capacity, self.budget_bytes());
-        if has_grown {
-            let capacity = usize::try_from(capacity).expect("the stream is short");
-            self.bytes.reserve_exact(capacity - self.bytes.len());
-            self.bytes.shrink_to(capacity);
-        }
-        has_grown
+        let (length, length_max) = (self.length + more_bytes, self.length_max());
+        self.spooled.is_empty() && self.reservation.make_room(&mut self.bytes, length, length_max)
     }
 
     /// Appends bytes with which the stream [stays short](Self::stays_short).
@@ -109,7 +87,7 @@ impl Buffer {
             self.spool_memory()?;
             self.spool(bytes)?;
         }
-        self.length += bytes.len() as u64;
+        self.length += bytes.len();
         Ok(())
     }
 
@@ -117,7 +95,7 @@ impl Buffer {
     fn spool_memory(&mut self) -> Result<()> {
         let bytes = std::mem::take(&mut self.bytes);
         self.spool(&bytes)?;
-        self.reservation = self.state.short_streams.reservation();
+        self.reservation.release();
         Ok(())
     }
 
