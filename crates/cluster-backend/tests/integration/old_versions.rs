@@ -1,4 +1,4 @@
-//! Nodes from before 0.1.3 are refused. A mock plays such a node, with the level that its version sends.
+//! Nodes that are too old are refused. A mock plays such a node, with the level that its version sends.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 use pentad_cluster_backend::{ErrorKind, Node};
+use pentad_keyspace::{Batch, Expiry};
 use pentad_protocol::Failure;
 use pentad_protocol::wire::{self, cluster_client::ClusterClient, peer_client::PeerClient};
 use pentad_testkit::{PATIENCE, eventually};
@@ -19,6 +20,7 @@ use crate::support::set;
 
 const LEVEL_OF_0_1_2: u32 = 3;
 const LEVEL_OF_0_1_3: u32 = 4;
+const LEVEL_OF_0_2_0: u32 = 5;
 
 /// Answers greetings, and counts all other calls.
 #[derive(Clone)]
@@ -142,7 +144,7 @@ async fn an_old_member_is_left_out_until_it_is_upgraded() {
     assert_refusal(read_index().await.unwrap_err().message(), "0.1.2");
 
     // Commands of every level go on without that member.
-    let mut batch = pentad_keyspace::Batch::default();
+    let mut batch = Batch::default();
     batch.delete_hashed(1);
     node.keyspace().commit(batch).await.unwrap();
     assert_eq!(old.other_calls.load(SeqCst), 0, "the old member got an append");
@@ -150,5 +152,34 @@ async fn an_old_member_is_left_out_until_it_is_upgraded() {
     old.level.store(LEVEL_OF_0_1_3, SeqCst);
     eventually("the leader sends appends", async || old.other_calls.load(SeqCst) > 0).await;
     read_index().await.unwrap();
+    node.shutdown().await;
+}
+
+/// Such a member stopped applying the log, and nothing named the cause.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_has_gone_back_to_0_1_3_after_a_pack_is_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::builder(directory.path()).listen("127.0.0.1:0").threads(2).start().unwrap();
+    set(&node, "a", "1").await;
+    let keyspace = node.keyspace();
+    let mut batch = Batch::new();
+    for number in 0..12 {
+        let mut upload = keyspace.upload().unwrap();
+        upload.write(&vec![7; 1 << 20]).unwrap();
+        batch.put_content(number.to_string(), upload.finish().unwrap(), Expiry::Never);
+    }
+    keyspace.commit(batch).await.unwrap();
+
+    let old = MockNode::start(LEVEL_OF_0_1_3).await;
+    old.join(&node, LEVEL_OF_0_2_0).await.unwrap();
+    eventually("the leader names the version", async || {
+        let health = node.members().await.unwrap().health;
+        health.iter().any(|member| member.problem.contains("runs Pentad 0.1.3, which lacks commands"))
+    })
+    .await;
+    assert_eq!(old.other_calls.load(SeqCst), 0, "the old member got an append");
+
+    old.level.store(LEVEL_OF_0_2_0, SeqCst);
+    eventually("the leader sends appends", async || old.other_calls.load(SeqCst) > 0).await;
     node.shutdown().await;
 }

@@ -277,3 +277,41 @@ fn streams_beyond_the_memory_of_a_client_reach_a_cluster_of_both_versions() {
         assert!(runtime.block_on(read).unwrap().unwrap() == value, "node {leader}");
     }
 }
+
+#[test]
+fn a_node_that_goes_back_after_a_pack_is_refused_by_name_until_it_is_upgraded() {
+    let [old, new] = ["PENTAD_OLD", "PENTAD_NEW"].map(|name| std::env::var(name).expect(name));
+    let directory = tempfile::tempdir().unwrap();
+    let addresses = [free_address(), free_address(), free_address()];
+    let client = Client { program: &new, endpoints: &addresses[0] };
+    let [_first, _second, third] = [0, 1, 2].map(|number| {
+        let node = serve(&new, directory.path(), &addresses, number);
+        client.retry(&format!("cluster transfer {}", number + 1));
+        node
+    });
+    client.retry("cluster transfer 1");
+    drop(third);
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let keyspace = runtime.block_on(connect([addresses[0].clone()]));
+    let value = pattern(1 << 20);
+    let mut batch = Batch::new();
+    for number in 0..12 {
+        let mut upload = keyspace.upload().unwrap();
+        upload.write(&value).unwrap();
+        batch.put_content(number.to_string(), upload.finish().unwrap(), Expiry::Never);
+    }
+    runtime.block_on(keyspace.commit(batch)).unwrap();
+
+    let third = serve(&old, directory.path(), &addresses, 2);
+    until("the leader names the version", || {
+        let members = client.command("cluster members").output().unwrap();
+        String::from_utf8_lossy(&members.stdout).contains("runs Pentad 0.1.3, which lacks commands")
+    });
+    drop(third);
+
+    let _third = serve(&new, directory.path(), &addresses, 2);
+    client.retry("cluster transfer 3");
+    let read = keyspace.get(Lookup::Key(b"11"), Consistency::Linearizable);
+    assert!(runtime.block_on(read).unwrap().unwrap() == value);
+}

@@ -48,7 +48,6 @@ use super::vote_channels::VoteChannels;
 use crate::env::Channel;
 use crate::identity::LocalNode;
 use crate::planted::{Bug, planted};
-use crate::raft::LEVEL_MIN;
 use crate::raft::convert::{Malformed, Wire};
 use crate::raft::log_store::LogStore;
 use crate::raft::lost_entries::LostEntries;
@@ -270,9 +269,7 @@ impl PeerLink {
         if let Some(wire::append_response::Result::Failure(failure)) = &message.result {
             // The failure may say that this node was removed from the cluster.
             self.network.me.note_refused(&failure.message);
-        } else if message.level < LEVEL_MIN
-            && let Some(version) = self.network.versions.note_level(self.target.0, message.level)
-        {
+        } else if let Some(version) = self.network.versions.note_level(self.target.0, message.level) {
             // The node has gone back to an old version since it was verified.
             return Some(Err(self.refuse(version)));
         }

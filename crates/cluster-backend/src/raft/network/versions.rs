@@ -1,11 +1,12 @@
-//! Refuses nodes from before 0.1.3, which lack commands and calls that this node uses without asking.
+//! Refuses nodes that are too old. Those from before 0.1.3 lack commands and calls that this node uses without
+//! asking. A member that has gone back to 0.1.3 is too old if the cluster has used a command of a higher level.
 //!
 //! Raft's requests carry no version. A node shows its level in a greeting, in a request to join, and in an
 //! answer to an append. That level tells the versions apart:
 //!
-//! | level | 0 | 1 and 2 | 3 | 4 |
-//! | --- | --- | --- | --- | --- |
-//! | version | 0.1.0 | 0.1.1 | 0.1.2 | 0.1.3 and later |
+//! | level | 0 | 1 and 2 | 3 | 4 | 5 |
+//! | --- | --- | --- | --- | --- | --- |
+//! | version | 0.1.0 | 0.1.1 | 0.1.2 | 0.1.3 | 0.2.0 |
 //!
 //! `check_version` refuses a node that is about to become a member. An existing member is greeted, unless the
 //! recorded level already covers it:
@@ -31,23 +32,28 @@ use crate::env::{self, Channel};
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::LocalNode;
 use crate::peers::{self, VERSIONS};
-use crate::raft::replica::{ReplicaState, known_level};
+use crate::raft::replica::{ReplicaState, known_level, used_level};
 use crate::raft::{LEVEL, LEVEL_MIN};
 
 /// How long a member may take to answer a greeting.
 const GREETING_MAX: Duration = Duration::from_secs(5);
 
-/// A version from before 0.1.3.
+/// The version of a node that is too old.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OldVersion(&'static str);
+pub(crate) enum OldVersion {
+    /// This version from before 0.1.3.
+    Unsupported(&'static str),
+    /// Version 0.1.3, in a cluster that has used a command of a higher level.
+    Outgrown,
+}
 
 impl OldVersion {
-    /// The version of a node of `level`; `None` if that node is recent enough.
-    fn of(level: u32) -> Option<Self> {
+    /// The version of a node of `level`, if that is from before 0.1.3.
+    fn unsupported(level: u32) -> Option<Self> {
         match level {
-            0 => Some(Self("0.1.0")),
-            1 | 2 => Some(Self("0.1.1")),
-            3 => Some(Self("0.1.2")),
+            0 => Some(Self::Unsupported("0.1.0")),
+            1 | 2 => Some(Self::Unsupported("0.1.1")),
+            3 => Some(Self::Unsupported("0.1.2")),
             LEVEL_MIN.. => None,
         }
     }
@@ -56,33 +62,53 @@ impl OldVersion {
 /// The words that follow the name of the node.
 impl fmt::Display for OldVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "runs Pentad {}, which cannot share a cluster with {}: upgrade every node to 0.1.3 first, or stop \
-             all nodes and upgrade them together",
-            self.0,
-            env!("CARGO_PKG_VERSION")
-        )
+        let own = env!("CARGO_PKG_VERSION");
+        match self {
+            Self::Unsupported(version) => write!(
+                f,
+                "runs Pentad {version}, which cannot share a cluster with {own}: upgrade every node to 0.1.3 \
+                 first, or stop all nodes and upgrade them together"
+            ),
+            Self::Outgrown => write!(
+                f,
+                "runs Pentad 0.1.3, which lacks commands that this cluster has used: upgrade that node to {own}"
+            ),
+        }
     }
 }
 
 /// Refuses a node of `level` if it is from before 0.1.3. `node` names it in the error.
 pub(crate) fn check_version(node: impl fmt::Display, level: u32) -> Result<()> {
-    match OldVersion::of(level) {
+    match OldVersion::unsupported(level) {
         Some(version) => Err(Error::new(ErrorKind::Mismatch, format!("{node} {version}"))),
         None => Ok(()),
     }
 }
 
+/// The verdict on the level that a member has shown last. A later rise of the used level does not change it,
+/// because only the leader hears of each upgrade.
+#[derive(Clone, Copy, Default)]
+enum Verdict {
+    #[default]
+    Unknown,
+    Recent,
+    TooOld(OldVersion),
+}
+
+impl Verdict {
+    fn old_version(self) -> Option<OldVersion> {
+        if let Self::TooOld(version) = self { Some(version) } else { None }
+    }
+}
+
 #[derive(Default)]
 struct Member {
-    /// The level that the member has shown last.
-    level: Option<u32>,
+    verdict: Verdict,
     /// Whether a task in the background is greeting the member.
     is_being_greeted: bool,
 }
 
-/// The levels that the other members have shown to this node, by their ids.
+/// What this node knows of the versions of the other members, by their ids.
 pub(in crate::raft) struct Versions {
     me: Arc<LocalNode>,
     replica: Arc<ReplicaState>,
@@ -96,13 +122,24 @@ impl Versions {
 
     /// The version of the member `id`, if it is known to be too old.
     pub(in crate::raft) fn old_version(&self, id: u32) -> Option<OldVersion> {
-        OldVersion::of(self.lock().get(&id)?.level?)
+        self.lock().get(&id)?.verdict.old_version()
     }
 
-    /// Stores the level that the member `id` has shown, and returns its version if that is too old.
+    fn judge(&self, level: u32) -> Verdict {
+        if let Some(version) = OldVersion::unsupported(level) {
+            return Verdict::TooOld(version);
+        }
+        // The state machine reports an unreadable level itself.
+        let is_outgrown =
+            level < LEVEL && used_level(&self.replica.store()).is_ok_and(|used| used > level.into());
+        if is_outgrown { Verdict::TooOld(OldVersion::Outgrown) } else { Verdict::Recent }
+    }
+
+    /// Judges the level that the member `id` has shown, and returns its version if that is too old.
     pub(super) fn note_level(&self, id: u32, level: u32) -> Option<OldVersion> {
-        self.lock().entry(id).or_default().level = Some(level);
-        OldVersion::of(level)
+        let verdict = self.judge(level);
+        self.lock().entry(id).or_default().verdict = verdict;
+        verdict.old_version()
     }
 
     /// Returns the version of the member `id` if it is too old. Greets it on `channel` first, unless it is
@@ -135,27 +172,27 @@ impl Versions {
         env::spawn(async move {
             let answer = async { level_at(channel?).await }.await;
             let Some(versions) = versions.upgrade() else { return };
-            let mut members = versions.lock();
-            let member = members.entry(id).or_default();
-            member.is_being_greeted = false;
             match answer {
-                Ok(level) => member.level = Some(level),
+                Ok(level) => _ = versions.note_level(id, level),
                 Err(status) => tracing::debug!(node = id, why = status.message(), "a greeting has failed"),
             }
+            versions.lock().entry(id).or_default().is_being_greeted = false;
         });
     }
 
-    /// Whether the member `id` is known to run 0.1.3 or later. Its own word outweighs the recorded level.
+    /// Whether the member `id` is known to be recent enough. Its own word outweighs the recorded level.
     fn is_recent(&self, id: u32) -> bool {
-        if let Some(level) = self.lock().get(&id).and_then(|member| member.level) {
-            return level >= LEVEL_MIN;
+        match self.lock().entry(id).or_default().verdict {
+            Verdict::Recent => return true,
+            Verdict::TooOld(_) => return false,
+            Verdict::Unknown => {}
         }
         // If the recorded level is unreadable, the member is greeted. The leader reports that damage
         // elsewhere.
         let Ok(recorded) = known_level(&self.replica.store()) else { return false };
-        let is_covered = recorded.level >= LEVEL_MIN && id <= recorded.highest_id;
-        if is_covered {
-            self.lock().entry(id).or_default().level.get_or_insert(recorded.level);
+        let is_covered = id <= recorded.highest_id && self.judge(recorded.level).old_version().is_none();
+        if is_covered && let verdict @ Verdict::Unknown = &mut self.lock().entry(id).or_default().verdict {
+            *verdict = Verdict::Recent;
         }
         is_covered
     }
