@@ -27,9 +27,9 @@ use crate::terminal::output::warn;
 /// The warning if the catalog is out of reach.
 const WITHOUT_TYPES: &str = "the key types of any tables are left out";
 
-/// Whether a limited token or an older server keeps the command from an internal namespace.
+/// Whether a limited token keeps the command from an internal namespace.
 fn is_withheld(error: &Error) -> bool {
-    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported)
+    error.kind() == ErrorKind::PermissionDenied
 }
 
 /// Passes on the result of an access to an internal namespace. If that namespace is withheld, warns of `loss`

@@ -244,7 +244,8 @@ fn outlook_of_server(place: &Place, commit: u64) -> Result<Outlook> {
     Ok(match place.server_status()?.and_then(|status| status.undo_limit) {
         Some(limit) if limit.is_empty() => Outlook::Kept,
         Some(limit) => Outlook::Brief(limit),
-        None => Outlook::Brief("this server is too old to promise one".to_owned()),
+        // The server has no files, and a bucket reads no older commits.
+        None => Outlook::Gone,
     })
 }
 
