@@ -65,7 +65,8 @@ impl Store {
     }
 
     /// A new store in memory, for tests and caches. It behaves like a directory with the default settings,
-    /// and leaves nothing behind.
+    /// and leaves nothing behind. To save memory, it retains only the last 2 MiB of commits, or a quarter of its
+    /// live data if that is more.
     ///
     /// ```
     /// let store = pentad_any::Store::in_memory()?;

@@ -38,7 +38,7 @@ use self::file::Allocation;
 use super::segment_table::SegmentTable;
 use super::writer::{PAGE_BYTES, WritePurpose};
 use crate::env::lock::Mutex;
-use crate::env::{Access, Disk, FileSystem};
+use crate::env::{Access, Disk, FileSystem, MEMORY_DIRECTORY};
 use crate::error::{Error, ErrorKind};
 use crate::format::identity::LogKind;
 use crate::format::{align_up, names};
@@ -47,6 +47,9 @@ use crate::format::{align_up, names};
 const RELEASE_BYTES_MIN: u64 = 2 << 20;
 /// Where files cannot grow under their maps, segments start at this length and get longer as the store grows.
 const WHOLE_SEGMENT_BYTES_MIN: u64 = 4 << 20;
+/// In memory, a segment takes a quarter of the live bytes, but at least this length. Short segments return their
+/// garbage soon, and long ones save file descriptors.
+const MEMORY_SEGMENT_BYTES_MIN: u64 = 1 << 20;
 /// Only segments of at least this length may get all their blocks at once.
 const LONG_SEGMENT_BYTES: u64 = 64 << 20;
 /// On a nearly full disk, a range of this many keys is always deleted with one range tombstone.
@@ -60,8 +63,9 @@ pub(crate) struct Reserve {
     path: PathBuf,
     file_system: FileSystem,
     kind: LogKind,
-    /// The usual length of a segment.
+    /// The length of a segment in the options.
     segment_bytes: u64,
+    is_in_memory: bool,
     segments: Arc<SegmentTable>,
     allocation: Mutex<Allocation>,
     /// A copy of [`Allocation::bytes`]. Relaxed: it serves only the statistics.
@@ -97,6 +101,7 @@ impl Reserve {
             file_system: FileSystem::of_directory(&**disk, dir).unwrap_or(FileSystem::Other),
             kind,
             segment_bytes,
+            is_in_memory: dir == Path::new(MEMORY_DIRECTORY),
             segments: Arc::clone(segments),
             allocation,
             reported_bytes: bytes.into(),
@@ -150,6 +155,20 @@ impl Reserve {
         DiskSpace::new(free_bytes, kept_bytes, usage.available_bytes() < needed)
     }
 
+    /// Whether the files of the store are in memory.
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.is_in_memory
+    }
+
+    /// The usual length of a segment: that of the options, or less for a small store in memory.
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        if !self.is_in_memory {
+            return self.segment_bytes;
+        }
+        let live_bytes: u64 = self.segments.held().all().map(|segment| segment.live_bytes()).sum();
+        whole_pages(live_bytes / 4).max(MEMORY_SEGMENT_BYTES_MIN).min(self.segment_bytes)
+    }
+
     /// The budget for a new segment that does not use the reserve.
     pub(crate) fn ordinary(&self) -> SpaceBudget {
         let usage = self.usage(0);
@@ -172,7 +191,7 @@ impl Reserve {
     /// Whether a new segment may get all its blocks at once. A store with short segments is meant to take
     /// little space.
     pub(crate) fn affords_whole_segment(&self) -> bool {
-        self.segment_bytes >= LONG_SEGMENT_BYTES
+        self.segment_bytes() >= LONG_SEGMENT_BYTES
             && self.usage(0).has_space_for(2 * SEGMENTS_LEFT * self.segment_bytes)
     }
 
@@ -224,7 +243,7 @@ impl Reserve {
         let mut usage = Usage {
             free_bytes,
             reserve_bytes,
-            segment_bytes: self.segment_bytes,
+            segment_bytes: self.segment_bytes(),
             is_kept_small: self.is_kept_small,
             is_compacted: self.kind == LogKind::Commits,
             creation_bytes: self.file_system.creation_bytes(),

@@ -22,13 +22,11 @@
 //! streams, or has replayed the whole log for [an undo](super::undo).
 
 use std::cell::Cell;
-use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
 use super::threads::Threads;
-use crate::env::MEMORY_DIRECTORY;
 use crate::error::{ErrorKind, Result};
 use crate::log::writer::PAGE_BYTES;
 
@@ -103,7 +101,7 @@ impl Maintenance {
         let state = &self.state;
         state.options.auto_compact
             && state.environment.background
-            && state.dir != Path::new(MEMORY_DIRECTORY)
+            && !state.log.reserve.is_in_memory()
             && state.lifecycle.check_writable().is_ok()
             && !state.lifecycle.closing.load(Ordering::Acquire)
             && state.environment.clock.monotonic_ns().saturating_sub(self.started_ns) < SHORT_RUN_NS

@@ -166,7 +166,7 @@ impl Threads {
 
         self.start_sealer(maintenance);
         self.start_next_file(maintenance);
-        if state.waits_for_space() {
+        if state.waits_for_space() || (state.log.reserve.is_in_memory() && state.options.auto_compact) {
             self.start_freeing_space(maintenance);
         }
         self.start_merger(maintenance);
@@ -262,6 +262,9 @@ impl Threads {
             if !is_sealed {
                 return Some(delay::SECOND);
             }
+            if maintenance.state.log.reserve.is_in_memory() {
+                maintenance.state.space_requests.is_due.fire();
+            }
             sleep_until(&sealer.is_due)
         });
         context.sealer.is_due.connect(&task);
@@ -288,17 +291,25 @@ impl Threads {
 
     /// Starts the task that compacts while a write waits for space. The compactor task cannot do this,
     /// because its lane may be busy with other stores.
+    ///
+    /// In memory, each seal wakes this task too, because a writer can fill hundreds of segments between two
+    /// runs of the compactor.
     fn start_freeing_space(&self, maintenance: &Arc<Maintenance>) {
         const FREEING: &str = "freeing space";
         let task = self.add(maintenance, Lane::Urgent, FREEING, |maintenance, _| {
             with_permit(maintenance, || {
                 let requests = &maintenance.state.space_requests;
                 requests.is_due.take();
-                requests.serve(|| match maintenance.compact_garbage(GarbageLimit::Scarce, None) {
-                    // The waiting write reports a disk that stays full.
+                let compact = |limit| match maintenance.compact_garbage(limit, None) {
+                    // A write reports a disk that stays full.
                     Err(error) if error.kind() == ErrorKind::DiskFull => {}
                     compacted => maintenance.state.background_errors.record(FREEING, compacted),
-                });
+                };
+                if requests.is_pending() {
+                    requests.serve(|| compact(GarbageLimit::Scarce));
+                } else if maintenance.compaction_is_due(GarbageLimit::Busy) {
+                    compact(GarbageLimit::Busy);
+                }
                 maintenance.state.log.catalog.remove_unpinned();
                 sleep_until(&requests.is_due)
             })

@@ -35,6 +35,8 @@ use crate::options::Retention;
 /// [`Retention::Automatic`] retains this many bytes, or a quarter of the live bytes if that is more. So a
 /// small store has a useful batch log too.
 const AUTOMATIC_BYTES_MIN: u64 = 64 << 20;
+/// The same for a store in memory.
+const MEMORY_AUTOMATIC_BYTES_MIN: u64 = 2 << 20;
 /// The retention watermark may lag by the window divided by this, so that not every commit reads the log.
 const LAG_DIVISOR: u64 = 64;
 /// How many commits to visit one by one before a binary search begins. A short move needs no search.
@@ -60,10 +62,15 @@ impl StoreState {
         self.is_retention_automatic.store(retention == Retention::Automatic, Ordering::Relaxed);
     }
 
+    /// The usual length of a segment: that of the options, or less for a small store in memory.
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        self.options.segment_bytes.min(self.log.reserve.segment_bytes())
+    }
+
     /// Whether a segment is nearly empty. Such segments pile up if the process is killed often, because each
     /// open after a kill seals the active segment, whatever its length.
     pub(crate) fn is_short(&self, segment: &Segment) -> bool {
-        segment.disk_bytes() < self.options.segment_bytes / SHORT_DIVISOR && segment.streams().is_empty()
+        segment.disk_bytes() < self.segment_bytes() / SHORT_DIVISOR && segment.streams().is_empty()
     }
 
     /// Drops the commits in the oldest short segments, which would take months to leave a window of bytes.
@@ -173,7 +180,9 @@ impl StoreState {
     /// The shortest window of `Retention::Automatic`. A small size bound lowers it, but not below the needs
     /// of the watches.
     fn automatic_bytes_min(&self) -> u64 {
-        self.share_of_bound_bytes().min(AUTOMATIC_BYTES_MIN).max(self.watched_bytes())
+        let bytes =
+            if self.log.reserve.is_in_memory() { MEMORY_AUTOMATIC_BYTES_MIN } else { AUTOMATIC_BYTES_MIN };
+        self.share_of_bound_bytes().min(bytes).max(self.watched_bytes())
     }
 
     /// A quarter of the size bound, or `u64::MAX` without a bound. It caps the minimum of the automatic

@@ -209,7 +209,7 @@ impl<'a> Output<'a> {
             enable_feature(committer, Feature::CompressedValues)?
         };
         let mut segment_bytes = context.reserve.ordinary().segment_bytes;
-        let are_segments_shortened = segment_bytes < state.options.segment_bytes;
+        let are_segments_shortened = segment_bytes < state.segment_bytes();
         if are_segments_shortened && bytes <= 2 * segment_bytes {
             // A small disk has shorter segments than the options say. There, the copy of one segment must not
             // spill into a second file, because each file wastes a part of a page.

@@ -205,7 +205,7 @@ impl Maintenance {
         let compaction_state = self.compaction_state();
         self.release_old_versions();
         let garbage = self.garbage();
-        let new_bytes_min = self.state.options.segment_bytes / NEW_GARBAGE_DIVISOR;
+        let new_bytes_min = self.state.segment_bytes() / NEW_GARBAGE_DIVISOR;
         let has_new_garbage = garbage.bytes() > compaction_state.unfreed_bytes(limit) + new_bytes_min;
         garbage.exceeds(limit) && has_new_garbage
     }
@@ -232,7 +232,7 @@ impl Maintenance {
             dead_bytes,
             hiding_bytes,
             surplus_files,
-            segment_bytes: self.state.options.segment_bytes,
+            segment_bytes: self.state.segment_bytes(),
         }
     }
 
@@ -251,7 +251,7 @@ impl Maintenance {
         inputs.retain(|segment| segment.kind == SegmentKind::Log || self.state.is_short(segment));
         // The log segments come first. The sort is stable, so they stay in the order of the log.
         inputs.sort_by_key(|segment| segment.kind != SegmentKind::Log);
-        let count = count_fitting(&inputs, self.state.options.segment_bytes, Segment::live_bytes).max(1);
+        let count = count_fitting(&inputs, self.state.segment_bytes(), Segment::live_bytes).max(1);
         inputs.truncate(count);
         Choice::Part(inputs)
     }
@@ -335,7 +335,7 @@ impl Maintenance {
         let mut live_bytes = 0;
         for segment in candidates.into_iter().flat_map(|candidate| candidate.segments) {
             live_bytes += segment.live_bytes();
-            if !inputs.is_empty() && live_bytes > self.state.options.segment_bytes {
+            if !inputs.is_empty() && live_bytes > self.state.segment_bytes() {
                 break;
             }
             inputs.push(segment);
@@ -348,7 +348,7 @@ impl Maintenance {
     fn add_short_segments(&self, inputs: &mut Vec<Arc<Segment>>, mut compacted: Vec<Arc<Segment>>) {
         // The extra copy must fit into the same output segment, and may take half of the freed bytes.
         let Candidate { total_bytes, dead_bytes, .. } = Candidate::new(inputs.clone());
-        let space_in_output = self.state.options.segment_bytes.saturating_sub(total_bytes - dead_bytes);
+        let space_in_output = self.state.segment_bytes().saturating_sub(total_bytes - dead_bytes);
         let budget = (dead_bytes / 2).min(space_in_output);
         compacted.retain(|segment| inputs.iter().all(|input| input.id != segment.id));
         compacted.sort_by_key(|segment| segment.disk_bytes());

@@ -64,6 +64,34 @@ fn use_stores_in_memory() {
     assert_eq!(value.len(), 100, "a value outlives its store here too");
 }
 
+/// The retention and the segments of a disk kept 150 MiB for this one key.
+#[test]
+fn f47_an_overwritten_key_takes_a_few_mebibytes() {
+    let store = Store::in_memory().unwrap();
+    let bytes = || store.stats().disk_bytes;
+    for round in 0..10 {
+        for _ in 0..300 {
+            store.put("k", vec![round; 10_000]).unwrap();
+        }
+        pentad_testkit::until("the garbage is gone", || bytes() < 6 << 20);
+    }
+    assert_eq!(store.get("k").unwrap().unwrap()[..], [9; 10_000]);
+}
+
+/// Each segment takes a file descriptor, so they must not stay as short as in a small store.
+#[test]
+fn the_segments_of_a_store_in_memory_grow_with_it() {
+    let store = Store::in_memory().unwrap();
+    for step in [1, 2, 3] {
+        for key in (0..1_000).step_by(step) {
+            store.put(format!("{key}"), vec![1; 100_000]).unwrap();
+        }
+        store.maintain().unwrap();
+        let segments = store.stats().segments;
+        assert!(segments <= 30, "{segments} segments for 100 MB");
+    }
+}
+
 #[test]
 fn a_backup_of_a_store_in_memory_is_on_the_disk() {
     let dir = tempfile::tempdir().unwrap();
