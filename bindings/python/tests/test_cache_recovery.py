@@ -42,6 +42,27 @@ def test_an_unusable_store_is_replaced(store: Path, pattern: str, is_truncated: 
     assert {file.name for file in store.parent.iterdir()} == {"cache.pentad", "notes"}
 
 
+@pytest.mark.parametrize("damaged", ["*.log", "identity"])
+def test_f47_an_index_keeps_a_damaged_store(tmp_path: Path, damaged: str) -> None:
+    """One flipped bit made the open delete all entries."""
+    index = pentad.Index(tmp_path, {f"account {number}": number for number in range(100)})
+    pickled = pickle.dumps(index)
+    index.cache.close()
+    store = tmp_path / "cache.pentad"
+    for checkpoint in store.glob("*.checkpoint"):
+        checkpoint.unlink()
+    file = min(store.glob(damaged))
+    intact = file.read_bytes()
+    file.write_bytes(intact.replace(b"account 0", b"`ccount 0", 1).replace(b"IDEN", b"HDEN"))
+
+    # A closed index opens its store again, and so does its copy in a worker.
+    for use in lambda: pentad.Index(tmp_path), lambda: len(index), lambda: len(pickle.loads(pickled)):
+        with pytest.raises((pentad.DamagedError, pentad.NotAStoreError), match="To save the entries"):
+            use()
+    file.write_bytes(intact)
+    assert list(pentad.Index(tmp_path).values()) == list(range(100))
+
+
 def test_several_users_replace_a_store_once(store: Path) -> None:
     (store / "identity").unlink()
     with pytest.warns(RuntimeWarning) as warnings, ThreadPoolExecutor(4) as pool:

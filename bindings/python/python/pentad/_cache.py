@@ -26,6 +26,7 @@ from pentad._caching.connection import BLOCKS, BlockScope, Connection
 from pentad._caching.keywords import check_settings, demands_sync
 from pentad._caching.limit import LIMIT_MAX
 from pentad._caching.listing import creations, report_unreadable
+from pentad._caching.recovery import OnLoss
 from pentad._caching.statistics import Statistics
 from pentad._caching.tags import Tag, encode_tagged, prefix_of, tag_of
 from pentad._caching.types import Types
@@ -72,6 +73,8 @@ class Cache:
             ``durability="disk"``, and the others have no effect.
     """
 
+    _ON_LOSS: OnLoss = "forget"
+
     def __init__(
         self,
         directory: str | os.PathLike[str] | None = None,
@@ -103,7 +106,7 @@ class Cache:
         self._directory = Path(os.path.expandvars(directory)).expanduser().absolute()
         if eviction_policy == "none":
             limit = LIMIT_MAX
-        self._connection = Connection(self._directory / "cache.pentad", limit, timeout, durability)
+        self._connection = Connection(self._directory / "cache.pentad", limit, timeout, durability, self._ON_LOSS)
         self._reported_closures: builtins.set[str] = set()
         self._counts_gets = False
         # Damaged statistics must not close the cache to its users.

@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 from pentad import _pentad
 from pentad._caching.block import RECORDS, Block
 from pentad._caching.limit import LIMIT_DEFAULT, bound_of, limit_of
-from pentad._caching.recovery import open_or_replace
+from pentad._caching.recovery import OnLoss, open_or_replace
 from pentad._caching.release import register, release_for_descriptors
 from pentad._errors import (
     DamagedError,
@@ -54,11 +54,14 @@ class Connection:
         keeps_order: Whether the writes update the order of an index.
     """
 
-    def __init__(self, path: Path, limit: int | None, timeout: float, durability: Literal["disk", "os"]) -> None:
+    def __init__(
+        self, path: Path, limit: int | None, timeout: float, durability: Literal["disk", "os"], on_loss: OnLoss
+    ) -> None:
         self.path = path
         self.real_path = path.resolve()
         self._timeout = timeout
         self._durability = durability
+        self._on_loss = on_loss
         self._has_own_limit = limit is not None
         self.limit = LIMIT_DEFAULT if limit is None else limit
         self.current: _OpenStore | None = None
@@ -116,7 +119,7 @@ class Connection:
                 raise
             if _needs_new_open(error):
                 self._reopen(current)
-            if not self.is_removed(current):
+            if self._on_loss == "raise" or not self.is_removed(current):
                 raise
             # The writes are forgotten together with the other entries.
             self.current = None
@@ -200,7 +203,7 @@ class Connection:
         store = self._store_of_this_process(identity)
         if store is not None:
             return _OpenStore(store, identity)
-        opened = open_or_replace(self.path, self._open_with_identity, self._timeout)
+        opened = open_or_replace(self.path, self._open_with_identity, self._timeout, self._on_loss)
         _STORES[self._store_key(opened.identity, self._durability)] = opened.store
         _LATEST[opened.identity, os.getpid()] = opened.store
         return opened

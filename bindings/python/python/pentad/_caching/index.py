@@ -25,6 +25,8 @@ _PAGE_ROWS_MAX = 512
 class _OrderedCache(Cache):
     """A cache without eviction that keeps an ``Order``, and iterates by it."""
 
+    _ON_LOSS = "raise"
+
     def __init__(self, directory: str | os.PathLike[str] | None, types: Iterable[type]) -> None:
         super().__init__(directory, eviction_policy="none", types=types)
         if self._connection.is_evicted_by_another():
@@ -69,7 +71,7 @@ class _OrderedCache(Cache):
 
 
 class Index(MutableMapping[Any, Any]):
-    """A dictionary on the disk, in the order of insertion. It evicts nothing, but starts empty if its store is lost.
+    """A dictionary on the disk, in the order of insertion. It evicts nothing, and never drops a damaged store.
 
     Args:
         directory: As for ``Cache``.

@@ -1,6 +1,6 @@
-"""Replaces an unusable store. ``docs/format.md`` defines the names and offsets here.
+"""Replaces the unusable store of a cache. ``docs/format.md`` defines the names and offsets here.
 
-Invariant: only the files of a store are removed, and never those of a newer version.
+Invariant: only the files of a store are removed, and never those of an index or of a newer version.
 """
 
 import os
@@ -12,7 +12,7 @@ import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 from pentad import _pentad
 from pentad._errors import DamagedError, LockedError, NotAStoreError, StorageError, StoreNotFoundError
@@ -21,6 +21,8 @@ if sys.platform != "win32":
     import fcntl
 
 _Opened = TypeVar("_Opened")
+# Only a cache may forget its entries.
+OnLoss = Literal["forget", "raise"]
 
 _STORE_FILE = re.compile(
     r"(identity|catalog\.[01])(\.new)?|checkpoint\.new|lock|head|writer|socket|creating|reserve|spool-[0-9a-f-]+"
@@ -32,8 +34,8 @@ _IDENTITY_OFFSETS = {"identity": 0, "catalog.0": 40, "catalog.1": 40}
 _LOCK_PAUSE_SECONDS = 0.02
 
 
-def open_or_replace(path: Path, open_store: Callable[[], _Opened], timeout: float) -> _Opened:
-    """Calls ``open_store``. If the store is unusable, replaces it by an empty one and warns."""
+def open_or_replace(path: Path, open_store: Callable[[], _Opened], timeout: float, on_loss: OnLoss) -> _Opened:
+    """Calls ``open_store``. If the store is unusable and may be forgotten, replaces it by an empty one and warns."""
     # Another process may be removing or replacing the files. A lasting error comes again below.
     with suppress(DamagedError, NotAStoreError, StorageError, StoreNotFoundError):
         return open_store()
@@ -42,6 +44,12 @@ def open_or_replace(path: Path, open_store: Callable[[], _Opened], timeout: floa
         try:
             return open_store()
         except (DamagedError, NotAStoreError) as error:
+            if on_loss == "raise":
+                error.add_note(
+                    f"To save the entries of the index, run `pentad --store {path} repair NEW`, and move NEW to its "
+                    "place. To start empty, remove it."
+                )
+                raise
             if not _is_replaceable(path):
                 error.add_note(f"To start with an empty cache, remove {path}")
                 raise
