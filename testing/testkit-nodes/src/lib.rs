@@ -7,7 +7,9 @@
 mod cluster;
 mod digest;
 mod member;
+mod streams;
 
 pub use cluster::Cluster;
 pub use digest::digest;
 pub use member::{Boxed, Member};
+pub use streams::spend_stream_budget;

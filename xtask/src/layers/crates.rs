@@ -206,7 +206,13 @@ const LAYERS: &[Layer] = &[
     Layer { package: "pentad-testkit", uses: &[], tests_use: &[], only: Some(&["tokio"]), never: &[] },
     Layer {
         package: "pentad-testkit-nodes",
-        uses: &["pentad-client", "pentad-cluster-backend", "pentad-engine", "pentad-testkit"],
+        uses: &[
+            "pentad-client",
+            "pentad-cluster-backend",
+            "pentad-engine",
+            "pentad-keyspace",
+            "pentad-testkit",
+        ],
         tests_use: &[],
         only: None,
         never: &[],

@@ -9,6 +9,7 @@ use futures_util::FutureExt as _;
 use pentad_any::keyspace::{Staged, wait};
 use pentad_any::{Batch, Expiry, Store};
 use pentad_testkit::until;
+use pentad_testkit_nodes::spend_stream_budget;
 
 use crate::site::{Place, Site};
 
@@ -104,7 +105,7 @@ fn with_spooled_streams(store: &Store, count: usize, check: impl FnOnce(Vec<Stag
         writer.write_all(&vec![7; length]).unwrap();
         writer.finish().unwrap()
     };
-    let _in_memory = Vec::from_iter((0..64).map(|_| stream(1 << 20)));
+    let _in_memory = spend_stream_budget(&**store.keyspace());
     check((0..count).map(|_| stream(16 << 10)).collect());
 }
 

@@ -117,8 +117,8 @@ impl Client {
         outcome
     }
 
-    /// Uploads two pieces, each in a write of its own. `step` marks them as pieces of a value or as parts of
-    /// a write.
+    /// Uploads two pieces, each in a write of its own. `step` marks them as pieces of a value, parts of a
+    /// write or steps of a pack.
     ///
     /// Returns the reference with which a later write uses the upload. Returns `None` if a step may have
     /// failed, which abandons the upload.

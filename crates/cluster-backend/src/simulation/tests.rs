@@ -86,6 +86,7 @@ fn f18_f19_f20_f21_f22_f23_a_simulated_cluster_keeps_its_promises_amid_all_fault
             "lease reads",
             "watched commits",
             "committed uploads",
+            "committed packs",
             "commits in a turn",
             "faults",
         ] {

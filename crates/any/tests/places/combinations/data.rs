@@ -6,6 +6,7 @@ use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use pentad_any::keyspace::{At, Blocking, wait};
 use pentad_any::{Batch, Bytes, Expiry, KeyRange, Scan, Store, TableDefinition};
 use pentad_testkit::{Random, spread};
+use pentad_testkit_nodes::spend_stream_budget;
 
 use super::run::Run;
 use crate::state::DEADLINE;
@@ -107,9 +108,28 @@ impl Run {
             self.put_stream("stream", &LONG_STREAM_LIMITS);
             self.end_promises_of_undo();
         }
+        if !self.plan.setup.has("size_bound") && !self.plan.needs_small_disk() && self.random.percent(50) {
+            self.put_streams_beyond_the_budget();
+        }
         self.put_stream("stream", &STREAM_LIMITS);
         self.put_stream("short stream", &[0, 500]);
         self.note_large_write();
+    }
+
+    /// A client sends up to 256 such streams within their write, and more as a pack.
+    fn put_streams_beyond_the_budget(&mut self) {
+        let store = self.store();
+        let _in_memory = spend_stream_budget(&**store.keyspace());
+        let (mut streams, mut values) = (Batch::new(), Batch::new());
+        for number in 0..self.random.pick(&[1, 256, 257]) {
+            let (key, value) = (format!("stream {number}"), self.random.bytes(600));
+            let mut stream = store.stream().unwrap();
+            stream.write_all(&value).unwrap();
+            streams.put_content(&key, stream.finish().unwrap(), Expiry::Never);
+            values.put(key, value);
+        }
+        store.commit(streams).unwrap();
+        self.model().commit(values).unwrap();
     }
 
     /// Puts a stream just below, at or just above one of the limits, and reads it back from some position.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use pentad_any::{Backups, Batch, Expiry, KeyRange, WatchFilter};
 use pentad_testkit::until;
+use pentad_testkit_nodes::spend_stream_budget;
 
 use super::Call;
 use super::site::Place::{self, Bucket, Directory, Node};
@@ -64,6 +65,12 @@ pub(super) const PILES: &[Pile] = &[
         has_files: true,
         ..pile("waiting streams", finish_streams, |site, _| site.staged.clear())
     },
+    Pile {
+        percent: 1000,
+        places: &[Node, Bucket],
+        ..pile("spooled streams", spool_streams, |site, _| site.staged.clear())
+    },
+    Pile { percent: 3000, places: &[Node], ..pile("streams in a pack", put_pack, delete_keys) },
     Pile { percent: 150, ..pile("namespaces", make_namespaces, drop_namespaces) },
     Pile { percent: 15, read: Some(read_tables), ..pile("tables", make_tables, drop_tables) },
     Pile { percent: 30, places: ON_DISKS, ..pile("leases", grant_leases, revoke_leases) },
@@ -131,6 +138,8 @@ pub(super) const LINEAR: &[Linear] = &[
     },
     // Until the next merge, each run leaves a version of a node's record, or a table in a bucket's manifest.
     Linear { calls: &[Call::Build], places: &[Node, Bucket], piles: Some(&["short runs"]), writes: true },
+    // An open removes the rows of each stream that the last writer has left without a commit.
+    Linear { calls: &[Call::Open], places: &[Bucket], piles: Some(&["spooled streams"]), writes: true },
     // The statistics list all objects, to add up their sizes.
     Linear { calls: &[Call::Stats], places: &[Bucket], piles: None, writes: false },
     // A scan of SlateDB passes all versions that snapshots keep of its rows.
@@ -197,6 +206,22 @@ fn finish_streams(site: &mut Site, numbers: Range<u64>) {
     for writer in std::mem::take(&mut site.stream_writers) {
         site.staged.push(writer.finish().unwrap());
     }
+}
+
+/// No option makes the budget of a node or a bucket smaller, so other streams spend it first.
+fn spool_streams(site: &mut Site, numbers: Range<u64>) {
+    let in_memory = spend_stream_budget(&**site.store().keyspace());
+    site.staged.extend(in_memory);
+    finish_streams(site, numbers);
+}
+
+fn put_pack(site: &mut Site, numbers: Range<u64>) {
+    spool_streams(site, numbers.clone());
+    let mut batch = Batch::new();
+    for number in numbers {
+        batch.put_content(name(number), site.staged.pop().unwrap(), Expiry::Never);
+    }
+    site.store().commit(batch).unwrap();
 }
 
 fn make_namespaces(site: &mut Site, numbers: Range<u64>) {

@@ -6,7 +6,9 @@
 //! with it.
 
 use bytes::Bytes;
-use pentad_protocol::wire::{Command, Write, command, command_result, operation::Kind, stage::Step};
+use pentad_protocol::wire::{
+    Command, Pack, PutStaged, Write, command, command_result, operation::Kind, stage::Step,
+};
 use prost::Message as _;
 
 use super::{Changes, Ledger};
@@ -31,7 +33,8 @@ fn check_command(ledger: &mut Ledger, entry: &Entry, command: &Command, result: 
     let Some(
         command::Kind::Write(write)
         | command::Kind::ExtendedWrite(write)
-        | command::Kind::MergingWrite(write),
+        | command::Kind::MergingWrite(write)
+        | command::Kind::PackWrite(write),
     ) = &command.kind
     else {
         return;
@@ -59,7 +62,7 @@ fn check_command(ledger: &mut Ledger, entry: &Entry, command: &Command, result: 
 /// If `write` adds bytes to an upload, adds them to the ledger's copy. A later write commits the upload.
 fn record_upload_step(ledger: &mut Ledger, write: &Write) {
     if let Some(Kind::Stage(stage)) = write.kinds().next()
-        && let Some(Step::Piece(bytes) | Step::Part(bytes)) = &stage.step
+        && let Some(Step::Piece(bytes) | Step::Part(bytes) | Step::Pack(bytes)) = &stage.step
     {
         let upload = ledger.uploads.entry(stage.upload.clone()).or_default();
         // A repeated step has an older offset, and adds nothing.
@@ -76,6 +79,12 @@ fn changes_of(ledger: &Ledger, write: &Write) -> Changes {
         match kind {
             Kind::Put(put) => {
                 changes.insert(put.key, Some(put.value));
+            }
+            // The workloads never put the first value of a pack. Its steps together are one encoded pack.
+            Kind::PutStaged(PutStaged { key, value: Some(staged), .. }) if staged.index > 0 => {
+                count("committed packs");
+                let mut pack = Pack::decode(&*ledger.uploads[&staged.upload]).expect("a pack");
+                changes.insert(key, Some(pack.values.swap_remove(staged.index as usize)));
             }
             Kind::PutStaged(put) => {
                 count("committed uploads");

@@ -148,13 +148,19 @@ fn swap_condition(key: Bytes, expected: Option<Value>) -> wire::Condition {
     holds(key, expected.map(encode))
 }
 
-/// The operations that put a value, in one of four ways. Two of them first make an upload. Returns `None` if
+/// The operations that put a value, in one of five ways. Three of them first make an upload. Returns `None` if
 /// that upload fails.
 async fn random_put(client: &mut Client, key: Bytes, value: Bytes) -> Option<Vec<wire::Operation>> {
     let hashed = Kind::PutHashed(wire::PutHashed { hash: HASH, value: value.clone(), staged: None }).into();
     Some(if chance(100) {
         // Upload the value in two pieces, and put the upload.
         let value = Some(client.upload([value.slice(..3), value.slice(3..)], Step::Piece).await?);
+        vec![Kind::PutStaged(wire::PutStaged { key, value, expiry: None }).into()]
+    } else if chance(50) {
+        // Upload a pack of two values, and put the second.
+        let step = |value| wire::Pack { values: vec![value] }.encode_to_vec().into();
+        let pack = client.upload([key.clone(), value.clone()].map(step), Step::Pack).await?;
+        let value = Some(wire::Staged { length: value.len() as u64, index: 1, ..pack });
         vec![Kind::PutStaged(wire::PutStaged { key, value, expiry: None }).into()]
     } else if chance(50) {
         // Upload a whole write in two parts, and commit it as a staged write.
