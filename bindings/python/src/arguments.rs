@@ -45,7 +45,7 @@ impl FromPyObject<'_, '_> for Key {
     }
 }
 
-/// A value: any buffer. `bytes` are not copied.
+/// A value: any buffer without Python objects. `bytes` are not copied.
 #[derive(Debug)]
 pub(crate) struct Value(PyBackedBytes);
 
@@ -97,8 +97,20 @@ fn buffer(object: Borrowed<'_, '_, PyAny>, subject: &str, limit: usize) -> PyRes
     // A memoryview yields the bytes of a buffer of any type and shape, in order.
     let Ok(view) = PyMemoryView::from(&object) else { return Ok(None) };
     check_length(subject, view.getattr(intern!(object.py(), "nbytes"))?.extract()?, limit)?;
+    if has_objects(&view.getattr(intern!(object.py(), "format"))?.extract::<PyBackedStr>()?) {
+        return Err(PyValueError::new_err(format!(
+            "{subject} is an array of Python objects, whose bytes are only addresses; convert it with \
+             .astype(), or encode its items"
+        )));
+    }
     let bytes = view.call_method0("tobytes")?.cast_into::<PyBytes>()?;
     Ok(Some(bytes.into()))
+}
+
+/// Whether the items of a buffer with this format refer to Python objects. The names of fields stand between
+/// colons, as in `T{i:Order:O:name:}`.
+fn has_objects(format: &str) -> bool {
+    format.split(':').step_by(2).any(|types| types.contains('O'))
 }
 
 /// Refuses a `subject`, such as "the value", that has more than `limit` bytes.

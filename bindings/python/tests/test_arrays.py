@@ -40,6 +40,22 @@ def test_a_value_of_another_length_is_named(db: pentad.Store) -> None:
         db.put_array(["a"], np.array([object()]))
 
 
+def test_f47_an_array_of_objects_is_refused(db: pentad.Store) -> None:
+    """The store kept the addresses of the objects."""
+    names = np.array(["Ada", "Grace"], dtype=object)
+    records = np.array([(1, "Ada")], dtype=[("id", "i4"), ("name", "O")])
+    for array in names, records:
+        with pytest.raises(ValueError, match="the value is an array of Python objects"):
+            db["k"] = array.data
+        with pytest.raises(ValueError, match="the key is an array of Python objects"):
+            db[array.data] = b"v"
+    assert len(db) == 0
+    # The letter of objects may stand in the name of a field.
+    orders = np.array([(7,)], dtype=[("Order", "u1")])
+    db["k"] = orders.data
+    assert db["k"] == b"\x07"
+
+
 def test_a_view_is_an_array_without_a_copy(local: pentad.Store) -> None:
     local["numbers"] = np.array([1.5, 2.5]).data
     view = local.view("numbers")
