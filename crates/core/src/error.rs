@@ -14,6 +14,16 @@ use std::sync::Arc;
 /// A result of the engine.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
+/// The text that refuses to open the namespace `inner` on a handle of the namespace `outer`.
+#[doc(hidden)]
+pub fn nested_namespace_text(outer: &str, inner: &str) -> String {
+    let joined = format!("{outer}/{inner}");
+    format!(
+        "cannot open {inner:?} within the namespace {outer:?}, because namespaces do not nest; open it on the \
+         store itself, with a name such as {joined:?}"
+    )
+}
+
 /// The kind of an error. Each kind calls for one reaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]

@@ -296,7 +296,7 @@ impl Keyspace for Directory {
             return Ok(found);
         }
         // Creating a namespace blocks, so another thread does it.
-        let store = self.store.clone();
+        let store = self.store.own_keyspace();
         let name = name.to_owned();
         let created = on_thread("pentad-create", move |_| store.namespace(&name))?.await?;
         Ok(Arc::new(Self::with_limits(created.map_err(keyspace_error)?, self.limits)))

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use pentad_core::error::nested_namespace_text;
 use pentad_keyspace::{Consistency, Error, ErrorKind, Interfaces, Keyspace, Result, wait};
 
 use super::{AsyncStore, Store};
@@ -15,6 +16,7 @@ impl AsyncStore {
     /// The namespace `name`, of 1 to 255 bytes; see [`Store::open_namespace`]. Creates it if it does not
     /// exist, possibly also after you have dropped the future.
     pub async fn open_namespace(&self, name: &str) -> Result<Self> {
+        self.refuse_nesting(name)?;
         if name.is_empty() {
             let text = "the name of a namespace must have 1 to 255 bytes, but \"\" has 0";
             return Err(Error::new(ErrorKind::InvalidInput, text));
@@ -26,6 +28,7 @@ impl AsyncStore {
 
     /// The namespace `name`, if it exists; see [`Store::open_namespace`]. Dropping the future has no effect.
     pub async fn open_existing_namespace(&self, name: &str) -> Result<Option<Self>> {
+        self.refuse_nesting(name)?;
         let found = self.keyspace().find_namespace(name, Consistency::Linearizable).await?;
         self.forget_tables(name);
         // The empty name reaches the main keyspace, which is no namespace.
@@ -33,6 +36,16 @@ impl AsyncStore {
             return Ok(None);
         }
         Ok(found.map(|keyspace| self.with_keyspace(keyspace)))
+    }
+
+    /// For the front ends: fails if this handle is a namespace. Names are flat, so two tenants that open `name`
+    /// within their own namespaces would share its keys.
+    #[doc(hidden)]
+    pub fn refuse_nesting(&self, name: &str) -> Result<()> {
+        match self.keyspace().name() {
+            "" => Ok(()),
+            outer => Err(Error::new(ErrorKind::InvalidInput, nested_namespace_text(outer, name))),
+        }
     }
 
     /// Makes the next put to each table of the namespace `name` read its definition again. Another handle may
@@ -69,7 +82,8 @@ impl Store {
     /// The namespace `name`, of 1 to 255 bytes: a separate set of keys in the same store. Creates it if it
     /// does not exist.
     ///
-    /// Names are flat: every handle of a store reaches the same namespace by the same name.
+    /// Namespaces do not nest, so on a namespace the call fails with [`ErrorKind::InvalidInput`]. Call it on the
+    /// store, with a name such as `ada/orders`.
     ///
     /// ```
     /// let store = pentad_any::Store::in_memory()?;

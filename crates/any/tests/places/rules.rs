@@ -42,6 +42,7 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     commits::a_batch_of_client_api_is_one_commit,
     commits::overlapping_ranges_of_a_batch_delete_each_key_once,
     commits::one_batch_spans_namespaces,
+    commits::f47_namespaces_do_not_nest,
     streams::an_aborted_stream_leaves_nothing,
     streams::a_stream_commits_with_its_transaction,
     streams::a_reader_seeks_in_one_version,

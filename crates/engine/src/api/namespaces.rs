@@ -3,6 +3,8 @@
 //! The store gives each namespace a number, and records the name and the number in a registration. A handle
 //! of a namespace is a [`Store`] that reads and writes the keyspace with that number.
 
+use pentad_core::error::nested_namespace_text;
+
 use super::store::Store;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::Keyspace;
@@ -40,12 +42,17 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] for an empty name, or one of more than 255 bytes.
+    /// [`ErrorKind::InvalidInput`] for an empty name, or one of more than 255 bytes. Also on the handle of a
+    /// namespace, because namespaces do not nest; [`Store::own_keyspace`] leads back to the store.
     /// [`ErrorKind::LimitExceeded`] after 2^32 namespaces. As [`Store::commit`] if the namespace has to be
     /// created. [`ErrorKind::Damaged`] if it is unknown and the registration of some namespace is damaged:
     /// that could be the requested one, and its number must not be assigned again.
     pub fn namespace(&self, name: &str) -> Result<Self> {
         check_name(name)?;
+        if !self.keyspace().is_own() {
+            let outer = self.namespace_name().unwrap_or_default();
+            return Err(Error::new(ErrorKind::InvalidInput, nested_namespace_text(&outer, name)));
+        }
         // Another caller may drop the namespace right after its creation, so the lookup can fail again.
         loop {
             if let Some(found) = self.find_namespace(name)? {

@@ -102,7 +102,8 @@ fn a_failed_commit_fails_again(app: &App) {
 
 fn tables_of_two_namespaces_share_a_commit(app: &App) {
     const JOBS: TableDefinition<u32, u32> = TableDefinition::new("jobs");
-    let (waiting, mut first) = (app.store.open_namespace("waiting").unwrap(), 9);
+    let waiting = pentad_any::Store::new(wait(app.store.keyspace().open_namespace("waiting")).unwrap());
+    let mut first = 9;
     waiting.table(JOBS).put(first, 0).unwrap();
     let moved = app.store.transact(|transaction| {
         let (job, _) = transaction.in_namespace("waiting")?.table(JOBS).pop_first()?.unwrap();

@@ -163,3 +163,13 @@ pub(super) fn overlapping_ranges_of_a_batch_delete_each_key_once(case: &Case) {
     assert_eq!(store.get_many(&["t/c", "t/e"]).unwrap(), [Some("new".into()), Some("new".into())]);
     assert_eq!(store.range(case.all()).count(), 2);
 }
+
+/// Two tenants opened `orders` within their own namespaces, and got the same keys.
+pub(super) fn f47_namespaces_do_not_nest(case: &Case) {
+    let tenant = case.fresh("ada");
+    let refusal = tenant.open_namespace("orders").unwrap_err();
+    assert_eq!(refusal.kind(), ErrorKind::InvalidInput);
+    assert!(refusal.to_string().contains(r#"a name such as "ada/orders""#), "{refusal}");
+    assert_eq!(kind(tenant.open_existing_namespace("other")), Some(ErrorKind::InvalidInput));
+    assert!(case.owner.open_existing_namespace("orders").unwrap().is_none());
+}
