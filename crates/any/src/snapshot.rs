@@ -7,6 +7,7 @@
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
+use pentad_keyspace::tables::plain_view;
 use pentad_keyspace::{
     Bytes, Estimate, Info, KeyRange, Keyspace, Lookup, Page, Result, Scan, ValueReader, View, wait,
 };
@@ -38,7 +39,6 @@ pub struct AsyncSnapshot {
     /// The state that all handles of the store share.
     pub(crate) shared: Arc<Shared>,
     /// The name of the namespace that `view` reads; empty for the main keyspace.
-    #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables need the name"))]
     pub(crate) namespace: String,
     #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables ask"))]
     pub(crate) age: ViewAge,
@@ -102,20 +102,22 @@ with_blocking!(
             self.view.info(Lookup::Key(key.as_ref())).await
         }
 
-        /// The number of keys in `bounds`. [`KeyRange::ALL`] counts all keys.
+        /// The number of keys in `bounds`. [`KeyRange::ALL`] counts all plain keys.
         pub async fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
-            self.view.count(KeyRange::new(bounds)).await
+            let range = KeyRange::new(bounds);
+            self.plain_view(&range).await?.count(range).await
         }
 
         /// The approximate size of a range. The cost does not depend on that size.
         pub async fn estimate<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<Estimate> {
-            self.view.estimate(KeyRange::new(bounds)).await
+            let range = KeyRange::new(bounds);
+            self.plain_view(&range).await?.estimate(range).await
         }
 
         /// At most `scan.limit` rows after the page whose token is `token`. A token works in any later
         /// snapshot, in any process, for the same range and direction.
         pub async fn page(&self, scan: Scan, token: Option<&[u8]>) -> Result<Page> {
-            pentad_keyspace::page(&*self.view, scan, token).await
+            pentad_keyspace::page(&*self.plain_view(&scan.range).await?, scan, token).await
         }
     }
 );
@@ -162,7 +164,12 @@ impl AsyncSnapshot {
     }
 
     pub(crate) fn rows(&self, range: KeyRange) -> AsyncRange {
-        AsyncRange::new(Source::of_view(Ok(Arc::clone(&self.view)), range), &self.keyspace)
+        AsyncRange::new(Source::of_snapshot(Arc::clone(&self.view), &self.namespace, range), &self.keyspace)
+    }
+
+    /// The view for reading `range`.
+    async fn plain_view(&self, range: &KeyRange) -> Result<Arc<dyn View>> {
+        plain_view(Arc::clone(&self.view), &self.namespace, range).await
     }
 
     /// The namespace `name` in this snapshot, if it exists. Dropping the future has no effect.
@@ -193,7 +200,9 @@ impl Snapshot {
     /// The rows with keys in `bounds`, from both ends.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range {
         #[cfg(feature = "directory")]
-        if let Some(snapshot) = engine_snapshot(&*self.0.view) {
+        if let Some(snapshot) = engine_snapshot(&*self.0.view)
+            && !snapshot.may_have_tables()
+        {
             return Range(AsyncRange::new(Source::Engine(snapshot.range(bounds)), &self.0.keyspace));
         }
         self.0.range(bounds).into_blocking()
@@ -202,7 +211,9 @@ impl Snapshot {
     /// The rows whose keys start with `prefix`.
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
         #[cfg(feature = "directory")]
-        if let Some(snapshot) = engine_snapshot(&*self.0.view) {
+        if let Some(snapshot) = engine_snapshot(&*self.0.view)
+            && !snapshot.may_have_tables()
+        {
             return Range(AsyncRange::new(Source::Engine(snapshot.prefix(prefix)), &self.0.keyspace));
         }
         self.0.prefix(prefix).into_blocking()

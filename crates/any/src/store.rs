@@ -37,6 +37,8 @@ use crate::watch::OpenWatches;
 /// # Ok::<(), pentad_any::Error>(())
 /// ```
 ///
+/// Ranges, prefixes, counts and range deletes leave out the rows of typed tables; see `docs/guide/tables.md`.
+///
 /// # Errors
 ///
 /// Every method returns the errors of its backend. A write that fails has changed nothing, unless

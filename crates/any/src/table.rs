@@ -4,6 +4,8 @@
 //! byte. So a `Table` is only a pair of the handle through which it reads and writes, and a `Layout`, which
 //! converts keys and values to bytes.
 //!
+//! Plain ranges spare the rows; `pentad_keyspace::tables` has that rule.
+//!
 //! The first put to a table also writes its *definition* into the table catalog. This entry has only the name of
 //! the key type, and not the rest of the program's `TableDefinition`. Later calls *check* their key type against
 //! it. Two key types *agree* if each can read the keys of the other.

@@ -15,6 +15,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_keyspace::tables::plain_watch;
 use pentad_keyspace::{self as keyspace, Bytes, Change, Event, Items, Result, WatchFilter};
 use pentad_protocol::ErrorCode;
 use pentad_server::Guest;
@@ -32,7 +33,11 @@ pub(crate) async fn start(caller: &Guest, request: WatchRequest) -> Result<Items
     // With `skip_lost`, lost commits arrive as an event instead of an error.
     let request = keyspace::WatchRequest { filter, from: None, previous: prev_kv, skip_lost: true };
     // Each change is a response of its own, so the parts of a large commit need no joining.
-    let events = caller.watch_in_parts("", request).await?;
+    let mut events = caller.watch_in_parts("", request).await?;
+    if prefix {
+        let range = keyspace::KeyRange::prefix(&key);
+        events = plain_watch(events, &caller.keyspace(), range, keyspace::Consistency::Eventual);
+    }
     Ok(translate(key, events.boxed(), Instant::now() + PROGRESS_INTERVAL))
 }
 

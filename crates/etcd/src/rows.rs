@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
+use pentad_keyspace::tables::plain_view;
 use pentad_keyspace::{At, Info, Keyspace, Lookup, Row, Scan, Values, View};
 use tonic::Status;
 
@@ -60,7 +61,7 @@ pub(crate) async fn row_without_value(view: &dyn View, key: &Bytes) -> Result<Op
 
 pub(crate) type Rows = BoxStream<'static, Result<KeyValue, Status>>;
 
-/// The rows of a scan, one by one.
+/// The rows of a scan, one by one. The rows of typed tables are left out.
 pub(crate) fn stream_rows(view: Arc<dyn View>, scan: Scan) -> Rows {
     open_rows(view, scan).try_flatten_stream().boxed()
 }
@@ -77,7 +78,11 @@ async fn open_rows(view: Arc<dyn View>, scan: Scan) -> Result<Rows, Status> {
         return Ok(stream::iter(found).map(Ok).boxed());
     }
     let attachments = view.namespace(leases::NAMESPACE).await.map_err(errors::of)?;
-    let scanned = view.scan(scan).map_err(errors::of);
+    let scanned = plain_view(Arc::clone(&view), "", &scan.range)
+        .await
+        .map_err(errors::of)?
+        .scan(scan)
+        .map_err(errors::of);
     let rows =
         scanned.try_filter_map(move |row| build_scanned_row(Arc::clone(&view), row, attachments.clone()));
     Ok(rows.boxed())

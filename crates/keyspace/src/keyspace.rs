@@ -249,6 +249,12 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         Ok((view.sequence(), view.scan(scan)))
     }
 
+    /// For the front ends: the rows of [`Keyspace::scan`] without those of tables.
+    #[doc(hidden)]
+    async fn scan_plain(&self, scan: Scan, consistency: Consistency) -> Result<Items<Row>> {
+        crate::tables::plain_scan(self, scan, At::Now(consistency)).await
+    }
+
     /// The value of the live entry that was written last.
     async fn last_value(&self) -> Result<Option<Bytes>>;
 

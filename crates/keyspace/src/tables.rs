@@ -14,6 +14,23 @@
 //! 2. `DroppedDefinitions`, which deletes the definitions of a namespace in the commit that drops the namespace.
 //! 3. The notes in which a `Batch` remembers the tables that it changes, for `pentad-any` to check at the
 //!    commit.
+//!
+//! The child modules keep plain ranges away from the rows of tables. A `Keyspace` and its views know nothing of
+//! that, so copies, backups and the five traits see every key. A front end calls these functions instead:
+//!
+//! | instead of | a front end uses |
+//! | --- | --- |
+//! | the scans and counts of a view | `plain_view` |
+//! | `Keyspace::scan` | `Keyspace::scan_plain` |
+//! | `Keyspace::commit` | `commit_plain` |
+//! | the events of a watch | `plain_watch` |
+//!
+//! A `Transaction` spares the tables by itself.
+
+mod commit;
+mod list;
+mod view;
+mod watch;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -21,6 +38,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 
+pub use self::commit::{commit_plain, commit_plain_blocking};
+pub(crate) use self::list::has_plain_bounds;
+pub use self::list::{Tables, is_plain};
+pub use self::view::{plain_scan, plain_view};
+pub use self::watch::plain_watch;
 use crate::batch::{Batch, Outcome, Step};
 use crate::{Consistency, ErrorKind, KeyRange, Keyspace, Result, Scan};
 

@@ -28,6 +28,8 @@
 //! | `first`, `pop`, and their forms for a prefix | the range up to the returned row |
 //! | `peek`, `peek_scan`, reads from `view()` | nothing |
 //!
+//! A plain range spares the rows of typed tables; see `tables`.
+//!
 //! Invariants: a committed transaction has the same effect as if it had run alone at the moment of its
 //! commit. After a failed read, or a commit that failed or was dropped, no commit succeeds.
 
@@ -36,6 +38,7 @@ mod part;
 mod rows;
 mod scans;
 mod stored_rows;
+mod tables;
 mod turn;
 mod writes;
 
@@ -100,6 +103,8 @@ pub struct Transaction {
     turn: Option<GrantedTurn>,
     /// Whether `set_expiry` has buffered a renewal.
     has_renewals: bool,
+    /// Whether `delete_range` has buffered a delete that must spare tables.
+    has_plain_deletes: bool,
     /// Puts that record the types of tables in their catalog. The commit adds them, and no turn covers them.
     catalog_steps: Vec<Step>,
 }
@@ -163,6 +168,7 @@ impl Transaction {
             holder: None,
             turn: None,
             has_renewals: false,
+            has_plain_deletes: false,
             catalog_steps: Vec::new(),
         }
     }
@@ -469,7 +475,11 @@ impl Transaction {
     #[doc(hidden)]
     pub async fn count(&self, range: KeyRange) -> Result<u64> {
         self.begin_call().await?;
-        self.read(self.part().count(range)).await
+        let mut count = 0;
+        for part in self.tables_in(&range).await?.cut(&range) {
+            count += self.read(self.part().count(part)).await?;
+        }
+        Ok(count)
     }
 
     /// [`Transaction::rows`] as a stream.
@@ -497,6 +507,7 @@ impl Transaction {
             let failure = Arc::new(error.into());
             return Rows {
                 merge: None,
+                plain: None,
                 loan: None,
                 lease: None,
                 failure,
@@ -506,10 +517,12 @@ impl Transaction {
             };
         }
         self.touch();
+        let plain = self.part().plain_rows(&span);
         let (merge, loan) = self.part().rows(span, scan, dependency);
         let failure = Arc::clone(&self.failure);
         Rows {
             merge: Some(merge),
+            plain,
             loan,
             lease: self.lease().cloned(),
             failure,
@@ -553,6 +566,13 @@ impl Transaction {
     #[doc(hidden)]
     pub async fn pop_of_prefix(&mut self, prefix: &[u8], end: End) -> Result<Option<Row>> {
         self.begin_call().await?;
+        // A prefix with a NUL lies within one table, or outside of all.
+        if !prefix.contains(&0) && self.part().may_have_tables() {
+            let range = KeyRange::prefix(prefix);
+            if Box::pin(self.has_tables_in(&range)).await? {
+                return Box::pin(self.pop(Scan { reverse: end == End::Back, ..Scan::new(range) })).await;
+            }
+        }
         let lease = self.lease().cloned();
         let pop = poll_fn(|context| self.part_mut().poll_pop(prefix, end, context));
         let row = turn::as_call(lease.as_ref(), pop).await;

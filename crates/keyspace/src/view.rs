@@ -226,6 +226,13 @@ pub trait View: Debug + Send + Sync + 'static {
         true
     }
 
+    /// Whether the store may have typed tables. It is false only if the view knows, without a read, that the store
+    /// has no table catalog.
+    #[doc(hidden)]
+    fn may_have_tables(&self) -> bool {
+        true
+    }
+
     /// A view of this commit at a later time; `None` if the backend cannot do that.
     #[doc(hidden)]
     fn later(&self, _time: u64) -> Option<Arc<dyn View>> {

@@ -869,6 +869,9 @@ pub struct ViewResponse {
     /// The number of bytes, for an estimate or the size of the store.
     #[prost(uint64, tag = "6")]
     pub bytes: u64,
+    /// Set if the store has no table catalog, so that a client need not look for tables. Unset says nothing.
+    #[prost(bool, tag = "7")]
+    pub lacks_tables: bool,
 }
 /// An entry, or a piece of a long one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

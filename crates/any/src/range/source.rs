@@ -8,6 +8,8 @@
 //! Store ──> Engine              a directory has its view at once
 //! Store ──> Opening ──> View    any other place may have to wait for it
 //! ```
+//!
+//! In a store with typed tables, a plain range also passes through `Opening`, to get a view without their rows.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -18,6 +20,7 @@ use futures_util::future::BoxFuture;
 use pentad_core::draft::End;
 #[cfg(feature = "directory")]
 use pentad_keyspace::Bytes;
+use pentad_keyspace::tables::{is_plain, plain_view};
 use pentad_keyspace::{At, KeyRange, Keyspace, Result, Row, Rows, Values, View, wait};
 #[cfg(feature = "directory")]
 use pentad_local_backend::keyspace_error;
@@ -30,9 +33,10 @@ use super::scans::Scans;
     expect(clippy::large_enum_variant, reason = "a box slows short ranges down")
 )]
 pub(crate) enum Source {
-    /// A range of a store before its first poll: its keys, and whether it reads the values.
-    Store(KeyRange, Values),
-    /// A range of a store that waits for its view.
+    /// A range of a store before its first poll: its keys, and whether it reads the values. After a seek, the
+    /// first field has the whole range, which decides whether the rows of tables are left out.
+    Store(Option<Box<KeyRange>>, KeyRange, Values),
+    /// A range that waits for its view.
     Opening(BoxFuture<'static, Result<Arc<dyn View>>>, KeyRange, Values),
     /// The scans of a view, through the trait that every place implements.
     View(Box<Scans>),
@@ -48,8 +52,18 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    /// The rows of `range` in `view`. If `view` is an error, the source returns that error as its item.
-    pub(crate) fn of_view(view: Result<Arc<dyn View>>, range: KeyRange) -> Self {
+    /// The rows of `range` in `view`, a view of `namespace`.
+    pub(crate) fn of_snapshot(view: Arc<dyn View>, namespace: &str, range: KeyRange) -> Self {
+        if !view.may_have_tables() || !is_plain(&range) {
+            return Self::of_view(Ok(view), range);
+        }
+        let namespace = namespace.to_owned();
+        let whole = range.clone();
+        Self::Opening(Box::pin(async move { plain_view(view, &namespace, &whole).await }), range, Values::All)
+    }
+
+    /// All keys of `range` in `view`. If `view` is an error, the source returns that error as its item.
+    fn of_view(view: Result<Arc<dyn View>>, range: KeyRange) -> Self {
         #[cfg(feature = "directory")]
         if let Ok(view) = &view
             && let Some(snapshot) = crate::snapshot::engine_snapshot(&**view)
@@ -75,12 +89,19 @@ impl Source {
     pub(super) fn poll_open(&mut self, keyspace: &Arc<dyn Keyspace>, context: &mut Context<'_>) -> Poll<()> {
         let (opened, values) = match self {
             #[cfg(feature = "directory")]
-            Self::Store(range, values) if let Some(snapshot) = crate::snapshot::of_directory(&**keyspace) => {
+            Self::Store(whole, range, values)
+                if let Some(snapshot) = crate::snapshot::of_directory(&**keyspace)
+                    && !(snapshot.may_have_tables() && is_plain(whole.as_deref().unwrap_or(range))) =>
+            {
                 (Self::Engine(snapshot.into_range(range)), *values)
             }
-            Self::Store(range, values) => {
+            Self::Store(whole, range, values) => {
                 let store = Arc::clone(keyspace);
-                let opening = Box::pin(async move { store.view(At::NOW).await });
+                let whole = whole.as_deref().unwrap_or(range).clone();
+                let opening =
+                    Box::pin(
+                        async move { plain_view(store.view(At::NOW).await?, store.name(), &whole).await },
+                    );
                 *self = Self::Opening(opening, range.clone(), *values);
                 return self.poll_open(keyspace, context);
             }
@@ -97,7 +118,7 @@ impl Source {
     /// The keys that neither end has returned.
     pub(super) fn remaining(&self) -> KeyRange {
         match self {
-            Self::Store(range, _) | Self::Opening(_, range, _) => range.clone(),
+            Self::Store(_, range, _) | Self::Opening(_, range, _) => range.clone(),
             Self::View(scans) => scans.remaining.clone(),
             Self::Transaction(rows) => rows.remaining(),
             // The engine's `remaining` is `None` until an end has moved.
@@ -111,7 +132,11 @@ impl Source {
     /// Yields the rows of `range` from now on, in the same view.
     pub(super) fn restart(&mut self, range: KeyRange) {
         match self {
-            Self::Store(keys, _) | Self::Opening(_, keys, _) => *keys = range,
+            Self::Store(whole, keys, _) => {
+                let former_keys = std::mem::replace(keys, range);
+                whole.get_or_insert_with(|| Box::new(former_keys));
+            }
+            Self::Opening(_, keys, _) => *keys = range,
             Self::View(scans) => scans.restart(range),
             Self::Transaction(rows) => rows.restart(range),
             #[cfg(feature = "directory")]

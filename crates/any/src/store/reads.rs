@@ -7,10 +7,12 @@
 //! own example. The other methods are written twice, because they have a fast path or return another type.
 
 use std::ops::RangeBounds;
+use std::sync::Arc;
 
 use pentad_keyspace::Consistency::Linearizable;
+use pentad_keyspace::tables::plain_view;
 use pentad_keyspace::{
-    At, Bytes, Error, ErrorKind, Info, KeyRange, Lookup, Page, Result, Scan, ValueReader, Values,
+    At, Bytes, Error, ErrorKind, Info, KeyRange, Lookup, Page, Result, Scan, ValueReader, Values, View,
     WatchFilter, WatchRequest, wait,
 };
 
@@ -66,7 +68,7 @@ with_blocking!(
             self.keyspace().info(Lookup::Key(key.as_ref()), Linearizable).await
         }
 
-        /// The number of keys in `bounds`. [`KeyRange::ALL`] counts all keys.
+        /// The number of keys in `bounds`. [`KeyRange::ALL`] counts all plain keys.
         #[blocking_example]
         /// store.put("user:1", "Ada")?;
         /// store.put("user:2", "Grace")?;
@@ -80,16 +82,17 @@ with_blocking!(
         /// assert_eq!(store.count(pentad_any::KeyRange::prefix("user:")).await?, 2);
         /// assert_eq!(store.count("a".."u").await?, 1);
         pub async fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
-            self.keyspace().view(At::NOW).await?.count(KeyRange::new(bounds)).await
+            let range = KeyRange::new(bounds);
+            self.plain_view(&range).await?.count(range).await
         }
 
         /// One page of a listing; see [`Snapshot::page`].
         pub async fn page(&self, scan: Scan, token: Option<&[u8]>) -> Result<Page> {
-            pentad_keyspace::page(&*self.keyspace().view(At::NOW).await?, scan, token).await
+            pentad_keyspace::page(&*self.plain_view(&scan.range).await?, scan, token).await
         }
 
-        /// The number of live entries. It includes prehashed entries, which were written under a hash instead
-        /// of a key.
+        /// The number of live entries. It includes the rows of tables, and prehashed entries, which were
+        /// written under a hash instead of a key.
         #[blocking_example]
         /// store.put("tea", "green")?;
         /// store.put("tea", "black")?;
@@ -175,21 +178,26 @@ impl AsyncStore {
         self.rows(KeyRange::prefix(prefix))
     }
 
-    /// All rows.
+    /// All rows, except those of typed tables.
     pub fn iter(&self) -> AsyncRange {
         self.rows(KeyRange::ALL)
     }
 
+    /// A view of the present for reading `range`.
+    async fn plain_view(&self, range: &KeyRange) -> Result<Arc<dyn View>> {
+        plain_view(self.keyspace().view(At::NOW).await?, self.keyspace().name(), range).await
+    }
+
     #[inline]
     pub(crate) fn rows(&self, range: KeyRange) -> AsyncRange {
-        AsyncRange::new(Source::Store(range, Values::All), self.keyspace())
+        AsyncRange::new(Source::Store(None, range, Values::All), self.keyspace())
     }
 
     /// The store as it is now. The snapshot stays the same while others write.
     pub async fn snapshot(&self) -> Result<AsyncSnapshot> {
         #[cfg(feature = "directory")]
         if let Some(snapshot) = crate::snapshot::of_directory(&**self.keyspace()) {
-            let view = std::sync::Arc::new(pentad_local_backend::DirectoryView(snapshot));
+            let view = Arc::new(pentad_local_backend::DirectoryView(snapshot));
             return Ok(AsyncSnapshot::new(view, self, ViewAge::Present));
         }
         self.snapshot_at(At::NOW).await
@@ -287,7 +295,9 @@ impl Store {
     /// ```
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range {
         #[cfg(feature = "directory")]
-        if let Some(snapshot) = crate::snapshot::of_directory(&**self.0.keyspace()) {
+        if let Some(snapshot) = crate::snapshot::of_directory(&**self.0.keyspace())
+            && !snapshot.may_have_tables()
+        {
             let source = Source::Engine(snapshot.into_range(&bounds));
             return Range(AsyncRange::new(source, self.0.keyspace()));
         }
@@ -313,14 +323,16 @@ impl Store {
     /// ```
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
         #[cfg(feature = "directory")]
-        if let Some(snapshot) = crate::snapshot::of_directory(&**self.0.keyspace()) {
+        if let Some(snapshot) = crate::snapshot::of_directory(&**self.0.keyspace())
+            && !snapshot.may_have_tables()
+        {
             let source = Source::Engine(snapshot.into_prefix(prefix.as_ref()));
             return Range(AsyncRange::new(source, self.0.keyspace()));
         }
         self.0.prefix(prefix).into_blocking()
     }
 
-    /// All rows.
+    /// All rows, except those of typed tables.
     ///
     /// ```
     /// # let directory = tempfile::tempdir()?;

@@ -5,7 +5,7 @@
 //! 1. If the batch changes typed tables or drops a namespace, the module `table` checks the key types of the
 //!    tables, and adds the writes that record or delete these types.
 //! 2. `commit_as_it_is` waits if the caller itself holds the lock of an exclusive transaction.
-//! 3. It passes the batch to the store's `Keyspace`.
+//! 3. It passes the batch to the store's `Keyspace`, with its plain range deletes cut around the tables.
 //!
 //! A put to a directory needs no batch, and calls the directory directly.
 //!
@@ -15,6 +15,7 @@
 use std::ops::RangeBounds;
 
 use pentad_core::turns::CallStyle;
+use pentad_keyspace::tables::{commit_plain, commit_plain_blocking};
 use pentad_keyspace::{Batch, Bytes, Error, ErrorKind, Expiry, KeyRange, Outcome, Result};
 
 use crate::blocking::with_blocking;
@@ -243,7 +244,7 @@ with_blocking!(
             Ok(self.commit(batch).await?.renewed > 0)
         }
 
-        /// Deletes the keys in `bounds`, and returns their number.
+        /// Deletes the keys in `bounds`, and returns their number. The rows of typed tables stay.
         #[blocking_example]
         /// for key in ["a", "b", "c"] {
         ///     store.put(key, "")?;
@@ -261,11 +262,7 @@ with_blocking!(
             Ok(self.commit(batch).await?.deleted)
         }
 
-        /// Deletes the keys that start with `prefix`, and returns their number.
-        ///
-        /// The rows of a typed table are keys that start with its name. So `delete_prefix("user")` also
-        /// empties the table `users`. To keep them apart, put the tables or the plain keys into a
-        /// [namespace](Store::open_namespace).
+        /// Deletes the keys that start with `prefix`, and returns their number. The rows of typed tables stay.
         #[blocking_example]
         /// store.put("user:1", "Ada")?;
         /// store.put("user:2", "Grace")?;
@@ -335,9 +332,9 @@ impl AsyncStore {
         // wait happens before the commit is queued, and fails if that transaction stays idle.
         self.shared.holders.wait_for_own(self.call_style, namespaces).await?;
         if self.call_style == CallStyle::Async {
-            return keyspace.commit(batch).await;
+            return commit_plain(&**keyspace, batch).await;
         }
-        keyspace.commit_blocking(batch)
+        commit_plain_blocking(&**keyspace, batch)
     }
 
     /// A writer for a value of any length. [`Batch::put_content`] then puts the finished value. Dropping the

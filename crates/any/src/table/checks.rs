@@ -259,8 +259,12 @@ impl AsyncStore {
             return self.commit_as_it_is(batch).await;
         }
         // A `Claim` serves here only as a sorted set of the batch's keys. Most checks never ask for it.
-        let written =
-            std::sync::LazyLock::new(|| Claim::new(batch.written_keys(keyspace.name()), Duration::ZERO));
+        let written = std::sync::LazyLock::new(|| {
+            // A plain delete spares the rows, so it does not make room for another key type.
+            let mut writes = batch.clone();
+            writes.steps.retain(|step| !step.is_plain_delete());
+            Claim::new(writes.written_keys(keyspace.name()), Duration::ZERO)
+        });
         let is_written = |namespace: &str, key: &Bytes| written.covers(namespace, &Cut::around(key.clone()));
         let view = keyspace.view(At::NOW).await?;
         let mut definitions =
@@ -339,11 +343,15 @@ impl AsyncTransaction {
         // A bulk load writes to one table again and again. This test saves the clone for each of its writes.
         if !self.tables.writes.last().is_some_and(is_same) {
             let namespace = namespace.map(str::to_owned);
-            self.tables.writes.insert(TableWrite { namespace, table: table.clone(), is_put });
+            let is_new = self.tables.writes.insert(TableWrite { namespace, table: table.clone(), is_put });
+            if is_new {
+                self.core.note_table_write(table);
+            }
         }
     }
 
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
+        self.core.note_table_read(table);
         let namespace = self.core.namespace();
         let check = ReadCheck::if_needed(&self.shared, namespace, table, self.sequence())?;
         // The shared cache has no answer. The transaction's own set `readable` is the second cache.

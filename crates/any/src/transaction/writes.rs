@@ -81,14 +81,13 @@ macro_rules! buffered {
             }
 
             /// Deletes the keys that `bounds` have at the commit, except those that the transaction puts
-            /// after this call. The commit does not depend on them.
+            /// after this call. The commit does not depend on them. The rows of typed tables stay.
             pub fn delete_range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> &mut Self {
                 self$(.$inner())?.core.delete_range(KeyRange::new(bounds));
                 self
             }
 
-            /// Deletes the keys that start with `prefix`, by the rules of `delete_range`. These keys include
-            /// rows of tables; see [`Store::delete_prefix`].
+            /// Deletes the keys that start with `prefix`, by the rules of `delete_range`.
             pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> &mut Self {
                 self.delete_range(KeyRange::prefix(prefix))
             }

@@ -15,6 +15,7 @@
 //! | `large_commits.rs` | watches of large range deletes, and of commits that are longer than the retention |
 //! | `cursors.rs` | random moves of cursors, and what they keep open |
 //! | `handles.rs` | options, maintenance and exclusive transactions |
+//! | `plain_ranges.rs` | a plain delete that a new table overtakes, and one whose token may only write |
 //! | `warnings.rs` | the channel for warnings |
 //! | `ports.rs` | the habits of programs that come from redb |
 //! | `exports.rs` | the names that each backend exports for the five traits |
@@ -51,6 +52,7 @@ mod locks;
 #[cfg(feature = "object")]
 mod object;
 mod outages;
+mod plain_ranges;
 mod ports;
 mod program;
 mod rules;

@@ -3,7 +3,7 @@
 use std::thread;
 
 use pentad_any::{
-    Batch, BatchTables as _, Bytes, Durability, ErrorKind, KeyRange, LocalOptions, Options, Result, Store,
+    Batch, BatchTables as _, Bytes, Durability, ErrorKind, LocalOptions, Options, Result, Store,
     TableDefinition, Transaction, WatchFilter,
 };
 use pentad_testkit::PATIENCE;
@@ -100,7 +100,7 @@ fn f14_a_table_refuses_a_long_key_at_its_put() -> Result<()> {
         let error = transaction.table(STOCK).put(&longest, 1)?.put(&format!("a{longest}"), 2).unwrap_err();
         assert!(error.kind() == ErrorKind::InvalidInput && error.to_string().contains("akkk"), "{error}");
         transaction.commit()?;
-        assert_eq!(store.count(KeyRange::ALL)?, 1);
+        assert_eq!(store.len()?, 1);
     }
     let long = "k".repeat(70_000);
     assert!(Batch::new().table(STOCK).put(&long, 1).is_err());

@@ -5,6 +5,7 @@
 mod commits;
 mod cursors;
 mod drops;
+mod plain_ranges;
 mod reads;
 mod streams;
 mod table_counters;
@@ -63,6 +64,12 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     table_counters::an_increment_writes_what_a_get_reads,
     table_counters::a_refused_increment_changes_nothing,
     table_counters::fifty_rivals_lose_no_increment,
+    plain_ranges::f47_listings_and_counts_leave_out_the_rows,
+    plain_ranges::f47_deletes_spare_the_rows,
+    plain_ranges::f47_a_commit_spares_its_own_new_table,
+    plain_ranges::f47_a_transaction_spares_a_table_that_is_newer_than_its_view,
+    plain_ranges::f47_a_plain_delete_makes_no_room_for_another_key_type,
+    plain_ranges::f47_the_watch_of_a_prefix_leaves_out_the_rows,
     table_cursors::keys_decode_no_values,
     table_cursors::a_cursor_stays_within_its_table,
     table_cursors::a_commit_depends_on_keys_and_cursors,

@@ -16,6 +16,7 @@ use std::sync::{Arc, OnceLock};
 use pentad_client::Client;
 use pentad_client::wire::StatusResponse;
 use pentad_engine::Store;
+use pentad_keyspace::tables::plain_view;
 use pentad_keyspace::{
     At, Blocking, Bytes, Consistency, ErrorKind, Items, KeyRange, Keyspace, Lookup, Row, Scan, Status, View,
     escape_key, wait,
@@ -82,6 +83,11 @@ impl Place {
 
     pub(crate) fn at(&self) -> At {
         self.at
+    }
+
+    /// The keyspace, for a reader that outlives a call.
+    pub(crate) fn keyspace(&self) -> &Arc<dyn Keyspace> {
+        &self.keyspace
     }
 
     /// The directory of the store, if it is on this machine.
@@ -154,11 +160,21 @@ impl Place {
 
     /// The view that the verb reads. The first call opens the view, and later calls return it again.
     pub(crate) fn held(&self) -> Result<&dyn View> {
+        Ok(&**self.shared_view()?)
+    }
+
+    /// The view in which a verb about keys reads `range`. It leaves out the rows of typed tables, unless the
+    /// range lies within one table.
+    pub(crate) fn plain_view(&self, range: &KeyRange) -> Result<Arc<dyn View>> {
+        Ok(wait(plain_view(Arc::clone(self.shared_view()?), self.name(), range))?)
+    }
+
+    fn shared_view(&self) -> Result<&Arc<dyn View>> {
         if let Some(view) = self.view.get() {
-            return Ok(&**view);
+            return Ok(view);
         }
         let view = wait(self.view(self.at))?;
-        Ok(&**self.view.get_or_init(|| view))
+        Ok(self.view.get_or_init(|| view))
     }
 
     /// Scans the view. An error stands for an unreadable row, and further rows may follow it.

@@ -148,3 +148,23 @@ fn an_exported_table_imports_with_the_options_of_its_note() {
         assert_eq!(sandbox.done(&[verb]).text(), on_source(&[verb]).text());
     }
 }
+
+/// `del --prefix order` emptied the table `orders`.
+#[test]
+fn f47_plain_bounds_spare_the_rows() {
+    let both = Both::new();
+    fill(both.sandbox.path("store")).close().unwrap();
+    fill(format!("pentad://{}", both.address));
+    let run = |line: &str| both.same(&Vec::from_iter(line.split(' ')));
+    run("put order:1 tea");
+    for (line, expected) in [
+        ("scan", "first\t1\norder:1\ttea\n"),
+        ("scan --prefix order --count", "1\n"),
+        ("scan --paged --reverse --limit 1", "order:1\ttea\n"),
+        ("watch --prefix order --from 1 --limit 1", "6\tput\torder:1\ttea\n"),
+    ] {
+        assert_eq!(run(line).text(), expected, "{line}");
+    }
+    assert_eq!(both.sandbox.done(&["del", "--prefix", "order"]).text(), "deleted 1 key\n");
+    assert_eq!(run("scan --table orders --count").text(), "3\n");
+}

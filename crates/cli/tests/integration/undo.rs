@@ -116,12 +116,16 @@ fn f41_an_undo_leaves_out_a_table_that_has_another_key_type_now() {
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "--table=t", "--key-type=i8", "5", "1"]);
     sandbox.done(&["put", "z", "1"]);
-    let deleted = sandbox.done(&["del", "--prefix="]).errors;
+    let store = pentad_any::Store::open(sandbox.path("store")).unwrap();
+    let mut batch = pentad_any::Batch::new();
+    batch.delete_prefix("t\0").delete("z");
+    let deleted = store.commit(batch).unwrap().sequence.unwrap();
+    store.close().unwrap();
     sandbox.done(&["put", "--table=t", "--key-type=str", "five", "1"]);
-    let undone = sandbox.done(&["undo", deleted.split_whitespace().last().unwrap()]);
+    let undone = sandbox.done(&["undo", &deleted.to_string()]);
     assert!(undone.errors.contains("left out 1 key of tables"), "{}", undone.errors);
     assert_eq!(sandbox.done(&["get", "z"]).text(), "1");
-    assert_eq!(sandbox.done(&["scan", "--count"]).text(), "2\n");
+    assert_eq!(sandbox.done(&["scan", "--table=t"]).text(), "five\t1\n");
 }
 
 /// The undo restored all keys, and then failed to search the next namespace.

@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
+use pentad_keyspace::tables::{is_plain, plain_scan};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Batch, Capabilities, Change, Commit, Consistency, Error, ErrorKind, Info, Items, Keyspace, Lookup,
@@ -178,6 +179,16 @@ impl Keyspace for Remote {
         // The first page fixes the view, and so gives the sequence to return.
         let first_page = read.fetch().await?;
         Ok((first_page.sequence, stream_rows(read)))
+    }
+
+    async fn scan_plain(&self, scan: Scan, consistency: Consistency) -> Result<Items<Row>> {
+        // A store without tables needs no round trip for a view.
+        let mut read = self.paged_read(consistency, scan_request(scan.clone()))?;
+        if read.fetch().await?.lacks_tables || !is_plain(&scan.range) {
+            return Ok(stream_rows(read));
+        }
+        drop(read);
+        plain_scan(self, scan, At::Now(consistency)).await
     }
 
     async fn last_value(&self) -> Result<Option<Bytes>> {

@@ -33,6 +33,8 @@ pub(super) struct SnapshotView {
     consistency: Consistency,
     sequence: u64,
     time: u64,
+    /// Whether the node has said that the store has no tables.
+    lacks_tables: bool,
     /// The id under which nodes hold the snapshot. Dropping the last reference releases the snapshot.
     hold: Arc<Hold>,
 }
@@ -60,6 +62,7 @@ impl SnapshotView {
             consistency,
             sequence: page.sequence,
             time: page.time_ns,
+            lacks_tables: page.lacks_tables,
             // The hold of the opening read becomes the hold of the view. Later reads have holds of their own too.
             hold: Arc::new(read.hold),
         })
@@ -145,6 +148,10 @@ impl View for SnapshotView {
 
     fn time(&self) -> u64 {
         self.time
+    }
+
+    fn may_have_tables(&self) -> bool {
+        !self.lacks_tables
     }
 
     async fn get(&self, lookup: Lookup<'_>) -> Result<Option<Bytes>> {

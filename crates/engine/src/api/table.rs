@@ -59,6 +59,9 @@ pub struct BatchTable<'a, K, V> {
 impl Store {
     /// Opens a table.
     ///
+    /// The engine keeps no list of tables, and its ranges see every key, also the rows. The ranges of
+    /// `pentad-any` spare the tables that were written through that crate.
+    ///
     /// ```
     /// use pentad_engine::{Error, Store, TableDefinition};
     ///

@@ -39,11 +39,16 @@ pub(crate) const NAMES: &[u8] = b"pentad/namespace/";
 /// bytes, little-endian.
 pub(crate) const DROPPED: &[u8] = b"pentad/dropped/";
 
+/// The namespace in which the crates above the engine list the typed tables.
+pub(crate) const TABLE_CATALOG: &str = "pentad-tables";
+
 #[derive(Debug, Default)]
 pub(crate) struct Namespaces {
     state: RwLock<State>,
     /// Whether a namespace was ever dropped. If not, a read needs no lock.
     any_dropped: AtomicBool,
+    /// Whether `TABLE_CATALOG` was registered since the open. If not, a plain range need not look for tables.
+    had_table_catalog: AtomicBool,
     /// Held while a namespace is registered.
     registering: Mutex<()>,
 }
@@ -189,7 +194,16 @@ impl Namespaces {
 
     /// Records the keyspace of a name.
     pub(crate) fn register(&self, name: &str, keyspace: Keyspace) {
+        if name == TABLE_CATALOG {
+            self.had_table_catalog.store(true, Ordering::Release);
+        }
         self.change(|state| state.register(name, keyspace));
+    }
+
+    /// Whether the table catalog exists, or has existed since the open.
+    #[inline]
+    pub(crate) fn had_table_catalog(&self) -> bool {
+        self.had_table_catalog.load(Ordering::Acquire)
     }
 
     /// Records what the open has found. If registrations may be missing, `fault` says why, and `highest` is

@@ -15,6 +15,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use pentad_keyspace::tables::plain_view;
 use pentad_keyspace::{KeyRange, Scan, View};
 use tonic::{Response, Status};
 
@@ -64,7 +65,7 @@ pub(super) async fn answer(
     // etcd's count covers the whole range, whatever the limit and the filters. If the answer may omit rows,
     // the count needs a read of its own.
     let may_omit_rows = request.count_only || request.limit > 0 || is_filtered(&request);
-    let range_count = if may_omit_rows { Some(view.count(range).await.map_err(errors::of)?) } else { None };
+    let range_count = if may_omit_rows { Some(count(&view, range).await.map_err(errors::of)?) } else { None };
 
     let start_rows = row_source(view, scan, request).await?;
     let mut found = start_rows();
@@ -93,6 +94,11 @@ pub(super) async fn answer(
         response.extensions_mut().insert(LongRange { bytes, rows });
     }
     Ok(response)
+}
+
+/// The number of keys in `range`, without the rows of typed tables.
+async fn count(view: &Arc<dyn View>, range: KeyRange) -> pentad_keyspace::Result<u64> {
+    plain_view(Arc::clone(view), "", &range).await?.count(range).await
 }
 
 /// Returns a function that streams the rows of the answer in their order, as often as it is called. The

@@ -14,7 +14,8 @@ use std::task::{Context, Poll, Wake};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use pentad_keyspace::{self as keyspace, ErrorKind, Event, KeyRange, Watch};
+use pentad_keyspace::tables::plain_watch;
+use pentad_keyspace::{self as keyspace, Consistency, ErrorKind, Event, KeyRange, Watch};
 use pentad_server::{Guest, Progress};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -210,7 +211,8 @@ async fn open_log(
         let latest_from = start_sequence.min(keys.sequence_seen() + 1);
         match opened {
             Err(error) if error.kind() == ErrorKind::NotRetained && from < latest_from => from = latest_from,
-            opened => return opened.map_err(errors::of),
+            Err(error) => return Err(errors::of(error)),
+            Ok(log) => return Ok(plain_watch(log, &keys, range.clone(), Consistency::Eventual)),
         }
     }
 }

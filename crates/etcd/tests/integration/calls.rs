@@ -231,3 +231,34 @@ async fn watches_are_created_in_order_and_outlive_the_requests() {
     }
     served.node.shutdown().await;
 }
+
+/// Regression: a prefix listed, reported and deleted the rows of a typed table whose name begins with it.
+#[tokio::test]
+async fn f47_a_range_spares_the_rows_of_a_typed_table() {
+    use pentad_keyspace::tables::{CATALOG, catalog_key};
+
+    use crate::support::{Watching, connect, everything};
+
+    let served = Served::start().await;
+    let mut kv = served.kv();
+    let mut watch = Watching::open(&connect(&served.address), everything()).await.unwrap();
+    let keyspace = served.node.keyspace();
+    keyspace.open_namespace(CATALOG).await.unwrap();
+    let mut first_row = pentad_keyspace::Batch::new();
+    first_row.put("users\0a", "1").in_namespace(CATALOG).put(catalog_key("", b"users\0"), "str");
+    keyspace.commit(first_row).await.unwrap();
+    kv.put(put("user:1", "a cached page")).await.unwrap();
+
+    let mut events = Vec::new();
+    while events.is_empty() {
+        events = watch.next().await.unwrap().events;
+    }
+    assert_eq!(events[0].kv.as_ref().unwrap().key, "user:1");
+    let found = kv.range(RangeRequest { limit: 5, ..prefix("user") }).await.unwrap().into_inner();
+    assert_eq!((found.kvs.len(), found.count), (1, 1));
+    let request = pentad_etcd::wire::DeleteRangeRequest { range_end: end_of("user"), ..delete("user") };
+    assert_eq!(kv.delete_range(request).await.unwrap().into_inner().deleted, 1);
+    assert_eq!(served.node.get("users\0a").await.unwrap().as_deref(), Some(&b"1"[..]));
+    drop(watch);
+    served.node.shutdown().await;
+}

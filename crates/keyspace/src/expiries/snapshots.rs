@@ -4,9 +4,13 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use pentad_core::WatchFilter;
+
 use super::snapshot_watch::SnapshotWatch;
 use crate::error::Result;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Consistency, Keyspace};
+use crate::range::KeyRange;
+use crate::tables::plain_watch;
 use crate::view::View;
 use crate::watch::{Watch, WatchRequest};
 
@@ -26,11 +30,19 @@ impl Snapshots {
     }
 
     /// Opens a watch. If it begins right after an open snapshot, it reports every expiry since that snapshot.
+    /// The watch of a plain prefix leaves out the rows of tables.
     pub async fn watch(&self, keyspace: &Arc<dyn Keyspace>, request: WatchRequest) -> Result<Box<dyn Watch>> {
-        match request.from.and_then(|from| self.oldest_at(from.checked_sub(1)?)) {
-            Some(snapshot) => Ok(Box::new(SnapshotWatch::open(keyspace, request, &*snapshot).await?)),
-            None => keyspace.watch(request).await,
-        }
+        let filter = request.filter.clone();
+        let events = match request.from.and_then(|from| self.oldest_at(from.checked_sub(1)?)) {
+            Some(snapshot) => Box::new(SnapshotWatch::open(keyspace, request, &*snapshot).await?),
+            None => keyspace.watch(request).await?,
+        };
+        Ok(match filter {
+            WatchFilter::Prefix(prefix) => {
+                plain_watch(events, keyspace, KeyRange::prefix(prefix), Consistency::Linearizable)
+            }
+            WatchFilter::All | WatchFilter::Key(_) => events,
+        })
     }
 
     /// The oldest open snapshot of the commit `sequence`. It has the keys of all later snapshots of that commit.

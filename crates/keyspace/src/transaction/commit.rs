@@ -22,6 +22,8 @@
 //!
 //! Invariant: the turn leaves the transaction when its commit begins, so a dropped commit ends the turn.
 
+use std::sync::PoisonError;
+
 use pentad_core::turns::{Lease, RangeExtent};
 
 use super::part::Part;
@@ -31,6 +33,7 @@ use crate::batch::{Batch, Durability, Outcome, Step};
 use crate::direct::{DirectKeyspace, Drafts};
 use crate::effects::{Target, visit_steps};
 use crate::error::{Error, ErrorKind, Result};
+use crate::tables::{commit_plain, commit_plain_blocking};
 
 /// A transaction with more bytes of values cannot [resume](Transaction::resume) its commit.
 const RESUMABLE_BYTES_MAX: u64 = 1 << 20;
@@ -88,7 +91,7 @@ impl Transaction {
             }
             // Boxed, so that a direct commit does not move a large future.
             let batch = Box::pin(self.build_batch(more.unwrap_or_default(), turn.as_ref())).await?;
-            self.keyspace.commit(batch).await
+            commit_plain(&*self.keyspace, batch).await
         };
         let outcome = as_call(holder.as_ref().map(Holder::lease), committing).await;
         self.finish_commit(outcome)
@@ -117,7 +120,7 @@ impl Transaction {
         let outcome = match self.take_drafts(turn.as_ref()) {
             Some((keyspace, drafts)) => keyspace.commit_drafts(drafts),
             None => crate::wait(self.build_batch(Batch::new(), turn.as_ref()))
-                .and_then(|batch| self.keyspace.commit_blocking(batch)),
+                .and_then(|batch| commit_plain_blocking(&*self.keyspace, batch)),
         };
         self.finish_commit(outcome)
     }
@@ -139,6 +142,7 @@ impl Transaction {
         }
         self.parts.extend(other.parts);
         self.has_renewals |= other.has_renewals;
+        self.has_plain_deletes |= other.has_plain_deletes;
         Ok(())
     }
 
@@ -245,7 +249,9 @@ impl Transaction {
         // A part with an upload needs a batch too. A store that several processes share may have to pass the
         // upload to another process, which cannot validate a draft.
         let is_direct = |part: &Part| !part.has_streams && keyspace.can_validate(&part.name, &*part.view);
-        if needs_batch || !self.parts.iter().all(is_direct) {
+        // Only a batch is cut around the tables that exist at the commit.
+        let must_spare_tables = self.has_plain_deletes && self.parts.iter().any(Part::may_have_tables);
+        if needs_batch || must_spare_tables || !self.parts.iter().all(is_direct) {
             return None;
         }
         // The commit takes the writes away, so note their keys for the turn of the next attempt. A first
@@ -300,6 +306,10 @@ impl Transaction {
                 for draft in self.parts.iter_mut().map(Part::draft).filter(|draft| !draft.writes.is_empty()) {
                     drop(draft.take_writes());
                 }
+                for part in &mut self.parts {
+                    part.tables.get_mut().unwrap_or_else(PoisonError::into_inner).clear_deletes();
+                }
+                self.has_plain_deletes = false;
                 self.stage = Stage::Running;
                 return Ok(outcome);
             }

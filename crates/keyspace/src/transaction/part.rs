@@ -31,6 +31,7 @@ use pentad_core::turns::{Claim, Cut, FENCE, KeySet, RangeExtent, Span};
 
 use super::scans::FirstScan;
 use super::stored_rows::{Loan, SpareRows, StoredRows, readable};
+use super::tables::PartTables;
 use crate::batch::{Batch, Content, Expect, Expiry, Step};
 use crate::direct::NamespaceDraft;
 use crate::error::{ErrorKind, Result};
@@ -61,6 +62,10 @@ pub(super) struct Part {
     spare_rows: OnceLock<Arc<SpareRows>>,
     /// Whether the draft may have an upload.
     pub(super) has_streams: bool,
+    /// Take this mutex before that of the draft.
+    pub(super) tables: Mutex<PartTables>,
+    /// Whether the transaction has written a typed table in this namespace.
+    pub(super) has_used_tables: bool,
 }
 
 /// The value of `key`, if a write of the transaction decides it:
@@ -87,6 +92,8 @@ impl Part {
             infos: Mutex::default(),
             spare_rows: OnceLock::new(),
             has_streams: false,
+            tables: Mutex::default(),
+            has_used_tables: false,
         }
     }
 
@@ -240,9 +247,12 @@ impl Part {
 
     /// Adds the range deletes, and then the last write of each key.
     fn add_writes(&mut self, batch: &mut Batch) {
+        let uncut_deletes = self.lock_tables().uncut_deletes().map(<[_]>::to_vec);
         let writes = &mut self.draft().writes;
-        for span in writes.deleted_ranges() {
-            batch.delete_range(KeyRange::of(span));
+        for range in
+            uncut_deletes.unwrap_or_else(|| writes.deleted_ranges().into_iter().map(KeyRange::of).collect())
+        {
+            batch.delete_range(range);
         }
         for (key, write) in writes.last_writes().iter() {
             match write {

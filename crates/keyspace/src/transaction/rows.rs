@@ -18,6 +18,7 @@ use pentad_core::draft::{End, Merge};
 use pentad_core::turns::Lease;
 
 use super::stored_rows::{Loan, StoredRows};
+use super::tables::PlainRows;
 use super::turn::lock_lost;
 use crate::error::{Error, Result};
 use crate::range::KeyRange;
@@ -30,6 +31,8 @@ use crate::view::{Items, Row};
 pub struct Rows {
     /// `None` if the transaction had ended before the range began. `failure` then has the cause.
     pub(super) merge: Option<Merge<StoredRows>>,
+    /// Set if the range may meet rows of tables, which it must leave out.
+    pub(super) plain: Option<Box<PlainRows>>,
     /// If this is set, the drop hands the stored rows back to the transaction, whose next range can reuse
     /// them.
     pub(super) loan: Option<Loan>,
@@ -100,7 +103,10 @@ impl Rows {
             Some(merge) => {
                 // In a reverse scan, the caller's front is the back of the key range.
                 let end = if self.is_reverse { end.opposite() } else { end };
-                ready!(merge.poll_next(end, context))
+                ready!(match &mut self.plain {
+                    None => merge.poll_next(end, context),
+                    Some(plain) => plain.poll_next(merge, end, context),
+                })
             }
             None => self.failure.get().cloned().map(Err),
         };

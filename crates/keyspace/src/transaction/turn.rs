@@ -140,6 +140,9 @@ impl Transaction {
     #[inline]
     pub(super) async fn begin_call(&self) -> Result<()> {
         self.check_running()?;
+        if self.has_plain_deletes {
+            Box::pin(self.list_deleted_tables()).await?;
+        }
         let Some(lease) = self.lease() else { return Ok(()) };
         lease.touch();
         if lease.is_held().await {

@@ -5,13 +5,13 @@
 
 use bytes::Bytes;
 use pentad_core::draft::{Value, Write};
-use pentad_core::turns::Cut;
 
 use super::{Stage, Transaction};
 use crate::batch::{Content, Durability, Expiry};
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::limits::check_write;
 use crate::range::KeyRange;
+use crate::tables::is_plain;
 
 impl Transaction {
     /// Like [`Batch::increment`](crate::Batch::increment), as a get and a put. Returns the sum.
@@ -90,14 +90,15 @@ impl Transaction {
     }
 
     /// Deletes the keys that `range` has at the commit, except those that the transaction puts after this
-    /// call. The commit does not depend on them.
+    /// call. The commit does not depend on them. A range that reaches beyond one typed table spares all rows.
     pub fn delete_range(&mut self, range: KeyRange) -> &mut Self {
         self.touch();
-        self.part_mut().draft().delete_range(Cut::span(&range));
+        self.has_plain_deletes |= is_plain(&range);
+        self.part_mut().delete_range(range);
         self
     }
 
-    /// [`Transaction::delete_range`] for all keys.
+    /// [`Transaction::delete_range`] for all plain keys.
     pub fn clear(&mut self) -> &mut Self {
         self.delete_range(KeyRange::ALL)
     }

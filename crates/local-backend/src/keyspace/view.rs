@@ -66,6 +66,10 @@ impl View for DirectoryView {
         self.snapshot().alignment_bytes()
     }
 
+    fn may_have_tables(&self) -> bool {
+        self.snapshot().may_have_tables()
+    }
+
     fn restored_at(&self) -> Option<u64> {
         self.snapshot().restored_at().map(|time| time.0)
     }

@@ -1,11 +1,12 @@
 //! The commands on a whole database: DBSIZE, FLUSHDB, FLUSHALL, KEYS, RANDOMKEY and SCAN.
 //!
 //! The dispatcher calls `perform` inside an `Attempt`. Each command works on the namespace of the selected
-//! database only, even FLUSHALL.
+//! database, and FLUSHALL also on all numbered databases. None of them reaches the rows of typed tables.
 //!
 //! Keys are stored in order, so KEYS and SCAN examine only the keys that begin with the literal prefix of
 //! their pattern. A SCAN cursor is a random number, under which a node remembers the last key of a page.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -37,17 +38,22 @@ pub(super) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> O
     let is_only_command = attempt.is_single;
     let database = attempt.database(namespace).await?;
     match command.name {
-        // No other command has to agree with the answer, so the store's own count replaces a scan.
-        "dbsize" if is_only_command && database.exists => {
-            // `Eventual` suffices, because the replica has caught up for the view of the attempt.
-            let status = context.caller.keyspace_of(namespace).status(Consistency::Eventual).await?;
-            Ok(Reply::count(status.entries))
-        }
         "dbsize" => {
             let readable_prefix = context.caller.readable_prefix(namespace)?.unwrap_or_default();
+            // If no other command has to agree with the answer, the store's own count replaces a scan.
+            if is_only_command && database.exists && !database.has_tables(&readable_prefix).await? {
+                // `Eventual` suffices, because the replica has caught up for the view of the attempt.
+                let status = context.caller.keyspace_of(namespace).status(Consistency::Eventual).await?;
+                return Ok(Reply::count(status.entries));
+            }
             count_keys(database, &readable_prefix).await
         }
-        "flushdb" | "flushall" => flush(database, arguments).await,
+        "flushdb" => flush(attempt, [Arc::clone(namespace)].into(), arguments).await,
+        "flushall" => {
+            let mut namespaces = attempt.numbered_databases().await?;
+            namespaces.insert(Arc::clone(namespace));
+            flush(attempt, namespaces, arguments).await
+        }
         "keys" => list_keys(database, invocation, context.caller.account().call_bytes_max()).await,
         "randomkey" => random_key(database).await,
         "scan" => scan_page(database, invocation, &context.shared).await,
@@ -73,13 +79,15 @@ fn pattern_of(invocation: &Invocation) -> &[u8] {
 }
 
 /// Runs FLUSHDB or FLUSHALL. The options ASYNC and SYNC make no difference.
-async fn flush(database: &mut Database, arguments: &[Bytes]) -> Outcome {
+async fn flush(attempt: &mut Attempt, namespaces: BTreeSet<Arc<str>>, arguments: &[Bytes]) -> Outcome {
     match arguments {
         [] => {}
         [option] if is(option, "ASYNC") || is(option, "SYNC") => {}
         _ => return wrong("syntax error"),
     }
-    database.clear().await?;
+    for namespace in &namespaces {
+        attempt.database(namespace).await?.clear().await?;
+    }
     Ok(Reply::OK)
 }
 

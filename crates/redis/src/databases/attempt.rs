@@ -12,16 +12,18 @@
 //! Invariants: all databases share one view, one time and one commit. Nothing is published or created before
 //! the commands have run, so a dropped attempt has no effect.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use pentad_keyspace::{Batch, Consistency, ErrorKind, Keyspace, Result, Transaction, View};
+use pentad_keyspace::{Batch, Consistency, Error, ErrorKind, KeyRange, Keyspace, Result, Transaction, View};
 use pentad_server::Guest;
 
 use super::Mode;
 use super::database::Database;
 use super::empty::Empty;
+use super::name::is_numbered;
 use crate::peers::Request;
 use crate::pubsub::{Events, Message};
 use crate::scripts::Interpreter;
@@ -144,6 +146,21 @@ impl Attempt {
         let mut database = Database::new(Arc::clone(namespace), transaction, self.mode, self.now_ns);
         database.exists = exists;
         Ok(self.databases.push_mut(database))
+    }
+
+    /// The namespaces of the numbered databases that the token may empty.
+    pub(crate) async fn numbered_databases(&self) -> Result<BTreeSet<Arc<str>>> {
+        let caller = &self.context.caller;
+        // `Eventual` suffices, because the replica has caught up for the view of the attempt.
+        let listed = caller.keyspace().namespaces(Consistency::Eventual).await?;
+        if let Some(fault) = listed.fault {
+            return Err(Error::new(ErrorKind::Damaged, fault));
+        }
+        // A database that this attempt has written may not have its namespace yet.
+        let used = self.databases.iter().map(|database| Arc::clone(&database.namespace));
+        let numbered = listed.names.into_iter().map(Arc::from).chain(used).filter(|name| is_numbered(name));
+        let with_main = numbered.chain([Arc::from("")]);
+        Ok(with_main.filter(|name| caller.may_write(name, [KeyRange::ALL]).is_ok()).collect())
     }
 
     /// Commits the writes, publishes the messages, and returns true. After a conflict it returns false:

@@ -15,7 +15,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_keyspace::{Batch, Capabilities, Expiry, Items, Lookup, Pending, Result, Row, Scan, Transaction};
+use pentad_keyspace::{
+    Batch, Capabilities, Expiry, Items, KeyRange, Lookup, Pending, Result, Row, Scan, Transaction,
+};
 
 /// Whether a command of the transaction may write.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -180,7 +182,12 @@ impl Database {
         Ok(())
     }
 
-    /// Deletes all keys.
+    /// Whether the namespace has typed tables whose names begin with `prefix`.
+    pub(crate) async fn has_tables(&self, prefix: &[u8]) -> Result<bool> {
+        self.transaction.has_tables_in(&KeyRange::prefix(prefix)).await
+    }
+
+    /// Deletes all keys, except the rows of typed tables.
     pub(crate) async fn clear(&mut self) -> Result<()> {
         // Keys that the transaction has written are deleted one by one, so that `delete` finds the transient
         // keys.

@@ -22,6 +22,10 @@ impl View for Empty {
         self.0.time()
     }
 
+    fn may_have_tables(&self) -> bool {
+        self.0.may_have_tables()
+    }
+
     async fn get(&self, _: Lookup<'_>) -> Result<Option<Bytes>> {
         Ok(None)
     }

@@ -16,6 +16,11 @@ pub(crate) fn namespace_of(database: &[u8]) -> Result<Arc<str>, Refusal> {
     }
 }
 
+/// Whether a namespace is a database that Redis's clients select by its number.
+pub(super) fn is_numbered(namespace: &str) -> bool {
+    namespace.parse::<u32>().is_ok_and(|number| number > 0 && number.to_string() == namespace)
+}
+
 /// The name of a namespace for clients.
 pub(crate) fn database_of(namespace: &str) -> &str {
     if namespace.is_empty() { "0" } else { namespace }

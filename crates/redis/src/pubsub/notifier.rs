@@ -17,7 +17,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use pentad_keyspace::{Commit, Consistency, Error, ErrorKind, Event, Result, Watch, WatchRequest};
+use pentad_keyspace::tables::plain_watch;
+use pentad_keyspace::{Commit, Consistency, Error, ErrorKind, Event, KeyRange, Result, Watch, WatchRequest};
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinHandle;
 
@@ -104,6 +105,8 @@ impl Shared {
             let request = WatchRequest { from: Some(first_sequence), ..WatchRequest::default() };
             match trusted.watch_in_parts(&name, request).await {
                 Ok(watch) => {
+                    let watch =
+                        plain_watch(watch, &trusted.keyspace_of(&name), KeyRange::ALL, Consistency::Eventual);
                     let task = tokio::spawn(Arc::clone(self).follow(name.clone(), watch));
                     watches.tasks.insert(name, task);
                 }

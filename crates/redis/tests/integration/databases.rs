@@ -154,3 +154,37 @@ async fn info_has_the_fields_that_monitors_read() {
     assert!(one.ends_with("db3:keys=1,expires=0,avg_ttl=0\\r\\n\""), "{one}");
     served.node.shutdown().await;
 }
+
+/// Regression: FLUSHDB emptied the typed tables, and KEYS listed their rows.
+#[tokio::test]
+async fn f47_commands_on_a_database_spare_the_typed_tables() {
+    let served = Served::start().await;
+    let store = pentad_any::AsyncStore::new(served.node.keyspace());
+    let users = store.table(pentad_any::TableDefinition::<u8, u8>::new("users"));
+    users.put(1, 1).await.unwrap();
+    let mut client = served.client().await;
+    assert_eq!(client.pipeline("SET user:1 a; SET v b").await, "OK; OK");
+    assert_eq!(client.ask("DBSIZE").await, "(2)");
+    assert_eq!(client.ask("KEYS user*").await, r#"["user:1"]"#);
+    assert_eq!(client.pipeline("FLUSHDB; FLUSHALL").await, "OK; OK");
+    assert_eq!(client.pipeline("DBSIZE; RANDOMKEY; SCAN 0").await, r#"(0); nil; ["0" []]"#);
+    assert_eq!(users.get(1).await.unwrap(), Some(1));
+    served.node.shutdown().await;
+}
+
+/// Regression: FLUSHALL emptied only the selected database.
+#[tokio::test]
+async fn f47_flushall_empties_the_numbered_databases_and_the_selected_one() {
+    let served = Served::start().await;
+    let mut client = served.client().await;
+    for database in ["0", "1", "15", "015", "orders", "cache"] {
+        assert_eq!(client.pipeline(&format!("SELECT {database}; SET k v")).await, "OK; OK");
+    }
+    client.pipeline("MULTI; SELECT 9; SET k v; SELECT cache; FLUSHALL; EXEC").await;
+    for (database, keys) in [("0", 0), ("1", 0), ("9", 0), ("15", 0), ("cache", 0), ("015", 1), ("orders", 1)]
+    {
+        let replies = client.pipeline(&format!("SELECT {database}; EXISTS k")).await;
+        assert_eq!(replies, format!("OK; ({keys})"), "{database}");
+    }
+    served.node.shutdown().await;
+}

@@ -137,6 +137,7 @@ impl Cursor {
         listings: &Arc<Semaphore>,
     ) -> Result<ViewResponse> {
         let mut page = ViewResponse { sequence: view.sequence(), time_ns: view.time(), ..Default::default() };
+        page.lacks_tables = !view.may_have_tables();
         self.next_page_number = request.page.saturating_add(1);
         if let Some(unfinished) = self.unfinished.take() {
             self.add_entry(&mut page, unfinished, 0).await?;

@@ -211,6 +211,10 @@ impl View for GuestView {
         self.view.alignment_bytes()
     }
 
+    fn may_have_tables(&self) -> bool {
+        self.view.may_have_tables()
+    }
+
     fn restored_at(&self) -> Option<u64> {
         self.view.restored_at()
     }

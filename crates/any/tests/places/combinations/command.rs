@@ -56,6 +56,11 @@ pub(crate) fn make_certs(parent: &Path) -> PathBuf {
 
 /// Opens `site` with a new token for `prefix` in all namespaces. Its certificates must come from [`make_certs`].
 pub(crate) fn open_limited(site: &Site, prefix: &str) -> Database {
+    open_with_scopes(site, prefix, vec![Scope::Read, Scope::Write])
+}
+
+/// [`open_limited`] with other scopes.
+pub(crate) fn open_with_scopes(site: &Site, prefix: &str, scopes: Vec<Scope>) -> Database {
     let certs = site.setup.certs.as_ref().unwrap();
     let address = site.address();
     let nodes = address.trim_start_matches("pentad://").split(',');
@@ -64,11 +69,7 @@ pub(crate) fn open_limited(site: &Site, prefix: &str) -> Database {
         .security(Security::new().certs(certs))
         .connect_blocking(nodes)
         .unwrap();
-    let grant = Grant {
-        scopes: vec![Scope::Read, Scope::Write],
-        prefix: prefix.to_owned().into(),
-        ..Grant::default()
-    };
+    let grant = Grant { scopes, prefix: prefix.to_owned().into(), ..Grant::default() };
     let token = wait(owner.tokens().create(grant)).unwrap();
     let security = Security::new().certs(certs.with_file_name("client")).token(token.reveal());
     Options::new().cluster(Client::builder().deadline(PATIENCE).security(security)).open(&address).unwrap()

@@ -14,7 +14,7 @@ use crate::state::DEADLINE;
 /// The prefix of the rows and of the table, for a limited token.
 pub(super) const PREFIX: &str = "shop:";
 pub(super) const TABLE: &str = "shop:users";
-const USERS: TableDefinition<u64, String> = TableDefinition::new(TABLE);
+pub(super) const USERS: TableDefinition<u64, String> = TableDefinition::new(TABLE);
 /// The main keyspace and a namespace share the rows.
 pub(super) const KEYSPACES: [&str; 2] = ["", "branch"];
 
@@ -73,6 +73,7 @@ impl Run {
         for store in [self.store(), self.model()] {
             store.table(USERS).put(1, "Ada".to_owned()).unwrap();
         }
+        self.delete_around_table();
     }
 
     /// Writes these rows in a scattered order. Every fifth one has a deadline.

@@ -24,6 +24,7 @@ impl Run {
     /// The checks after each event.
     pub(super) fn check(&self) {
         self.check_contents(&self.store());
+        self.check_plain_ranges();
         let Some(engine) = self.site.engine() else { return };
         // The model has no tokens.
         let has_tokens = engine.find_namespace("pentad-tokens").unwrap().is_some_and(|it| !it.is_empty());

@@ -19,7 +19,8 @@ pub(super) fn an_increment_writes_what_a_get_reads(case: &Case) {
         let table = store.table(definition);
         assert_eq!(table.increment(("a", 1), 300).unwrap(), 300);
         table.put(("a", 2), 300).unwrap();
-        let stored = Vec::from_iter(store.prefix(definition.name()).map(|row| row.unwrap().1));
+        let stored =
+            Vec::from_iter(store.prefix(format!("{}\0", definition.name())).map(|row| row.unwrap().1));
         assert_eq!(stored[0], stored[1], "an increment uses the codec of a put");
         let other_keys = store.table(definition.with_keys::<bool>());
         assert_eq!(kind(other_keys.increment(true, 1)), Some(ErrorKind::WrongType));

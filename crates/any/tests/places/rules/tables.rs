@@ -78,7 +78,7 @@ pub(super) fn a_loop_over_a_prefix_of_two_parts_writes_raw_values(case: &Case) {
     transaction.commit().unwrap();
     let rows = store.table(FILES).within(owner).within("a").iter();
     assert_eq!(Vec::from_iter(rows.map(Result::unwrap)), [1, 2].map(|key| (key, vec![200; 1024].into())));
-    assert_eq!(store.range(case.all()).next().unwrap().unwrap().1.len(), 1025);
+    assert_eq!(store.prefix("t/files\0").next().unwrap().unwrap().1.len(), 1025);
 }
 
 pub(super) fn only_first_writers_of_one_key_type_pass(case: &Case) {

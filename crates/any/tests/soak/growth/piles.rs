@@ -136,6 +136,8 @@ pub(super) const LINEAR: &[Linear] = &[
         piles: Some(&["range deletes", "tables", "undos"]),
         writes: false,
     },
+    // A plain range reads the definitions of all tables within its bounds.
+    Linear { calls: &[Call::Seek], places: EVERYWHERE, piles: Some(&["tables"]), writes: false },
     // Until the next merge, each run leaves a version of a node's record, or a table in a bucket's manifest.
     Linear { calls: &[Call::Build], places: &[Node, Bucket], piles: Some(&["short runs"]), writes: true },
     // An open removes the rows of each stream that the last writer has left without a commit.

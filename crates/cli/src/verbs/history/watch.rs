@@ -11,7 +11,8 @@ use std::io::{self, Write};
 
 use futures_util::{FutureExt, StreamExt};
 use pentad_engine::Timestamp;
-use pentad_keyspace::{Change, Commit, Event, WatchFilter, WatchRequest, wait};
+use pentad_keyspace::tables::plain_watch;
+use pentad_keyspace::{Change, Commit, Consistency, Event, KeyRange, WatchFilter, WatchRequest, wait};
 
 use crate::args::{Global, WatchArgs};
 use crate::error::Result;
@@ -35,7 +36,11 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
         }
         let from = arguments.from.or(place.extent()?.oldest_commit);
         let request = WatchRequest { filter, from, previous: with_previous, skip_lost: false };
-        let mut events = wait(place.watch(request))?;
+        let mut events = wait(place.watch(request.clone()))?;
+        if let WatchFilter::Prefix(prefix) = request.filter {
+            events =
+                plain_watch(events, place.keyspace(), KeyRange::prefix(prefix), Consistency::Linearizable);
+        }
         let mut commits_left = arguments.limit.unwrap_or(u64::MAX);
         let mut output = Output::new();
         while commits_left > 0 {

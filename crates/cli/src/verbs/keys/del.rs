@@ -9,6 +9,7 @@
 use std::collections::HashSet;
 use std::ffi::OsStr;
 
+use pentad_keyspace::tables::commit_plain_blocking;
 use pentad_keyspace::{At, Batch, Bytes, ErrorKind, KeyRange, Lookup, Outcome, escape_key, wait};
 use serde_json::{Map, Value, json};
 
@@ -169,7 +170,7 @@ fn delete_range(global: &Global, arguments: &DelArgs) -> Result<()> {
         let range = select(place)?.range;
         let mut batch = Batch::new();
         batch.delete_range(range.clone());
-        let outcome = place.commit_blocking(batch)?;
+        let outcome = commit_plain_blocking(&**place, batch)?;
         let undo = Undo::of(place, &outcome, &[range]);
         Ok((outcome, undo))
     })?;

@@ -72,8 +72,9 @@ fn question_for(place: &Place, table: Option<&str>, namespace: Option<&str>) -> 
 pub(super) fn holds_all(place: &Place, range: &KeyRange, prefix: &[u8]) -> Result<bool> {
     let all_keys = KeyRange::prefix(prefix);
     for reverse in [false, true] {
-        let rows = place.rows(Scan { reverse, limit: 1, ..Scan::keys(all_keys.clone()) });
-        let outermost_row = rows.and_then(|mut rows| Ok(rows.next().transpose()?));
+        let scan = Scan { reverse, limit: 1, ..Scan::keys(all_keys.clone()) };
+        let view = place.plain_view(&all_keys);
+        let outermost_row = view.and_then(|view| Ok(Blocking(view.scan(scan)).next().transpose()?));
         match outermost_row {
             Ok(Some(row)) if range.holds(&row.key) => {}
             Ok(_) => return Ok(false),

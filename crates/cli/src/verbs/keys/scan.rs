@@ -28,7 +28,6 @@ pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
     let values = if arguments.keys { Values::None } else { Values::All };
     let limit = arguments.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     session::read(global, arguments.reading, arguments.as_of, |place| {
-        let view = place.held()?;
         let table = arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()?;
         // With `--table`, the bounds are keys of that typed table, and the table converts them itself.
         let range = match &table {
@@ -39,6 +38,7 @@ pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
             )?,
             None => plain_range,
         };
+        let view = &*place.plain_view(&range)?;
         let columns = if arguments.full || global.raw { None } else { terminal::columns() };
         let mut printer =
             Printer { output: Output::new(), raw: global.raw, json: global.json, table, columns };
@@ -52,7 +52,7 @@ pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
         }
         let scan = Scan { reverse: arguments.reverse, values, limit, ..Scan::new(range) };
         if arguments.paged || arguments.resume.is_some() {
-            return pages::list(place, scan, arguments, printer);
+            return pages::list(view, scan, arguments, printer);
         }
         if arguments.newest_first {
             for entry in Blocking(view.newest_first(values, limit)) {

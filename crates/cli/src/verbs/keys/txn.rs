@@ -13,6 +13,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use pentad_keyspace::tables::commit_plain_blocking;
 use pentad_keyspace::{Batch, KeyRange, Outcome, Step};
 use serde_json::json;
 
@@ -37,7 +38,7 @@ pub(crate) fn run(global: &Global, arguments: &TxnArgs) -> Result<()> {
     }
 
     let (outcome, undo) = session::open(global, Access::Create, |place| {
-        let outcome = place.commit_blocking(batch)?;
+        let outcome = commit_plain_blocking(&**place, batch)?;
         let undo = Undo::of(place, &outcome, &deleted_ranges);
         Ok((outcome, undo))
     })?;

@@ -26,6 +26,15 @@ fn temporary() -> (tempfile::TempDir, Store) {
     (dir, store)
 }
 
+/// Two tenants opened `orders` within their own namespaces, and got the same keys.
+#[test]
+fn f47_namespaces_do_not_nest() {
+    let store = Store::in_memory().unwrap();
+    let refusal = store.namespace("ada").unwrap().namespace("orders").unwrap_err();
+    assert_eq!(refusal.kind(), ErrorKind::InvalidInput);
+    assert_eq!(store.namespaces(), ["ada"]);
+}
+
 #[test]
 fn keys_of_one_name_in_several_namespaces_are_several_keys() {
     let (_dir, store) = temporary();
