@@ -214,7 +214,7 @@ def test_a_value_beyond_the_limit_is_evicted_at_once(tmp_path: Path, opener: typ
         cache["a"] = "old"
         assert not cache.add("a", bytes(2_000_000))
         assert cache.set("a", bytes(2_000_000))
-        assert cache.add("b", bytes(2_000_000))
+        assert cache.add("b", bytes(2_000_000)) == (opener is diskcache.Cache)
         assert list(cache) == []
 
 

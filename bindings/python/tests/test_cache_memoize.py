@@ -176,6 +176,54 @@ def test_the_containers_in_a_definition_count(tmp_path: Path, source: str) -> No
     assert results == [("a", 0), ("b", 1), ("a", 0)]
 
 
+DEFINITIONS = """
+import argparse, fractions, functools, hashlib, logging, re, threading
+def passing(value):
+    return lambda function: functools.wraps(function)(lambda: function(value))
+def looped(number):
+    items = [number, threading.Lock(), threading.local(), logging.getLogger("app"), other]
+    items.append(argparse.Namespace(items=items))
+    return items
+@cache.memoize()
+"""
+
+
+def runs_that_compute(tmp_path: Path, definition: str) -> list[int]:
+    """Runs one file with the numbers 2, 3 and 2. Returns the run that has computed each result."""
+    file = tmp_path / "main.py"
+    file.write_text(f"{DEFINITIONS}{definition}: return run\nresult = load()")
+    results = []
+    for run, number in enumerate([2, 3, 2]):
+        with pentad.Cache(tmp_path) as cache, pentad.Cache(tmp_path / "other") as other:
+            variables = {"cache": cache, "other": other, "number": number, "run": run}
+            results.append(runpy.run_path(str(file), variables)["result"])
+    return results
+
+
+@pytest.mark.parametrize("definition", ["def load(value={})", "@passing({})\ndef load(value)"])
+@pytest.mark.parametrize(
+    "value",
+    [
+        "fractions.Fraction(number)",
+        "re.compile(str(number))",
+        "{'rates': [fractions.Fraction(number)]}",
+        "functools.partial(pow, number)",
+        "looped(number)",
+    ],
+)
+def test_f47_the_objects_in_a_definition_count(tmp_path: Path, definition: str, value: str) -> None:
+    """The second run got the result of the first."""
+    assert runs_that_compute(tmp_path, definition.format(value)) == [0, 1, 0]
+
+
+@pytest.mark.parametrize("value", ["hashlib.sha256(bytes(number))", "[*map(fractions.Fraction, range(number, 5000))]"])
+def test_f47_an_unreadable_default_shares_no_results(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, value: str
+) -> None:
+    assert runs_that_compute(tmp_path, f"def load(value={value})") == [0, 1, 2]
+    assert "name=" in caplog.text
+
+
 def test_a_change_inside_an_unknown_object_counts(tmp_path: Path) -> None:
     class Client:
         __slots__ = "cache", "lock", "query"

@@ -252,7 +252,9 @@ def test_writes_outlive_the_removal_of_the_socket(store: Path, is_cleared: bool)
 
 @pytest.mark.parametrize("is_index", [False, True])
 @pytest.mark.parametrize("damaged", [b"damaged value", b"damaged long key"])
-def test_a_damaged_entry_fails_no_listing(tmp_path: Path, is_index: bool, damaged: bytes) -> None:
+def test_a_listing_survives_a_damaged_entry_unless_an_index_would_lose_a_key(
+    tmp_path: Path, is_index: bool, damaged: bytes
+) -> None:
     def open_cache() -> pentad.Cache:
         return pentad.Index(tmp_path).cache if is_index else pentad.Cache(tmp_path)
 
@@ -265,7 +267,9 @@ def test_a_damaged_entry_fails_no_listing(tmp_path: Path, is_index: bool, damage
         file.write_bytes(file.read_bytes().replace(damaged, damaged.upper(), 1))
     cache = open_cache()
     for block in nullcontext(), cache.transact():
-        with block:
+        # An index leaves out no key.
+        is_refused = is_index and damaged == b"damaged long key"
+        with pytest.raises(pentad.DamagedError) if is_refused else nullcontext(), block:
             assert {"a", "b", "c", "later"} <= set(cache)
     assert cache.evict("t") == 3
 

@@ -11,7 +11,6 @@ import builtins
 import hashlib
 import math
 import os
-import sys
 import tempfile
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import AbstractContextManager, suppress
@@ -24,7 +23,7 @@ from warnings import WarningMessage
 from pentad._caching.block import Block
 from pentad._caching.connection import BLOCKS, BlockScope, Connection
 from pentad._caching.keywords import check_settings, demands_sync
-from pentad._caching.limit import LIMIT_MAX
+from pentad._caching.limit import LIMIT_MAX, checked_limit
 from pentad._caching.listing import creations, report_unreadable
 from pentad._caching.recovery import OnLoss
 from pentad._caching.statistics import Statistics
@@ -62,7 +61,8 @@ class Cache:
         directory: Created if it is missing, and may hold other files. By default, a new temporary directory.
         timeout: How many seconds an open waits for a program that has locked the cache.
         size_limit: The approximate bytes on the disk. The entries take three quarters of them, and then the oldest
-            writes are evicted. By default, the last limit of this directory, or 1 GiB.
+            writes are evicted. By default, the last limit of this directory, or 1 GiB. It has no effect in the
+            directory of an ``Index``, or while a cache without eviction has the directory open.
         codec: An object with ``dumps`` and ``loads``, such as the module ``json``. It converts every value, and the
             parts of a key that have other types. Those must come back from ``loads`` with their type.
         durability: With "disk", every write waits for the disk, and so survives a power cut.
@@ -96,7 +96,7 @@ class Cache:
         known_types = Types(types)
         self._reduce = known_types.reduce
         self._rebuild = known_types.rebuild
-        limit = None if size_limit is None else _checked_limit(size_limit)
+        limit = None if size_limit is None else checked_limit(size_limit)
         # A module cannot travel to a worker process, but its functions can.
         self._dumps = None if codec is None else codec.dumps
         self._loads = None if codec is None else codec.loads
@@ -124,13 +124,13 @@ class Cache:
     def size_limit(self) -> int:
         """The approximate bytes that the cache may take on the disk.
 
-        An assigned limit applies from the next write, unless the cache is open elsewhere or evicts nothing.
+        This is the limit in force. A new one applies once the caches with the old one have closed.
         """
-        return self._connection.limit
+        return self._connection.limit_in_force()
 
     @size_limit.setter
     def size_limit(self, size_limit: float) -> None:
-        limit = _checked_limit(size_limit)
+        limit = checked_limit(size_limit)
         if self._connection.limit != LIMIT_MAX:
             self._connection.set_limit(limit)
 
@@ -157,14 +157,14 @@ class Cache:
     def add(
         self, key: object, value: object, expire: float | None = None, *, tag: Tag | None = None, retry: bool = False
     ) -> bool:
-        """Stores a value if the key is absent, atomically. Returns whether the key was absent."""
+        """Stores a value if the key is absent, atomically. Returns whether it has stored the value."""
         name, data = self._entry(self._encode_key(key), value, tag)
         try:
             return self._connection.write(lambda store: store.compare_and_set(name, None, data, ttl=_ttl(expire)))
         except DiskFullError as error:
             if not _exceeds_cache(error):
                 raise
-            return True
+            return False
 
     def incr(self, key: object, delta: float = 1, default: float | None = 0, retry: bool = False) -> Any:
         """Adds to a number atomically, keeps its deadline and its tag, and returns the sum.
@@ -224,7 +224,8 @@ class Cache:
     def transact(self, retry: bool = False) -> AbstractContextManager[None]:
         """A ``with`` block whose writes take effect together at its end, or not at all if it raises.
 
-        The block covers the calls of this thread, and blocks may nest. Other writers wait for its end.
+        The block covers the calls of this thread or task, and blocks may nest. Other threads and processes wait with
+        their writes for its end. Other tasks of this thread cannot wait, so their writes raise RuntimeError.
         """
         return BlockScope(self._connection)
 
@@ -417,7 +418,7 @@ class Cache:
         try:
             data = self._listed_data(name)
         except DamagedError as error:
-            report_unreadable(error)
+            report_unreadable(error, "forget")
             return False
         return data is not None and data.startswith(prefix)
 
@@ -429,8 +430,8 @@ class Cache:
 
     def _creations(self) -> list[tuple[int, bytes]]:
         if (block := self._connection.block()) is not None:
-            return list(creations(block.store, block))
-        return self._connection.run_on_store(lambda store: list(creations(store, None)))
+            return list(creations(block.store, block, "forget"))
+        return self._connection.run_on_store(lambda store: list(creations(store, None, "forget")))
 
     def _keys(self, *, reverse: bool = False) -> Iterator[object]:
         """The readable keys, in the order of their creation."""
@@ -438,12 +439,12 @@ class Cache:
         return iter(list(self._decode_keys(names)))
 
     def _decode_keys(self, names: Iterable[bytes]) -> Iterator[object]:
-        """Leaves out the keys that are gone or damaged, and those whose class has changed."""
+        """Leaves out the keys that are gone. A cache also leaves out damaged ones, and those of a changed class."""
         for name in names:
             try:
                 encoded_key = self._long_key(name) if name.startswith(_HASHED) else name
             except DamagedError as error:
-                report_unreadable(error)
+                report_unreadable(error, self._ON_LOSS)
                 continue
             if encoded_key is None:
                 continue
@@ -451,7 +452,7 @@ class Cache:
                 key = _decode(encoded_key, self._loads, self._rebuild)
             except Exception as error:
                 # A codec may raise anything.
-                report_unreadable(error)
+                report_unreadable(error, self._ON_LOSS)
             else:
                 yield key
 
@@ -461,12 +462,6 @@ class Cache:
             return None
         length = int.from_bytes(data[-_LENGTH_BYTES:])
         return data[-_LENGTH_BYTES - length : -_LENGTH_BYTES]
-
-
-def _checked_limit(size_limit: float) -> int:
-    if not size_limit >= 0:
-        raise ValueError(f"size_limit must be 0 bytes or more, not {size_limit}")
-    return int(min(size_limit, sys.maxsize))
 
 
 def _sort_key(key: object) -> tuple[int, Any]:

@@ -3,13 +3,14 @@
 # ruff: noqa: ANN401 - a wrapper passes on any arguments
 
 import inspect
+import logging
 import sys
 import warnings
 from collections.abc import Awaitable, Callable, Container
 from functools import wraps
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
-from pentad._caching.closure import Closure
+from pentad._caching.closure import Closure, private_name
 from pentad._caching.fingerprint import Fingerprint, is_global_function
 from pentad._caching.tags import Tag
 from pentad._pentad import _encode_key
@@ -74,9 +75,18 @@ def _name_of(function: Callable[..., object], cache: "Cache") -> str | Closure:
             f"{function!r} has no name of its own; pass one to memoize, and let it differ with the values "
             "that the function captures"
         )
-    if is_global_function(function):
-        return Fingerprint(function, cache, is_global=True).name
-    return Closure(function, cache)
+    if not is_global_function(function):
+        return Closure(function, cache)
+    fingerprint = Fingerprint(function, cache, is_global=True)
+    if not fingerprint.opaque:
+        return fingerprint.name
+    logging.getLogger("pentad").warning(
+        "the defaults or decorators of %s have an object of the type %s, which the cache cannot compare, so no other "
+        "process reuses its results; to share them, pass `name=` to memoize, and let it differ when the results do",
+        label,
+        type(fingerprint.opaque[0]).__qualname__,
+    )
+    return private_name(fingerprint.name)
 
 
 def memoized(

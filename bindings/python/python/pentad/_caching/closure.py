@@ -50,7 +50,7 @@ class Closure:
         fingerprint = self._take_fingerprint()
         if fingerprint.opaque:
             self._report_opaque(fingerprint.opaque[0])
-            naming = _Naming(fingerprint, _private(fingerprint.name), is_private=True)
+            naming = _Naming(fingerprint, private_name(fingerprint.name), is_private=True)
         else:
             naming = _Naming(fingerprint, fingerprint.name, is_private=False)
         self._naming = naming
@@ -77,7 +77,7 @@ class Closure:
             return False
 
     def _accept_own_changes(self, naming: _Naming) -> str:
-        name = naming.name if naming.is_private else _private(naming.name)
+        name = naming.name if naming.is_private else private_name(naming.name)
         self._naming = _Naming(self._take_fingerprint(), name, is_private=True)
         return name
 
@@ -103,5 +103,6 @@ class Closure:
             )
 
 
-def _private(name: str) -> str:
+def private_name(name: str) -> str:
+    """A name that no other function or run has."""
     return f"{name}-{os.urandom(16).hex()}"

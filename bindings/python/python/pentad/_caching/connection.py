@@ -7,15 +7,16 @@ import os
 import sys
 from collections.abc import Callable
 from contextlib import ContextDecorator, suppress
+from contextvars import ContextVar
 from pathlib import Path
 from threading import get_ident
 from time import monotonic
 from typing import Literal, NamedTuple, Self, TypeVar
-from weakref import WeakValueDictionary
+from weakref import WeakValueDictionary, ref
 
 from pentad import _pentad
 from pentad._caching.block import RECORDS, Block
-from pentad._caching.limit import LIMIT_DEFAULT, bound_of, limit_of
+from pentad._caching.limit import LIMIT_DEFAULT, LIMIT_MAX, bound_of, evicts, limit_of
 from pentad._caching.recovery import OnLoss, open_or_replace
 from pentad._caching.release import register, release_for_descriptors
 from pentad._errors import (
@@ -36,10 +37,14 @@ _Identity = tuple[int, int, bytes] | None
 _CHECK_SECONDS = 1.0
 # The random id in the file `identity`; see docs/format.md.
 _STORE_ID = slice(48, 64)
+# This file marks the directory of an index. It is beside the store, so that it outlives damage and a repair.
+_INDEX_MARK = "cache.pentad.index"
 
 # By directory, process and thread. All caches of one directory join the block of their thread. After Ctrl-C, a block
 # that has ended may still be here.
 BLOCKS: dict[tuple[Path, int, int], Block] = {}
+# The tasks of a loop share a thread. A block is here only for its own task, and for those that start inside it.
+_OWN_BLOCKS: ContextVar[tuple[ref[Block], ...]] = ContextVar("pentad_blocks", default=())
 
 
 class _OpenStore(NamedTuple):
@@ -50,7 +55,10 @@ class _OpenStore(NamedTuple):
 class Connection:
     """The store at ``path``. Without a ``limit``, the store keeps the one that it has recorded.
 
+    In the directory of an index, every connection has no limit and keeps a damaged store.
+
     Attributes:
+        limit: The limit of the last open. It applies while this store leads.
         keeps_order: Whether the writes update the order of an index.
     """
 
@@ -62,7 +70,9 @@ class Connection:
         self._timeout = timeout
         self._durability = durability
         self._on_loss = on_loss
-        self._has_own_limit = limit is not None
+        self._own_limit = limit
+        self._is_overruled = False
+        self._index_id: bytes | None = None
         self.limit = LIMIT_DEFAULT if limit is None else limit
         self.current: _OpenStore | None = None
         self.next_check = 0.0
@@ -76,27 +86,44 @@ class Connection:
 
     def set_limit(self, limit: int) -> None:
         """A store takes its bound at the open, so another bound needs another open."""
-        if self.block() is not None:
+        if self.block_for_write() is not None:
             raise RuntimeError("cannot change size_limit inside a transaction")
-        has_new_bound = bound_of(limit) != bound_of(self.limit)
-        self._has_own_limit = True
-        self.limit = limit
-        if has_new_bound:
+        old_limit = self._own_limit
+        self._own_limit = limit
+        if bound_of(limit) == bound_of(self.limit):
+            self.limit = limit
+        else:
             self.current = None
-        self.open()
+        try:
+            self.open()
+        except LockedError:
+            self._own_limit = old_limit
+            raise
 
-    def is_evicted_by_another(self) -> bool:
-        """Whether an earlier open with a lower limit is still in force. Only a reader sees the recorded bound."""
-        store = self.open().store
-        if _can_share():
-            # The directory may have been removed meanwhile.
-            with suppress(NotAStoreError, StorageError, StoreNotFoundError):
-                store = _pentad.open(self.path, read_only=True, lock_timeout=self._timeout)
-        bound = store.stats().get("size_max")
-        return bound is not None and bound < bound_of(self.limit) // 2
+    def limit_in_force(self) -> int:
+        """The limit of the leading store, which may be that of another cache."""
+        bound = self._leading_bound(self.open().store) if self._is_overruled else None
+        if bound is not None and bound != bound_of(self.limit):
+            return limit_of(bound, self.path)
+        self._is_overruled = False
+        return self.limit
 
     def block(self) -> Block | None:
-        """The running transaction of this thread."""
+        """The running transaction of this thread, unless it belongs to another task."""
+        block = self._block_of_thread()
+        return block if block is not None and ref(block) in _OWN_BLOCKS.get() else None
+
+    def block_for_write(self) -> Block | None:
+        """Like ``block``. A task cannot wait for another one of its thread, so the block of that one is an error."""
+        block = self._block_of_thread()
+        if block is not None and ref(block) not in _OWN_BLOCKS.get():
+            raise RuntimeError(
+                f"another task of this thread awaits inside transact() of {self.path.parent}; "
+                "move the await out of that block, or run the block with asyncio.to_thread"
+            )
+        return block
+
+    def _block_of_thread(self) -> Block | None:
         if not BLOCKS:
             return None
         key = self.block_key()
@@ -132,7 +159,7 @@ class Connection:
 
     def write(self, call: Callable[[Store | Block], _T]) -> _T:
         """Like ``read``. An index needs a transaction for each write."""
-        if self.keeps_order or (BLOCKS and self.block() is not None):
+        if self.keeps_order or (BLOCKS and self.block_for_write() is not None):
             return self.atomically(call)
         return self.run_on_store(call)
 
@@ -149,7 +176,7 @@ class Connection:
                 store.namespace(RECORDS)
             return store.transact(lambda transaction: run(Block(store, transaction)))
 
-        block = self.block()
+        block = self.block_for_write()
         return self.run_on_store(run_alone) if block is None else run(block)
 
     def run_on_store(self, call: Callable[[Store], _T]) -> _T:
@@ -190,29 +217,54 @@ class Connection:
         """Whether the directory has another store now, or none."""
         return current.identity is None or current.identity != _identity(self.path)
 
-    def _store_key(self, identity: _Identity, durability: str) -> tuple[object, ...]:
-        # Without sharing, there is no second store that could have another bound.
-        bound = bound_of(self.limit) if _can_share() else None
-        return identity, os.getpid(), bound, durability
-
     def _find_store(self) -> _OpenStore:
         release_for_descriptors()
-        if not self._has_own_limit:
-            self.limit = self._recorded_limit()
-        identity = _identity(self.path)
-        store = self._store_of_this_process(identity)
-        if store is not None:
-            return _OpenStore(store, identity)
-        opened = open_or_replace(self.path, self._open_with_identity, self._timeout, self._on_loss)
-        _STORES[self._store_key(opened.identity, self._durability)] = opened.store
-        _LATEST[opened.identity, os.getpid()] = opened.store
+        self._refuse_another_index(_identity(self.path))
+        mark = self.path.with_name(_INDEX_MARK)
+        if self._on_loss == "forget" and not mark.exists():
+            return self._store_with_limit(self._own_limit, "forget")
+        opened = self._store_with_limit(LIMIT_MAX, "raise")
+        if self._on_loss == "raise":
+            self._refuse_another_index(opened.identity)
+            self._index_id = _id_of(opened.identity)
+            if not mark.exists():
+                mark.touch()
         return opened
 
-    def _store_of_this_process(self, identity: _Identity) -> Store | None:
+    def _refuse_another_index(self, identity: _Identity) -> None:
+        if self._index_id is not None and self._index_id != _id_of(identity):
+            raise StoreNotFoundError(
+                f"the store of the index in {self.path.parent} was removed or replaced; open a new Index to go on"
+            )
+
+    def _store_with_limit(self, stated_limit: int | None, on_loss: OnLoss) -> _OpenStore:
+        """The bound of the leader applies, and any open store may lead later. So either all of them evict, or none."""
+        limit = self._recorded_limit() if stated_limit is None else stated_limit
+        bound = bound_of(limit)
+        identity = _identity(self.path)
+        store = self._store_of_this_process(identity, bound)
+        if store is None:
+            opened = open_or_replace(self.path, lambda: self._open_with_identity(bound), self._timeout, on_loss)
+        else:
+            opened = _OpenStore(store, identity)
+        is_in_force = stated_limit is None or (store is not None and _can_share())
+        leading_bound = bound if is_in_force else self._leading_bound(opened.store) or bound
+        if evicts(leading_bound) and not evicts(bound):
+            raise LockedError(f"a cache with a size_limit has {self.path.parent} open, and would evict; close it first")
+        if evicts(bound) and not evicts(leading_bound):
+            return self._store_with_limit(LIMIT_MAX, on_loss)
+        self.limit = limit
+        self._is_overruled = leading_bound != bound
+        if store is None and not self._is_overruled:
+            _STORES[_store_key(opened.identity, bound, self._durability)] = opened.store
+            _LATEST[opened.identity, os.getpid()] = opened.store
+        return opened
+
+    def _store_of_this_process(self, identity: _Identity, bound: int) -> Store | None:
         if identity is None:
             return None
         for durability in (self._durability,) if _can_share() else ("disk", "os"):
-            store = _STORES.get(self._store_key(identity, durability))
+            store = _STORES.get(_store_key(identity, bound, durability))
             if store is None or store.closed:
                 continue
             if durability == "os" and self._durability == "disk":
@@ -220,13 +272,13 @@ class Connection:
             return store
         return None
 
-    def _open_with_identity(self) -> _OpenStore:
+    def _open_with_identity(self, bound: int) -> _OpenStore:
         # After the open, the directory may already hold the next store.
         identity = _identity(self.path)
-        store = self._open_store()
+        store = self._open_store(bound)
         return _OpenStore(store, identity or _identity(self.path))
 
-    def _open_store(self) -> Store:
+    def _open_store(self, bound: int) -> Store:
         self.path.parent.mkdir(parents=True, exist_ok=True)
         # The users of a store whose files were all removed still lock its directory. This fails for any other store,
         # except on Windows, where it would remove a link.
@@ -239,7 +291,7 @@ class Connection:
             durability=self._durability,
             lock_timeout=self._timeout,
             keep_commits=0,
-            size_max=bound_of(self.limit),
+            size_max=bound,
             evict=True,
             count_overhead=True,
         )
@@ -250,14 +302,19 @@ class Connection:
         if identity is None:
             return self.limit
         store = _LATEST.get((identity, os.getpid()))
+        bound = self._recorded_bound() if store is None or store.closed else store.stats().get("size_max")
+        return self.limit if bound is None else limit_of(bound, self.path)
+
+    def _leading_bound(self, store: Store) -> int | None:
+        """A shared store reports the bound that it has stated. Only a reader sees the recorded one."""
+        return self._recorded_bound() if _can_share() else store.stats().get("size_max")
+
+    def _recorded_bound(self) -> int | None:
         try:
-            if store is None or store.closed:
-                store = _pentad.open(self.path, read_only=True, lock_timeout=self._timeout)
-            bound = store.stats().get("size_max")
+            return _pentad.open(self.path, read_only=True, lock_timeout=self._timeout).stats().get("size_max")
         except (DamagedError, NotAStoreError, StorageError, StoreNotFoundError):
             # The open for writing reports the error, or replaces the store.
-            return self.limit
-        return self.limit if bound is None else limit_of(bound, self.path)
+            return None
 
 
 class BlockScope(_BlockScope, ContextDecorator):
@@ -274,9 +331,11 @@ class BlockScope(_BlockScope, ContextDecorator):
 
     def _begin(self) -> None:
         connection = self._connection
-        if connection.block() is None:
+        if connection.block_for_write() is None:
             self._block = connection.run_on_store(self._begin_block)
             self._current = connection.current
+            outer_blocks = [block for block in _OWN_BLOCKS.get() if block() is not None]
+            _OWN_BLOCKS.set((*outer_blocks, ref(self._block)))
             BLOCKS[connection.block_key()] = self._block
 
     def _begin_block(self, store: Store) -> Block:
@@ -295,6 +354,7 @@ class BlockScope(_BlockScope, ContextDecorator):
 
 
 # The caches of one directory share a store, because a second store would send its writes through a socket.
+# These stores have stated the bound that was in force at their open.
 _STORES: WeakValueDictionary[tuple[object, ...], Store] = WeakValueDictionary()
 # For each identity and process, an open store that knows the bound.
 _LATEST: WeakValueDictionary[tuple[_Identity, int], Store] = WeakValueDictionary()
@@ -302,6 +362,11 @@ _LATEST: WeakValueDictionary[tuple[_Identity, int], Store] = WeakValueDictionary
 
 def _can_share() -> bool:
     return sys.platform != "win32"
+
+
+def _store_key(identity: _Identity, bound: int, durability: str) -> tuple[object, ...]:
+    # Without sharing, there is no second store that could have another bound.
+    return identity, os.getpid(), bound if _can_share() else None, durability
 
 
 def _needs_new_open(error: Error) -> bool:
@@ -317,6 +382,10 @@ def _is_open(store: Store) -> bool:
     except Error:
         return False
     return not store.closed
+
+
+def _id_of(identity: _Identity) -> bytes | None:
+    return None if identity is None else identity[-1]
 
 
 def _identity(path: Path) -> _Identity:

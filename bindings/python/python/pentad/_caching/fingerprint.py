@@ -15,6 +15,7 @@ from types import BuiltinFunctionType, CellType, CodeType, EllipsisType, Functio
 from typing import TYPE_CHECKING
 from uuid import UUID
 
+from pentad._caching.state import state_of
 from pentad._caching.types import Types
 from pentad._pentad import _encode_key
 
@@ -29,6 +30,8 @@ _STANDARD_TYPES = Types(())
 # An outline has the attributes of this many objects. Further ones count by their identity, like these kinds.
 _OUTLINED_OBJECTS_MAX = 64
 _WITHOUT_OUTLINE: tuple[type, ...] = type, ModuleType, FunctionType, Logger
+# The name of a global function covers this many objects and functions. Further ones are opaque.
+_DESCRIBED_OBJECTS_MAX = 1000
 
 
 class Fingerprint:
@@ -43,6 +46,7 @@ class Fingerprint:
         self.opaque: list[object] = []
         self._encode = cache._encode_key
         self._seen: list[object] = [cache]
+        self._positions = {id(cache): 0}
         self._objects: list[object] = []
         self._variables: list[tuple[CellType, object]] = []
         self._encodable: list[object] = []
@@ -53,8 +57,8 @@ class Fingerprint:
         if is_global and _is_installed(inspect.unwrap(function).__globals__):
             return
         parts = [self._describe(function)]
-        # The defaults and decorators of a global function belong to its module, so unknown objects are left out.
-        parts += map(_contents_of if is_global else self._note_contents, self._objects)
+        # The defaults and decorators of a global function belong to its module, so only their first state counts.
+        parts += map(self._describe_contents if is_global else self._note_contents, self._objects)
         self.name += "@" + hashlib.sha256(_encode_key(parts, None)).hexdigest()[:32]
 
     def has_changed(self) -> bool:
@@ -65,6 +69,17 @@ class Fingerprint:
         if list(map(self._digest_of, self._encodable)) != self._digests:
             return True
         return any(map(_Outline.has_changed, self._outlines))
+
+    def _describe_contents(self, value: object) -> object:
+        """Adds the objects inside an unknown object to ``_objects``, so their turn comes later."""
+        with suppress(TypeError, ValueError):
+            return _encode_key(value, None, _STANDARD_TYPES.reduce)
+        # The methods of an unknown object may raise anything.
+        with suppress(Exception):
+            if len(self._seen) <= _DESCRIBED_OBJECTS_MAX:
+                return self._describe(state_of(value))
+        self.opaque.append(value)
+        return None
 
     def _note_contents(self, value: object) -> bytes | None:
         digest = self._digest_of(value)
@@ -108,9 +123,9 @@ class Fingerprint:
             return ["method", self._describe((value.__func__, value.__self__))]
         if isinstance(value, BuiltinFunctionType):
             return ["builtin", value.__qualname__, self._describe(value.__self__)]
-        for position, seen in enumerate(self._seen):
-            if value is seen:
-                return ["seen", position]
+        if id(value) in self._positions:
+            return ["seen", self._positions[id(value)]]
+        self._positions[id(value)] = len(self._seen)
         self._seen.append(value)
         if isinstance(value, FunctionType):
             if value.__code__.co_qualname.startswith("memoized.") and "__cache_key__" in vars(value):
@@ -176,14 +191,6 @@ def _value_of(cell: CellType) -> object:
         return cell.cell_contents
     except ValueError:
         return cell
-
-
-def _contents_of(value: object) -> bytes | None:
-    """An object of an unknown type, such as a lock or a client, is left out like a global variable."""
-    try:
-        return _encode_key(value, None, _STANDARD_TYPES.reduce)
-    except (TypeError, ValueError):
-        return None
 
 
 def is_global_function(function: Callable[..., object]) -> bool:

@@ -12,7 +12,6 @@ from typing import Any, TypeVar
 
 from pentad._cache import Cache
 from pentad._caching.order import Order
-from pentad._errors import LockedError
 
 _T = TypeVar("_T")
 
@@ -29,8 +28,6 @@ class _OrderedCache(Cache):
 
     def __init__(self, directory: str | os.PathLike[str] | None, types: Iterable[type]) -> None:
         super().__init__(directory, eviction_policy="none", types=types)
-        if self._connection.is_evicted_by_another():
-            raise LockedError(f"a cache with a size_limit has {self.directory} open, and would evict; close it first")
         self._connection.keeps_order = True
         # The order of no entries costs nothing to repair.
         if not self:
@@ -72,6 +69,8 @@ class _OrderedCache(Cache):
 
 class Index(MutableMapping[Any, Any]):
     """A dictionary on the disk, in the order of insertion. It evicts nothing, and never drops a damaged store.
+
+    It raises an error for a key that it cannot read, and after the removal of its store.
 
     Args:
         directory: As for ``Cache``.

@@ -1,10 +1,23 @@
 """Converts between the ``size_limit`` of a cache and the size bound that its store records."""
 
+import sys
 from pathlib import Path
 
 LIMIT_DEFAULT = 1 << 30
 LIMIT_MAX = 1 << 60
 _BOUND_MIN = 64 << 10
+
+
+def checked_limit(size_limit: float) -> int:
+    """The limit for an argument of the caller."""
+    if not size_limit >= 0:
+        raise ValueError(f"size_limit must be 0 bytes or more, not {size_limit}")
+    return int(min(size_limit, sys.maxsize))
+
+
+def evicts(bound: int) -> bool:
+    """Whether a store can reach this bound. That of version 0.1.1 was half of the limit."""
+    return bound < LIMIT_MAX // 2
 
 
 def bound_of(limit: int) -> int:

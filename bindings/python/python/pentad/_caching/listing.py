@@ -1,10 +1,11 @@
-"""Lists the entries of a store or of a block, and leaves out the damaged ones."""
+"""Lists the entries of a store or of a block. Only a cache leaves out the unreadable ones."""
 
 import logging
 from collections.abc import Iterator
 from itertools import chain
 from typing import TYPE_CHECKING
 
+from pentad._caching.recovery import OnLoss
 from pentad._errors import DamagedError
 from pentad._pentad import Store
 
@@ -12,7 +13,7 @@ if TYPE_CHECKING:
     from pentad._caching.block import Block
 
 
-def creations(store: Store, block: "Block | None") -> Iterator[tuple[int, bytes]]:
+def creations(store: Store, block: "Block | None", on_loss: OnLoss) -> Iterator[tuple[int, bytes]]:
     """The name of each entry, after the commit that has created it. A ``block`` must hold the lock."""
     with store.snapshot() as snapshot:
         written = set() if block is None else block.written
@@ -22,12 +23,14 @@ def creations(store: Store, block: "Block | None") -> Iterator[tuple[int, bytes]
                     continue
                 info = snapshot.info(name)
             except DamagedError as error:
-                report_unreadable(error)
+                report_unreadable(error, on_loss)
                 continue
             # Only the new keys of a block are not in the snapshot.
             yield snapshot.sequence + 1 if info is None else info.created or 0, name
 
 
-def report_unreadable(error: Exception) -> None:
-    """Logs that a listing leaves an entry out."""
+def report_unreadable(error: Exception, on_loss: OnLoss) -> None:
+    """Logs that a listing leaves an entry out, or raises the error."""
+    if on_loss == "raise":
+        raise error
     logging.getLogger("pentad").warning("an unreadable entry of the cache is left out: %s", error)

@@ -103,7 +103,7 @@ class Order:
         records = self._block.records()
         stored = dict(records.prefix(_BY_POSITION)) | dict(records.prefix(_BY_NAME))
         wanted = {}
-        for created, name in creations(self._block.store, self._block):
+        for created, name in creations(self._block.store, self._block, "raise"):
             known = stored.get(_BY_NAME + name, bytes(_COMMIT_BYTES + _RANK_BYTES))
             position = max(known[:_COMMIT_BYTES], created.to_bytes(_COMMIT_BYTES)) + known[_COMMIT_BYTES:]
             wanted[_BY_NAME + name] = position
