@@ -9,12 +9,15 @@
 //! Invariant: the defaults work. An open checks the options before it touches the disk.
 
 mod size_bound;
+mod verify_reads;
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 pub(crate) use self::size_bound::BoundConversion;
 pub use self::size_bound::SizeBound;
+use self::verify_reads::ReadPolicy;
+pub use self::verify_reads::VerifyReads;
 use crate::compression::Compression;
 use crate::env::Environment;
 use crate::error::{Error, ErrorKind, Result};
@@ -87,18 +90,6 @@ pub enum Retention {
     Automatic,
 }
 
-/// When the checksums of values are verified.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum VerifyReads {
-    /// At the first read of a value since the store was opened.
-    #[default]
-    FirstTouch,
-    /// At every read.
-    Always,
-    /// Never. A flipped bit in a value goes unnoticed.
-    Never,
-}
-
 /// Options of a store. [`Options::new`] gives working defaults.
 ///
 /// ```no_run
@@ -126,7 +117,7 @@ pub struct Options {
     pub(crate) count_overhead: bool,
     pub(crate) snapshots_max: u64,
     pub(crate) durability: Durability,
-    pub(crate) verify_reads: VerifyReads,
+    pub(crate) verify_reads: ReadPolicy,
     pub(crate) compression: Option<Compression>,
     pub(crate) create: bool,
     pub(crate) shared: bool,
@@ -199,7 +190,7 @@ impl Options {
             snapshots_max: 65_536,
             stream_files_above: COPIED_STREAM_BYTES_MAX,
             durability: Durability::default(),
-            verify_reads: VerifyReads::default(),
+            verify_reads: ReadPolicy::new(VerifyReads::default()),
             compression: None,
             create: true,
             shared: false,
@@ -283,9 +274,10 @@ impl Options {
         self
     }
 
-    /// When the checksums of values are verified. Default [`VerifyReads::FirstTouch`].
+    /// When the checksums of values are verified. Default [`VerifyReads::FirstTouch`]. Once a server has
+    /// started on the open store, [`VerifyReads::Always`] applies until the close.
     pub fn verify_reads(mut self, verify: VerifyReads) -> Self {
-        self.verify_reads = verify;
+        self.verify_reads = ReadPolicy::new(verify);
         self
     }
 

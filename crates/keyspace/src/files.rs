@@ -68,7 +68,7 @@ pub trait Files: Send + Sync {
     fn measure_size(&self) -> Result<()>;
 
     /// Keeps other servers out until the result is dropped. Fails if the store has a server, or if another
-    /// writer overrides its options.
+    /// writer overrides its options. From here on, the store verifies each value at every read.
     fn lock_for_server(&self) -> Result<Box<dyn Send>>;
 
     /// Fails while another writer overrides an option of this handle.

@@ -165,7 +165,8 @@ impl ServerBuilder {
     }
 
     /// Serves the store of `keyspace` on threads of its own. Your program may go on using the store. Each
-    /// write of a client is durable when it is answered, whatever the options of the store say.
+    /// write of a client is durable when it is answered, whatever the options of the store say. A
+    /// directory verifies each value at every read from here on, also for your program.
     ///
     /// # Errors
     ///

@@ -393,6 +393,13 @@ impl Follower {
         has_worked
     }
 
+    /// Makes every generation that becomes the current one after this call verify all reads.
+    pub(crate) fn verify_in_later_generations(&self) {
+        // The lock waits for a generation that is being opened with the former options.
+        let _no_replacement = self.earlier();
+        self.options.verify_reads.raise_to_always();
+    }
+
     /// Replaces the generation `old` by a new reader, unless `old` still leads or another thread has replaced
     /// it.
     pub(super) fn reload(&self, old: &Arc<Generation>) -> Result<()> {

@@ -181,7 +181,7 @@ impl StoreState {
                 return None;
             }
             let mapped = entry.value?;
-            mapped.verified(self.options.verify_reads)?;
+            mapped.verified(self.options.verify_reads.get())?;
             let key = mapped.map.share(plain.key, plain.key_length);
             let value = Value::new(mapped.map, mapped.start, mapped.length).with_key_hash(key_hash(&key));
             changes.push((key, Some(value)));

@@ -557,10 +557,10 @@ impl<'a> PointReader<'a> {
         if mapped.is_compressed {
             std::hint::cold_path();
             let alignment = self.state.log.identity.alignment.bytes();
-            let value = mapped.to_value(self.state.options.verify_reads, alignment)?;
+            let value = mapped.to_value(self.state.options.verify_reads.get(), alignment)?;
             return Some(VerifiedValue::Owned(value.with_key_hash(key_hash)));
         }
-        let bytes = likely_some!(mapped.verified(self.state.options.verify_reads));
+        let bytes = likely_some!(mapped.verified(self.state.options.verify_reads.get()));
         Some(VerifiedValue::Borrowed { bytes, map: mapped.map, start: mapped.start, key_hash })
     }
 }

@@ -20,11 +20,13 @@ pub(super) fn read_from(mut reader: engine::ValueReader, start: u64) -> Result<I
     reader.seek(SeekFrom::Start(start))?;
     let first_bytes = if start == 0 { PIECE_BYTES } else { PIECE_BYTES_AFTER_SEEK };
     let pieces = stream::try_unfold((reader, first_bytes), async |(mut reader, bytes)| {
-        let mut piece = Vec::with_capacity(usize::try_from(reader.length().min(bytes)).unwrap_or(0));
-        (&mut reader).take(bytes).read_to_end(&mut piece).map_err(of_stream)?;
-        if piece.is_empty() {
+        let remaining = reader.length().saturating_sub(reader.stream_position()?);
+        if remaining == 0 {
             return Ok(None);
         }
+        // `read_to_end` would make many short reads, and a served store verifies a value anew in each.
+        let mut piece = vec![0; usize::try_from(remaining.min(bytes)).expect("a piece is short")];
+        reader.read_exact(&mut piece).map_err(of_stream)?;
         let next_bytes = PIECE_BYTES.min(4 * bytes);
         Ok(Some((piece.into(), (reader, next_bytes))))
     });

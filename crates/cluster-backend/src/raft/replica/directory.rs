@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pentad_engine::env::{Environment, StoppedClock};
-use pentad_engine::{Durability, Options, Retention, Store};
+use pentad_engine::{Durability, Options, Retention, Store, VerifyReads};
 
 use crate::disk::{Ballast, DiskSpace};
 use crate::env::DiskPath;
@@ -83,6 +83,8 @@ impl GroupDirectory {
             options = options.retention(retention);
         }
         let options = options
+            // A node is a server, whose clients cannot notice a value that has gone bad.
+            .verify_reads(VerifyReads::Always)
             .default_retention(Retention::Bytes(space.retained_bytes()))
             .segment_bytes(space.segment_bytes());
 

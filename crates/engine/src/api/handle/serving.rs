@@ -52,6 +52,17 @@ impl Handle {
         })
     }
 
+    /// Makes all further reads verify their values.
+    pub(crate) fn verify_every_read(&self) {
+        if let Self::Following(follower, _) = self {
+            follower.verify_in_later_generations();
+        }
+        let state = &self.current().state;
+        state.options.verify_reads.raise_to_always();
+        // A replayed state has a copy of the former options.
+        state.replayed.release();
+    }
+
     /// Fails while the leader overrides an option of this handle.
     pub(crate) fn check_options(&self) -> Result<()> {
         self.fail_if_overridden(&self.overridden_options()?)

@@ -203,7 +203,7 @@ impl Blocks {
         let state = &**pinned.state;
         let view = pinned.view;
         let alignment = state.log.identity.alignment.bytes();
-        let policy = state.options.verify_reads;
+        let policy = state.options.verify_reads.get();
         // A value with its own block is verified only when the caller asks for its row. `Always` demands that
         // for every value, because a block may wait long for its caller.
         let own_block_bytes_min = if policy == VerifyReads::Always { 0 } else { SHORT_VALUE_BYTES + 1 };
