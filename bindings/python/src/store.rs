@@ -396,17 +396,22 @@ impl Store {
     /// that. `progress` is called with the bytes done and the total. `pentad.restore` creates a store from a backup.
     ///
     /// `encryption_key_file` encrypts the backups. Without it, the backups of an encrypted store get its key.
-    #[pyo3(signature = (to, *, keep=None, keep_for=None, progress=None, encryption_key_file=None))]
+    ///
+    /// `hard_links` links the finished files instead of copying them, if `to` is on the file system of the store and
+    /// is not encrypted. That takes no space, but damage to the store then hits the backup too.
+    #[pyo3(signature = (to, *, keep=None, keep_for=None, hard_links=false, progress=None, encryption_key_file=None))]
+    #[expect(clippy::too_many_arguments, reason = "they are keywords in Python")]
     fn backup(
         &self,
         py: Python<'_>,
         to: PathBuf,
         keep: Option<usize>,
         keep_for: Option<Seconds>,
+        hard_links: bool,
         progress: Option<Py<PyAny>>,
         encryption_key_file: Option<PathBuf>,
     ) -> PyResult<BackupInfo> {
-        let options = options_of(&to, encryption_key_file.as_deref(), keep, keep_for)?;
+        let options = options_of(&to, encryption_key_file.as_deref(), keep, keep_for)?.hard_links(hard_links);
         #[cfg(feature = "object")]
         let options = options.store_key(self.handle.store()?.encryption_key());
         let subject = subject_of(&self.handle)?;

@@ -158,3 +158,14 @@ def test_a_warning_of_the_store_reaches_the_logger(tmp_path: Path) -> None:
     assert done.stdout.startswith("pentad WARNING ")
     assert "align" in done.stdout
     assert not done.stderr
+
+
+def test_a_backup_links_files_only_on_request(tmp_path: Path) -> None:
+    with pentad.open(tmp_path / "store") as store:
+        store["a"] = b"1"
+        store.prune()
+        store.compact()
+        store.backup(tmp_path / "copies")
+        store.backup(tmp_path / "links", hard_links=True)
+    links = {to: max(file.stat().st_nlink for file in tmp_path.glob(f"{to}/segments/*")) for to in ("copies", "links")}
+    assert links == {"copies": 1, "links": 2}

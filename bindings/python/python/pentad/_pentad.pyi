@@ -213,6 +213,7 @@ class Store(Reader, MutableMapping[Any, bytes]):
         *,
         keep: int | None = None,
         keep_for: _Seconds | None = None,
+        hard_links: bool = False,
         progress: _Progress | None = None,
         encryption_key_file: _Path | None = None,
     ) -> BackupInfo: ...

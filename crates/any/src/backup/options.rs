@@ -33,6 +33,7 @@ use crate::{BackupEvent, Options};
 #[must_use = "options do nothing until a backup is taken with them"]
 pub struct BackupOptions {
     pub(super) keep: Keep,
+    pub(super) hard_links: bool,
     pub(super) interval: Duration,
     pub(super) start_wait_max: Duration,
     /// The settings for reaching the backups; `None` for the default.
@@ -65,6 +66,7 @@ impl BackupOptions {
     pub fn new() -> Self {
         Self {
             keep: Keep::All,
+            hard_links: false,
             interval: Duration::from_secs(10),
             start_wait_max: Duration::MAX,
             target: None,
@@ -84,6 +86,15 @@ impl BackupOptions {
     /// Removes a backup once its successor is older than `age`. Replaces [`Self::keep`].
     pub fn keep_for(mut self, age: Duration) -> Self {
         self.keep = Keep::For(age);
+        self
+    }
+
+    /// Lets a single backup make hard links to the finished files of a directory, instead of copies. Links take no
+    /// space, but any damage to such a file hits both the store and the backup. Off by default.
+    ///
+    /// This needs an unencrypted target on the file system of the store. All other backups copy the files.
+    pub fn hard_links(mut self, hard_links: bool) -> Self {
+        self.hard_links = hard_links;
         self
     }
 
@@ -169,6 +180,7 @@ impl fmt::Debug for BackupOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("BackupOptions")
             .field("keep", &self.keep)
+            .field("hard_links", &self.hard_links)
             .field("interval", &self.interval)
             .finish_non_exhaustive()
     }

@@ -115,10 +115,16 @@ fn copy_keyspace(
     progress: Observer<'_>,
 ) -> Result<engine::BackupReport> {
     match (crate::store::directory(keyspace), to) {
-        // Between plain directories, the engine takes the backup itself, because only it can use hard links.
+        // Between plain directories, the engine takes the backup itself, because only it can make and replace
+        // hard links.
         (Some(directory), Address::Directory(path)) if !options.has_target_key() => {
             let mut engine_progress = |step: engine::Progress| progress(step.done_bytes, step.total_bytes);
-            directory.store().backup(path, &mut engine_progress).map_err(keyspace_error)
+            let taken = if options.hard_links {
+                directory.store().backup_with_hard_links(path, &mut engine_progress)
+            } else {
+                directory.store().backup(path, &mut engine_progress)
+            };
+            taken.map_err(keyspace_error)
         }
         _ => {
             // A single backup has no next round, so the store need not keep its log.

@@ -20,6 +20,9 @@ pub(crate) struct BackupArgs {
     /// Delete a backup once its successor is older than this, such as 7d
     #[arg(long, value_name = "TIME", conflicts_with = "keep", value_parser = parse_age)]
     pub(crate) keep_for: Option<Duration>,
+    /// Link finished files if TO is on the store's file system; damage to the store then hits the backup too
+    #[arg(long, conflicts_with = "follow")]
+    pub(crate) hard_links: bool,
     /// Go on copying new commits, so that `restore --at` reaches each of them
     #[arg(long)]
     pub(crate) follow: bool,

@@ -109,3 +109,15 @@ fn f41_a_restore_keeps_the_compression_unless_a_flag_changes_it() {
         assert_eq!(sandbox.done(&["stats"]).text().contains("LZ4"), is_compressed);
     }
 }
+
+/// A backup on the disk of its store consisted of hard links, so damage to the store ruined it.
+#[test]
+fn f47_a_backup_links_files_only_on_request() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "key", "value"]);
+    sandbox.done(&["compact", "--prune"]);
+    let linked = |arguments: &[&str]| sandbox.done(arguments).json()[0]["linked"].as_u64().unwrap();
+    assert_eq!(linked(&["--json", "backup", "copies"]), 0);
+    assert!(linked(&["--json", "backup", "links", "--hard-links"]) > 0);
+    assert_eq!(sandbox.run(&["backup", "links", "--hard-links", "--follow"]).code, 2);
+}

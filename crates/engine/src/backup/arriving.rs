@@ -18,7 +18,7 @@
 //!
 //! Two kinds of parts wait for step 4. A resumed copy may begin in the middle of a frame, where no check can
 //! begin. A linked segment has its checksums in the store's log. That kind is unrelated to `link`, with which
-//! a local backup replaces step 2 by a hard link.
+//! a local backup can replace step 2 by a hard link.
 //!
 //! Invariants: a file gets its name after its new bytes are verified and durable. The manifest is written
 //! last, so a backup exists completely or not at all. If a file of the repository causes a failure, the next

@@ -3,14 +3,14 @@
 //! 1. It opens and locks the repository, and keeps compaction from removing files. Commits continue.
 //! 2. It captures the *backup point*: the catalog and the end of the log between two commits.
 //! 3. An `ArrivingBackup` plans the parts of segments that the repository lacks. `LocalBackup` provides each
-//!    part as a hard link if it can, and otherwise as bytes.
+//!    part as bytes, or on request as a hard link.
 //! 4. The `ArrivingBackup` writes the manifest, which makes the backup valid.
 //!
 //! If a file in the repository turns out to be unusable, it is marked or removed, and steps 3 and 4 run
 //! again.
 //!
-//! A cluster takes the *snapshot* of a replica in the same way, with `backup_noting`, but verifies no files.
-//! `seal_segment` and `lend_reserve` prepare for such a snapshot.
+//! A cluster takes the *snapshot* of a replica in the same way, with `backup_noting`. It links the files,
+//! and verifies none. `seal_segment` and `lend_reserve` prepare for such a snapshot.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ use super::plan::{Delivery, Part};
 use super::point::BackupPoint;
 use super::report::BackupReport;
 use super::repository::Backups;
-use super::transfer::{Transfer, length_at};
+use super::transfer::{Transfer, file_id_at, length_at};
 use crate::api::store::Store;
 use crate::env::{Disk, LockMode};
 use crate::error::{Error, ErrorKind, Result};
@@ -37,12 +37,15 @@ use crate::state::store_state::StoreState;
 /// file, and reused files. One attempt for each kind and a last one are usually enough.
 const ATTEMPTS_MAX: u32 = 4;
 
-/// Whether a backup verifies its files.
+/// How a backup gets its files.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Verification {
-    AllFiles,
-    /// The backup is the snapshot of a replica, which its receiver or a restore verifies.
-    LeftToReceiver,
+enum Method {
+    /// It shares no file with the store.
+    Copies,
+    /// It links the sealed files if it can.
+    Links,
+    /// It links like `Links`, and verifies nothing. The receiver of a replica's snapshot or a restore does that.
+    Snapshot,
 }
 
 /// # Backups
@@ -55,8 +58,8 @@ impl Store {
     /// Every byte of the backup is verified, also those that earlier backups have brought. A file that is
     /// lost or damaged in `to` is copied again.
     ///
-    /// If `to` is on the same file system as the store, sealed files are linked and not copied. Such a backup
-    /// survives the loss of the store's directory, but not the loss of the disk.
+    /// The backup shares no file with the store. On Unix, it also replaces the hard links of earlier backups by
+    /// copies.
     ///
     /// # Errors
     ///
@@ -75,13 +78,28 @@ impl Store {
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<BackupReport> {
         let note_nothing = || ();
-        self.take_backup(to.as_ref(), Verification::AllFiles, note_nothing, &mut |done| progress(done).flow())
+        self.take_backup(to.as_ref(), Method::Copies, note_nothing, &mut |done| progress(done).flow())
+    }
+
+    /// [`Store::backup`], but makes hard links to the sealed files if `to` is on the file system of the store.
+    /// Links take no space, but any damage to such a file hits both the store and the backup.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::backup`].
+    pub fn backup_with_hard_links<A: Answer>(
+        &self,
+        to: impl AsRef<Path>,
+        progress: &mut dyn FnMut(Progress) -> A,
+    ) -> Result<BackupReport> {
+        let note_nothing = || ();
+        self.take_backup(to.as_ref(), Method::Links, note_nothing, &mut |done| progress(done).flow())
     }
 }
 
 /// # Snapshots for replicas
 impl Store {
-    /// Seals the active segment, so that a backup on the same file system can link it instead of copying it.
+    /// Seals the active segment, so that a snapshot can link it instead of copying it.
     /// A segment of at most 64 KiB stays active, so that repeated calls take no space. On a full disk this
     /// uses the reserve.
     ///
@@ -107,8 +125,8 @@ impl Store {
     /// short and must not write to the store. It is not called if the backup fails earlier. The commits of
     /// another process do not wait.
     ///
-    /// A snapshot must be cheap, so this call does not verify the files. Their receiver or a restore does
-    /// that.
+    /// A snapshot must be cheap, so this call links the files and does not verify them. Their receiver or
+    /// a restore does that.
     ///
     /// # Errors
     ///
@@ -119,13 +137,13 @@ impl Store {
         note: impl FnOnce(),
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<BackupReport> {
-        self.take_backup(to.as_ref(), Verification::LeftToReceiver, note, &mut |done| progress(done).flow())
+        self.take_backup(to.as_ref(), Method::Snapshot, note, &mut |done| progress(done).flow())
     }
 
     fn take_backup(
         &self,
         to: &Path,
-        verification: Verification,
+        method: Method,
         note: impl FnOnce(),
         progress: &mut OnProgress<'_>,
     ) -> Result<BackupReport> {
@@ -145,15 +163,18 @@ impl Store {
                 total_bytes: manifest.bytes(),
                 activity: format!("the backup of {}", state.dir.display()),
             };
-            let backup = LocalBackup {
+            let mut backup = LocalBackup {
                 backups: &backups,
                 dir: &state.dir,
                 manifest,
                 first_unsealed,
                 transfer,
-                may_link: true,
+                may_link: method != Method::Copies,
             };
-            backup.run(verification)
+            if method == Method::Copies {
+                backup.replace_links()?;
+            }
+            backup.run(method)
         })
     }
 }
@@ -200,13 +221,29 @@ struct LocalBackup<'a> {
     first_unsealed: Option<SegmentId>,
     /// Reports the progress.
     transfer: Transfer<'a>,
-    /// Whether hard links are still worth trying.
+    /// Whether hard links are wanted, and still worth trying.
     may_link: bool,
 }
 
 impl LocalBackup<'_> {
+    /// Replaces each hard link that an earlier backup has to a file of the store by a copy. This backup would
+    /// otherwise reuse the link. It verifies the copy like every reused file, and syncs its name.
+    fn replace_links(&mut self) -> Result<()> {
+        let disk = self.backups.disk();
+        for segment in &self.manifest.catalog.segments {
+            let in_backups = self.backups.segment(segment);
+            let Some(id) = file_id_at(disk, &in_backups)? else { continue };
+            let in_store = self.dir.join(names::segment(segment.id, segment.kind));
+            if file_id_at(disk, &in_store)? == Some(id) {
+                self.transfer.total_bytes += length_of(segment);
+                self.transfer.copy(&in_store, &in_backups, length_of(segment))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Makes attempts until one succeeds, or fails for a reason that another attempt would not avoid.
-    fn run(mut self, verification: Verification) -> Result<BackupReport> {
+    fn run(mut self, method: Method) -> Result<BackupReport> {
         let mut attempts = 1;
         loop {
             let round = Round::of_new(self.manifest.clone());
@@ -214,7 +251,7 @@ impl LocalBackup<'_> {
             let lock = None;
             let mut arriving =
                 ArrivingBackup::new(self.backups.duplicate(), lock, round, &self.manifest.catalog)?;
-            arriving.verifies = verification == Verification::AllFiles;
+            arriving.verifies = method != Method::Snapshot;
             let result = self.deliver(&mut arriving);
             let is_damaged = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Damaged);
             let retry_may_help = is_damaged && arriving.has_rejected_file;

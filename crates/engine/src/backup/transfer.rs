@@ -80,6 +80,14 @@ pub(super) fn length_at(disk: &dyn Disk, path: &Path) -> Result<Option<u64>> {
     }
 }
 
+/// The id of the file at `path`; `None` if it does not exist, or if the disk has no such ids.
+pub(super) fn file_id_at(disk: &dyn Disk, path: &Path) -> Result<Option<u128>> {
+    match disk.open(path, Access::Read).and_then(|file| file.id()) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        id => id.map_err(|e| Error::io("look at", path, &e)),
+    }
+}
+
 pub(super) fn remove_if_present(disk: &dyn Disk, path: &Path) -> Result<()> {
     match disk.remove_file(path) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Error::io("remove", path, &e)),

@@ -95,10 +95,10 @@ fn a_later_backup_brings_only_what_is_new_and_shares_the_rest() {
     let place = Place::new();
     let store = place.store();
     fill(&store, 0, 200);
-    let first = store.backup(place.at("backups"), &mut |_| ()).unwrap();
+    let first = store.backup_with_hard_links(place.at("backups"), &mut |_| ()).unwrap();
     assert!(first.linked >= 5 && first.copied == 1, "all but the active segment: {first:?}");
     fill(&store, 200, 240);
-    let second = store.backup(place.at("backups"), &mut |_| ()).unwrap();
+    let second = store.backup_with_hard_links(place.at("backups"), &mut |_| ()).unwrap();
     assert!(second.reused >= 5 && second.linked <= 3, "{second:?}");
     assert!(second.copied_bytes < 16 << 10, "{second:?}");
     // The active segment must not share blocks with the backup.
@@ -115,6 +115,29 @@ fn a_later_backup_brings_only_what_is_new_and_shares_the_rest() {
     store.compact().unwrap();
     assert_eq!(place.restored(Some(1), "one").len(), 200);
     assert_eq!(place.restored(Some(2), "two").len(), 240);
+}
+
+/// A backup on the disk of its store consisted of hard links, so damage to the store ruined it. It must not reuse the
+/// links of an earlier backup either.
+#[test]
+fn f47_damage_to_a_store_spares_its_backups() {
+    for has_earlier_links in [false, cfg!(unix)] {
+        let place = Place::new();
+        let store = place.store();
+        fill(&store, 0, 200);
+        if has_earlier_links {
+            assert!(store.backup_with_hard_links(place.at("backups"), &mut |_| ()).unwrap().linked >= 5);
+        }
+        let report = store.backup(place.at("backups"), &mut |_| ()).unwrap();
+        assert_eq!(report.linked, 0);
+        store.close().unwrap();
+        for file in files(&place.at("store")) {
+            fs::write(file, "overwritten").unwrap();
+        }
+        for number in 1..=report.backup.number {
+            assert_eq!(place.restored(Some(number), &format!("copy {number}")).len(), 200);
+        }
+    }
 }
 
 #[test]
@@ -403,7 +426,7 @@ fn a_backup_links_a_sealed_segment_and_short_ones_are_not_sealed() {
         store.seal_segment().unwrap();
         store.put("short", "value").unwrap();
     }
-    let report = store.backup(dir.path().join("backups"), &mut |_| ()).unwrap();
+    let report = store.backup_with_hard_links(dir.path().join("backups"), &mut |_| ()).unwrap();
     assert_eq!((report.linked, report.copied), (1, 1));
     assert!(report.copied_bytes < 4_096, "{report:?}");
 }

@@ -252,7 +252,7 @@ fn backups_link_the_segment_that_the_log_still_writes_to() {
     let mut replica = Replica::loaded(40);
     for count in [40, 45] {
         (replica.next..count).for_each(|number| replica.put(number, VALUE_BYTES));
-        let report = replica.store.backup("/backups", &mut |_| ()).unwrap();
+        let report = replica.store.backup_with_hard_links("/backups", &mut |_| ()).unwrap();
         assert!(report.copied_bytes < VALUE_BYTES, "{report:?}");
     }
     replica.store.close().unwrap();
@@ -297,6 +297,7 @@ fn f38_a_damaged_linked_value_fails_every_kind_of_backup() {
         round(store, "/rounds"),
         round(store, "/base"),
         store.backup("/local", &mut |_| ()),
+        store.backup_with_hard_links("/links", &mut |_| ()),
     ] {
         let error = result.unwrap_err();
         assert!(error.kind() == ErrorKind::Damaged && error.to_string().contains("\"39\""), "{error}");

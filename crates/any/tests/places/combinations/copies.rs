@@ -112,6 +112,8 @@ impl Run {
         // A bucket passes its own key on.
         if self.plan.setup.has(ENCRYPTION) && self.plan.has_engine() {
             self.administrator().backup_with(backups, &self.backup_options()).unwrap();
+        } else if self.random.percent(50) {
+            self.administrator().backup_with(backups, &BackupOptions::new().hard_links(true)).unwrap();
         } else {
             self.administrator().backup(backups).unwrap();
         }

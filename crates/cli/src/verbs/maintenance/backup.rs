@@ -30,7 +30,7 @@ use crate::text::human;
 /// Takes a backup, and removes old ones if the user asked for that.
 pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     let bucket = global.bucket()?;
-    let mut options = access_options(global, arguments, bucket.as_deref())?;
+    let mut options = access_options(global, arguments, bucket.as_deref())?.hard_links(arguments.hard_links);
     if let Some(count) = arguments.keep {
         options = options.keep(count as usize);
     }

@@ -264,6 +264,11 @@ pub trait File: Debug + Send + Sync {
     fn is_unlinked(&self) -> io::Result<bool> {
         Ok(false)
     }
+    /// A number that all hard links to this file share, and that no other file has. The default has none.
+    #[doc(hidden)]
+    fn id(&self) -> io::Result<Option<u128>> {
+        Ok(None)
+    }
     /// Drops the file from the page cache, so that the next read sees what another machine or container has
     /// written to a folder that both share. The default does nothing.
     fn drop_cached_pages(&self) -> io::Result<()> {

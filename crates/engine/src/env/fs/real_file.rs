@@ -122,6 +122,14 @@ impl File for RealFile {
         store_file::map_private(&self.file, length)
     }
 
+    #[cfg(unix)]
+    fn id(&self) -> io::Result<Option<u128>> {
+        use std::os::unix::fs::MetadataExt as _;
+
+        let metadata = self.file.metadata()?;
+        Ok(Some((u128::from(metadata.dev()) << 64) | u128::from(metadata.ino())))
+    }
+
     #[cfg(windows)]
     fn is_unlinked(&self) -> io::Result<bool> {
         crate::env::windows::system::is_unlinked(&self.file)

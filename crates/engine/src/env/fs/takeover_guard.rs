@@ -183,6 +183,10 @@ impl File for GuardedFile {
         self.check()
     }
 
+    fn id(&self) -> io::Result<Option<u128>> {
+        self.file.id()
+    }
+
     fn is_unlinked(&self) -> io::Result<bool> {
         self.file.is_unlinked()
     }

@@ -54,7 +54,9 @@ impl Fixture {
     pub(super) fn attempt(&self, harm: impl FnOnce()) -> Result<BackupReport> {
         if self.way == Way::Local {
             let mut harm = Some(harm);
-            return self.store.backup(BACKUPS, &mut |_| harm.take().map_or((), |harm| harm()));
+            return self
+                .store
+                .backup_with_hard_links(BACKUPS, &mut |_| harm.take().map_or((), |harm| harm()));
         }
         self.store.lend_backup(|lent| {
             harm();

@@ -22,9 +22,9 @@ fn f38_every_image_has_a_sound_backup() {
         for has_links in [true, false] {
             let (store, disk) = open(&image);
             disk.set_linking(has_links);
-            store.backup("/backups", &mut |_| ()).expect(&name);
+            store.backup_with_hard_links("/backups", &mut |_| ()).expect(&name);
             store.put("after", vec![7; 1_100_001]).unwrap();
-            store.backup("/backups", &mut |_| ()).expect(&name);
+            store.backup_with_hard_links("/backups", &mut |_| ()).expect(&name);
             let options = Options::new().environment(environment(&disk, &SimClock::new(START_NS)));
             let backups = options.open_backups("/backups").unwrap();
             for check in backups.verify(None, &mut |_| ()).unwrap() {

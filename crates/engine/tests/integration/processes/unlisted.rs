@@ -84,7 +84,7 @@ fn f25_a_backup_by_another_process_has_the_unlisted_segments() {
     let at = |name: &str| root.path().join(name);
     let Some(writer) = writer_with_unlisted_segments("f25_a_backup_by_another", &at("store")) else { return };
     let reader = without_threads().open_read_only(at("store")).unwrap();
-    let report = reader.backup(at("backups"), &mut |_| ()).unwrap();
+    let report = reader.backup_with_hard_links(at("backups"), &mut |_| ()).unwrap();
     assert_eq!(report.linked, 0, "a link would share blocks that are not synced");
     Backups::open(at("backups")).unwrap().restore(None, at("restored"), &mut |_| ()).unwrap();
     assert_eq!(contents(&Store::open(at("restored")).unwrap()), contents(&writer));

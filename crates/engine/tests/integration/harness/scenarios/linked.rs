@@ -160,7 +160,7 @@ impl World {
     }
 
     fn back_up(&mut self, store: &Store) -> Result<()> {
-        let number = store.backup("/backups", &mut |_| ())?.backup.number;
+        let number = store.backup_with_hard_links("/backups", &mut |_| ())?.backup.number;
         let (options, to) = (self.options(), format!("/restored-{}", self.restored));
         self.restored += 1;
         options.open_backups("/backups")?.restore(Some(number), &to, &mut |_| ())?;
