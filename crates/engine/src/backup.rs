@@ -2,8 +2,8 @@
 //!
 //! A *repository* is a directory with the backups of one store or cluster. It has one *manifest* per backup:
 //! a catalog that lists the backup's segments. Backups share the files of these segments. Sealed segments
-//! never change, so a backup adds only the new ones: as hard links if the file system has them, otherwise as
-//! copies. The active segment is copied up to the end of the log. The manifest is written last and makes the
+//! never change, so a backup adds only the new ones: as copies, or on request as
+//! hard links. The active segment is copied up to the end of the log. The manifest is written last and makes the
 //! backup valid.
 //!
 //! There are three kinds of backups. They share this code, and `docs/format.md` §12 describes their files.
@@ -38,6 +38,7 @@
 //! | `transfer` | copies one file |
 //! | `repository` | opens the directory, locks it, and lists backups |
 //! | `restore` | makes a store from a backup and verifies it |
+//! | `revocations` | keeps a restore of an earlier state from reviving tokens |
 //! | `destination` | moves the restored store into its place |
 //! | `lend` | lends the files of a backup to a server |
 //! | `receive` | receives a backup of a cluster's replica over a network |
@@ -88,6 +89,7 @@ mod report;
 mod repository;
 mod restore;
 mod retention;
+mod revocations;
 mod scrub;
 mod segment_check;
 mod source;

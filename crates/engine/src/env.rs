@@ -148,7 +148,7 @@ pub(crate) use memory::read_ahead::{
 };
 pub use memory::region::Region;
 pub use memory::scratch::ScratchMap;
-pub(crate) use memory::scratch::{DamageListener, Scratch};
+pub(crate) use memory::scratch::{DamageListener, Scratch, default_index_memory};
 #[cfg(not(loom))]
 pub(crate) use memory::simd::matching_fields;
 pub(crate) use memory::spill_vec::SpillVec;

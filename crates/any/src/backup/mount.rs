@@ -41,7 +41,9 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use pentad_engine::env::{Access, Disk, Environment, File, Lock, LockMode, Map, PathKind, RealDisk};
+use pentad_engine::env::{
+    Access, Disk, Environment, File, Lock, LockMode, Map, PathKind, RealDisk, ScratchMap,
+};
 use pentad_keyspace::{self as keyspace, Address, Error, Result};
 use pentad_object_backend::{Archive, ArchiveFile};
 
@@ -341,6 +343,18 @@ impl Disk for Mount {
 
     fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
         if self.is_mounted(dir) { Ok(None) } else { self.local.free_bytes(dir) }
+    }
+
+    fn truncates_mapped_files(&self) -> bool {
+        self.local.truncates_mapped_files()
+    }
+
+    fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {
+        if self.is_mounted(dir) {
+            Err(ErrorKind::Unsupported.into())
+        } else {
+            self.local.scratch(dir, length)
+        }
     }
 
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {

@@ -151,7 +151,7 @@ pub enum BackupEvent {
 pub struct Restored {
     /// The backup from which the store was made.
     pub backup: BackupInfo,
-    /// The last commit of the restored store.
+    /// The last restored commit. One more follows it if the restore has revoked tokens.
     pub sequence: u64,
     /// The number of verified entries.
     pub entries: u64,

@@ -112,6 +112,9 @@ impl Backups {
     /// empty. The backup of a directory or a cluster becomes a directory, and the backup of a bucket becomes
     /// a bucket.
     ///
+    /// A token stays revoked if a later backup of the same store has its revocation. The restore deletes such
+    /// tokens in one further commit.
+    ///
     /// # Errors
     ///
     /// [`ErrorKind::NotRetained`] if no backup has that state, and [`ErrorKind::Damaged`] if its backup is

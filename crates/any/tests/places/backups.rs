@@ -5,6 +5,7 @@ mod encrypted_directory;
 #[cfg(feature = "s3")]
 mod harm;
 mod replicas;
+mod revocations;
 #[cfg(feature = "s3")]
 mod service;
 

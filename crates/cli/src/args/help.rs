@@ -231,8 +231,8 @@ After any other failure it reports the lag and tries again; writes go on. It rep
 the store has dropped commits meanwhile.
   pentad --store data.pentad backup s3://bucket/backups --follow --keep-for 7d
 
-On the same file system, finished files are linked instead of copied, which takes neither time nor space. Such a backup survives the
-loss of the store's directory, but not of the disk.
+A backup shares no file with the store, unless you pass --hard-links. Links take no space, and survive the loss of the store's
+directory, but not damage to its files.
 
 With --json, one object: {\"number\", \"sequence\", \"oldest\" (the first commit that it can list), \"taken\" (RFC 3339), \"files\",
 \"bytes\", \"copied\", \"copied_bytes\", \"linked\", \"reused\", \"given_up\"}. With --follow, one for each copy: the fields of `backups`, and
@@ -255,6 +255,7 @@ Creates the store that --store names, in a new or empty directory. It appears wh
 the original. FROM is only read.
 
 --at restores exactly the state after a commit or at a time. `pentad backups` shows the possible ones; any other is refused with exit code 2.
+A token stays revoked if a later backup of the store has its revocation; one further commit then deletes it.
 
 The backup of a bucket needs an empty URL as --store. After a failure, delete the objects there.
 
@@ -268,4 +269,4 @@ it.
   pentad serve --store n1 --listen 127.0.0.1:7420 --insecure
 
 With --json, one object: {\"number\", \"sequence\", \"oldest\", \"taken\", \"files\", \"bytes\", \"entries\", \"seconds\", \"damage\": like that of
-verify}. \"sequence\" is the last commit of the new store.";
+verify}. \"sequence\" is the last restored commit.";

@@ -43,8 +43,7 @@ impl Node {
     /// anywhere else.
     ///
     /// Everything is durable when this returns. Then start the node, and let others join with empty
-    /// directories. The cluster has the tokens of the backup, so a token that was revoked since is valid
-    /// again.
+    /// directories. The backups cannot know of a token that was revoked after the last of them.
     ///
     /// ```no_run
     /// use pentad_cluster_backend::{Backups, Node};

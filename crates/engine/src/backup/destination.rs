@@ -152,10 +152,15 @@ impl Destination {
         if had_moved_files {
             self.remove_moved_files()?;
         }
-        for name in self.backups.names_in(&self.staging)? {
-            remove_if_present(disk, &self.staging.join(name))?;
-        }
+        self.empty_staging()?;
         disk.remove_dir(&self.staging).map_err(|e| Error::io("remove", &self.staging, &e))
+    }
+
+    pub(super) fn empty_staging(&self) -> Result<()> {
+        for name in self.backups.names_in(&self.staging)? {
+            remove_if_present(self.backups.disk(), &self.staging.join(name))?;
+        }
+        Ok(())
     }
 
     /// Removes the files that have moved up. It removes nothing if the directory has an identity, and so is a

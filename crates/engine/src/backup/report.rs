@@ -91,7 +91,7 @@ pub struct BackupCheck {
 pub struct RestoreReport {
     /// The restored backup.
     pub backup: BackupInfo,
-    /// The last commit in the new store.
+    /// The last restored commit. One more follows it if the restore has revoked tokens.
     pub sequence: Sequence,
     /// The number of entries that were verified, including replaced and deleted ones.
     pub entries: u64,

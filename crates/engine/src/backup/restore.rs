@@ -5,7 +5,8 @@
 //!    point.
 //! 3. It writes the catalog, and an identity with a new incarnation.
 //! 4. It verifies the whole new store.
-//! 5. It moves the store into its place. After an error it removes the staging directory instead.
+//! 5. If the store has tokens and the backups go on after its state, it applies the later `revocations`.
+//! 6. It moves the store into its place. After an error it removes the staging directory instead.
 //!
 //! Invariants: the store gets its name only after all its bytes were read back from its own files, verified,
 //! and are durable. Until then no store is at its path. The repository is only read. File names are computed
@@ -20,6 +21,7 @@ use super::cut::Cut;
 use super::destination::Destination;
 use super::report::{RestorePoint, RestoreReport};
 use super::repository::{Backups, describe, info};
+use super::revocations::Tokens;
 use super::transfer::Transfer;
 use crate::api::maintenance::verify;
 use crate::env::uninterrupted;
@@ -43,6 +45,9 @@ impl Backups {
     /// The sequences and the batch log of the new store continue those of the backup. It keeps the store id
     /// and gets a new incarnation. All its bytes are verified before it gets its name, and durable when this
     /// returns. New backups go on meanwhile, but none can be removed.
+    ///
+    /// An earlier state does not get back the tokens that the newest backup of the same store lacks. The restore
+    /// deletes them in one further commit. To find them, it copies the newest backup into the new directory first.
     ///
     /// # Errors
     ///
@@ -93,7 +98,8 @@ impl Backups {
     /// As [`Backups::restore`].
     #[doc(hidden)]
     pub fn restore_replica(&self, to: &Path) -> Result<RestoreReport> {
-        Restore { is_replica: true, ..Restore::of(self) }.run(None, to, &mut |_| ControlFlow::Continue(()))
+        Restore { purpose: Purpose::Replica, ..Restore::of(self) }
+            .run(None, to, &mut |_| ControlFlow::Continue(()))
     }
 
     /// Like [`Backups::restore`], but accepts a damaged backup and lists the damage in the report. The new
@@ -109,24 +115,39 @@ impl Backups {
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<RestoreReport> {
         let mut flow = |done| progress(done).flow();
-        Restore { accepts_damage: true, ..Restore::of(self) }.run(number, to.as_ref(), &mut flow)
+        Restore { purpose: Purpose::Salvage, ..Restore::of(self) }.run(number, to.as_ref(), &mut flow)
+    }
+}
+
+/// The use of a restored store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Store,
+    /// The new store is a replica, and so is not marked as restored.
+    Replica,
+    /// Damage is only reported, and does not stop the restore.
+    Salvage,
+    /// The store is only read for its tokens. Not even a lost file stops the copy.
+    Tokens,
+}
+
+impl Purpose {
+    fn accepts_damage(self) -> bool {
+        matches!(self, Self::Salvage | Self::Tokens)
     }
 }
 
 /// The settings of one restore.
 struct Restore<'a> {
     backups: &'a Backups,
-    /// Whether damage is only reported, and does not stop the restore.
-    accepts_damage: bool,
-    /// Whether the new store is a replica, and so is not marked as restored.
-    is_replica: bool,
+    purpose: Purpose,
     /// The state to restore; `None` for the end of the backup.
     point: Option<RestorePoint>,
 }
 
 impl<'a> Restore<'a> {
     fn of(backups: &'a Backups) -> Self {
-        Self { backups, accepts_damage: false, is_replica: false, point: None }
+        Self { backups, purpose: Purpose::Store, point: None }
     }
 
     fn run(&self, number: Option<u64>, to: &Path, progress: &mut OnProgress<'_>) -> Result<RestoreReport> {
@@ -185,39 +206,57 @@ impl<'a> Restore<'a> {
     ) -> Result<(Sequence, VerifyReport)> {
         // The destination's handle of the repository gives new files to the owner of an existing directory.
         let restore = Restore { backups: &destination.backups, ..*self };
-        let (sequence, verified) = restore.fill(manifest, &destination.staging, progress)?;
-        if !self.accepts_damage && !verified.damage.is_empty() {
-            return Err(self.damage_error(manifest, &verified.damage));
+        let mut filled = restore.fill(manifest, &destination.staging, progress)?;
+        let (sequence, _) = filled;
+        if self.purpose != Purpose::Replica
+            && let Some(mut tokens) = Tokens::at_risk(destination, manifest, sequence)?
+        {
+            // The later states take turns with the wanted one, so that the disk never needs space for two.
+            tokens.follow_later_backups(&mut |later| {
+                let copy = Restore { purpose: Purpose::Tokens, point: None, ..restore };
+                copy.copy_store(later, &destination.staging, later.bytes(), progress).map(drop)
+            })?;
+            destination.empty_staging()?;
+            filled = restore.fill(manifest, &destination.staging, progress)?;
+            tokens.apply()?;
         }
         destination.commit()?;
-        Ok((sequence, verified))
+        Ok(filled)
     }
 
-    /// Creates the store in `dir`, and verifies all of it. Returns its last commit, and the result of the
-    /// verification. The identity file is written last, because it makes the directory a store.
-    fn fill(
+    /// Creates the store in `dir`, and returns its catalog. The identity file is written last, because it makes
+    /// the directory a store. The progress counts up to `total_bytes`.
+    fn copy_store(
         &self,
         manifest: &Manifest,
         dir: &Path,
+        total_bytes: u64,
         progress: &mut OnProgress<'_>,
-    ) -> Result<(Sequence, VerifyReport)> {
+    ) -> Result<Catalog> {
         let disk = self.backups.disk();
         make_lock(disk, &dir.join(names::LOCK))?;
-        // The copy is the first half of the progress, and the verification is the second half.
-        let total_bytes = manifest.bytes().saturating_mul(2);
-        let mut transfer = Transfer {
-            disk,
-            progress: &mut *progress,
-            done_bytes: 0,
-            total_bytes,
-            activity: format!("the restoration of backup {}", manifest.number),
-        };
+        let activity = format!("the restoration of backup {}", manifest.number);
+        let mut transfer = Transfer { disk, progress, done_bytes: 0, total_bytes, activity };
         let identity = self.new_identity(manifest)?;
         let mut catalog = self.copy_segments(manifest, &identity, dir, &mut transfer)?;
         catalog.identity = identity.encode();
         catalog_file::replace(disk, dir, &catalog).map_err(WriteFailure::into_error)?;
         write_file(disk, &dir.join(names::IDENTITY), &identity.encode())?;
         uninterrupted(|| disk.sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))?;
+        Ok(catalog)
+    }
+
+    /// Creates the store in `dir`, and verifies all of it. Returns its last commit, and the result of the
+    /// verification. Fails if the store has damage that is not accepted.
+    fn fill(
+        &self,
+        manifest: &Manifest,
+        dir: &Path,
+        progress: &mut OnProgress<'_>,
+    ) -> Result<(Sequence, VerifyReport)> {
+        // The copy is the first half of the progress, and the verification is the second half.
+        let total_bytes = manifest.bytes().saturating_mul(2);
+        let catalog = self.copy_store(manifest, dir, total_bytes, progress)?;
         let mut progress_of_verification = |done: Progress| {
             progress(Progress {
                 done_bytes: (total_bytes / 2 + done.done_bytes).min(total_bytes),
@@ -228,6 +267,9 @@ impl<'a> Restore<'a> {
         // A compacted segment has two copies of its compression dictionary. One damaged copy costs no data,
         // and the restored store replaces such a file by itself.
         verified.damage.retain(|damage| damage.what != ONE_IS_DAMAGED);
+        if !self.purpose.accepts_damage() && !verified.damage.is_empty() {
+            return Err(self.damage_error(manifest, &verified.damage));
+        }
         Ok((catalog.last_sequence, verified))
     }
 
@@ -239,9 +281,15 @@ impl<'a> Restore<'a> {
         dir: &Path,
         transfer: &mut Transfer<'_>,
     ) -> Result<Catalog> {
+        // Returns whether the store has the file now.
         let mut copy = |segment: &SegmentDescription| {
             let to = dir.join(names::segment(segment.id, segment.kind));
-            transfer.copy(&self.backups.segment(segment), &to, length_of(segment))
+            match transfer.copy(&self.backups.segment(segment), &to, length_of(segment)) {
+                Err(error) if self.purpose == Purpose::Tokens && error.kind() == ErrorKind::Damaged => {
+                    Ok(false)
+                }
+                copied => copied.map(|()| true),
+            }
         };
         // Only a continuous backup has a start. Any other backup is copied as it is.
         let Some(start) = manifest.start else {
@@ -259,11 +307,11 @@ impl<'a> Restore<'a> {
             if !cut.needs(&segment) {
                 continue;
             }
-            copy(&segment)?;
-            if segment.kind == SegmentKind::Log {
+            let is_copied = copy(&segment)?;
+            if is_copied && segment.kind == SegmentKind::Log {
                 match cut.read(&mut segment) {
                     // The verification lists this damage.
-                    Err(error) if self.accepts_damage && error.kind() == ErrorKind::Damaged => {}
+                    Err(error) if self.purpose.accepts_damage() && error.kind() == ErrorKind::Damaged => {}
                     read => read?,
                 }
             }
@@ -305,7 +353,7 @@ impl<'a> Restore<'a> {
         // A restored store keeps the time of its restore in `created_ns`. A replica keeps the value of its
         // source.
         let mut identity = Identity { incarnation, ..identity };
-        if !self.is_replica {
+        if self.purpose != Purpose::Replica {
             identity.features.compatible |= Features::RESTORED;
             identity.created_ns = self.backups.options.environment.clock.wall_ns();
         }

@@ -5,5 +5,6 @@ mod fixture;
 mod random;
 #[cfg(target_os = "linux")]
 mod real_disk;
+mod revocations;
 mod source;
 mod target;

@@ -21,7 +21,9 @@
 //! everything.
 //!
 //! Invariants: a backup only reads the store, and is verified before it is published. A restore writes the
-//! marker only after it has verified the copy.
+//! marker only after it has verified the copy, and removes it again unless it can apply the later `revocations`.
+
+mod revocations;
 
 use std::collections::HashMap;
 
@@ -295,6 +297,12 @@ impl Backups {
 
     /// Checks that the files of `backup` are complete, and then verifies them as a store.
     fn verify_files(&self, backup: &Backup) -> Result<Verified> {
+        let folder = self.checked_folder(backup)?;
+        Threads::start(&folder.name)?.background.wait(verify(&folder))
+    }
+
+    /// Checks that the files of `backup` are complete, and presents them as the read-only objects of a store.
+    fn checked_folder(&self, backup: &Backup) -> Result<Location> {
         for (object_name, file_name) in self.files_of(backup.number) {
             if let Some(file) = self.archive.file(&file_name) {
                 file.check_whole()?;
@@ -305,9 +313,7 @@ impl Backups {
                 return Err(damaged(format!("{file_name} does not match its checksum")));
             }
         }
-        // The folder presents the files of the backup as read-only objects.
-        let folder = self.archive.folder(&format!("{ROOT}{}/", backup.number));
-        Threads::start(&folder.name)?.background.wait(verify(&folder))
+        Ok(self.archive.folder(&format!("{ROOT}{}/", backup.number)))
     }
 
     /// Removes these backups, even a damaged one or the last one.
@@ -366,7 +372,7 @@ impl Backups {
     }
 
     /// Makes a store at the empty location `url` from the backup `number`, or from the newest one. The store
-    /// gets the encryption key of the backups.
+    /// gets the encryption key of the backups. One further commit deletes the tokens that the newest backup lacks.
     ///
     /// # Errors
     ///
@@ -397,14 +403,19 @@ impl Backups {
             threads.background.wait(to.objects.put(&path, bytes.into())).map_err(failed)?;
         }
 
+        let verified = threads.background.wait(verify(&to))?;
+        let revocations = self.revocations_after(&backup, &threads)?;
         threads.background.wait(async {
-            let verified = verify(&to).await?;
             let maintenance = Maintenance::new(&to, &self.options);
             delete_checkpoints(&maintenance, &context).await?;
             // This writes the marker. Only from here on does the location open as a store.
-            marker::raise(&to, backup.format).await?;
-            Ok((backup, verified))
-        })
+            marker::raise(&to, backup.format).await
+        })?;
+        if let Err(error) = self.apply_revocations(revocations, url.as_ref()) {
+            threads.background.wait(marker::remove(&to)).map_err(|failed| failed.context(&error))?;
+            return Err(error.context(context));
+        }
+        Ok((backup, verified))
     }
 
     /// The error for a call that the archive refuses. `cause` continues the sentence after its name.

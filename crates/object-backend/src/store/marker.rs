@@ -111,6 +111,13 @@ pub(super) async fn raise(location: &Location, format: u8) -> Result<()> {
         .map_err(|error| error::of_request(format!("cannot upgrade {name} to format {format}"), &error))
 }
 
+/// Removes the marker, so that the location no longer opens as a store.
+pub(super) async fn remove(location: &Location) -> Result<()> {
+    let Location { objects, prefix, name, .. } = location;
+    let deleted = objects.delete(&prefix.clone().join(MARKER)).await;
+    deleted.map_err(|error| error::of_request(format!("cannot withdraw the store at {name}"), &error))
+}
+
 fn marker_text(format: u8) -> String {
     format!("Pentad store on object storage, format {format}\n")
 }

@@ -13,7 +13,7 @@ use pentad_cluster_backend::Node;
 use pentad_keyspace::{Address, Error, ErrorKind};
 use serde_json::{Value, json};
 
-use super::backup::{object, options_for, refusal, rfc3339};
+use super::backup::{object, options_for, refusal};
 use super::verify::{damage_line, damage_object};
 use crate::args::{Global, RestoreArgs};
 use crate::error::{Failure, Result};
@@ -137,12 +137,10 @@ fn print_report(
     }
     output.finish()?;
     if arguments.cluster {
-        let moment =
-            if arguments.at.is_some() { format!("commit {sequence}") } else { rfc3339(backup.taken) };
-        warn(&format!(
-            "the new cluster has the tokens of {moment}: a token that was revoked since is valid again. If \
-             the nodes ask for tokens, check `pentad token list` before clients can reach them"
-        ));
+        warn(
+            "a token that was revoked after the last backup is valid again. If the nodes ask for tokens, check \
+             `pentad token list` before clients can reach them",
+        );
     }
     if damage.is_empty() {
         return Ok(());

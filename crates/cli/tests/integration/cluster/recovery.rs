@@ -178,7 +178,7 @@ fn f25_f28_backups_go_on_after_a_recovery_and_a_restore_warns_of_revoked_tokens(
         .args(["restore", backups, "--cluster"])
         .output()
         .unwrap();
-    assert!(text(&output).contains("a token that was revoked since is valid again"), "{}", text(&output));
+    assert!(text(&output).contains("revoked after the last backup is valid again"), "{}", text(&output));
     restored.add(&[]);
     assert_eq!(done(restored.pentad(&["get", "k"])), "after");
 }

@@ -93,6 +93,39 @@ impl Backups {
         }
     }
 
+    /// The backups that end after the commit `sequence` of `restored`, in the same history. The latest comes first.
+    /// A backup with a damaged manifest cannot be read, and is left out.
+    pub(in crate::backup) fn later_than(
+        &self,
+        restored: &Manifest,
+        sequence: Sequence,
+    ) -> Result<Vec<Manifest>> {
+        let mut later = Vec::new();
+        for number in self.numbers()?.into_iter().rev() {
+            let manifest = match self.manifest(number) {
+                Err(error) if error.kind() == ErrorKind::Damaged => continue,
+                manifest => manifest?,
+            };
+            let is_later = if manifest.catalog.last_sequence > sequence {
+                number >= restored.number || manifest.taken_ns >= restored.taken_ns
+            } else {
+                // The store may have lost commits, and used their sequences again.
+                number > restored.number && manifest.taken_ns > restored.taken_ns
+            };
+            if is_later && self.history_id(&manifest) == self.history_id(restored) {
+                later.push(manifest);
+            }
+        }
+        // A continuous backup can go on after a single backup with a higher number.
+        if let Some(continuous) = later.iter().position(|manifest| manifest.start.is_some())
+            && later[continuous].taken_ns >= later[0].taken_ns
+            && later[continuous].catalog.last_sequence > later[0].catalog.last_sequence
+        {
+            later[..=continuous].rotate_right(1);
+        }
+        Ok(later)
+    }
+
     /// Whether the store may have lost commits between the backup with the number `earlier` and the `later`
     /// one, as in a power cut. `fork.rs` has the rules.
     fn may_have_lost_commits(&self, earlier: u64, later: &Manifest) -> Result<bool> {

@@ -210,6 +210,11 @@ impl Scratch {
     }
 }
 
+/// The memory limit of a writer whose options set none.
+pub(crate) fn default_index_memory() -> u64 {
+    default_limit(memory_limit())
+}
+
 /// The limit for a process that may use `memory` bytes; 0 means unknown.
 fn default_limit(memory: u64) -> u64 {
     if memory == 0 { MEMORY_BYTES } else { MEMORY_BYTES.min(memory / MEMORY_FRACTION) }
@@ -217,7 +222,7 @@ fn default_limit(memory: u64) -> u64 {
 
 impl Budget {
     fn limit(&self) -> u64 {
-        self.limit.unwrap_or_else(|| default_limit(memory_limit()))
+        self.limit.unwrap_or_else(default_index_memory)
     }
 
     fn counter(&self, is_file: bool) -> &AtomicU64 {

@@ -5,7 +5,7 @@ use crate::index::View;
 use crate::numbers::Sequence;
 use crate::state::store_state::StoreState;
 
-const TOKENS: &str = "pentad-tokens";
+pub(crate) const TOKENS: &str = "pentad-tokens";
 const LEASES: &str = "etcd-leases";
 /// The namespaces of the tokens, the leases of etcd and the types of tables. The crates above the engine own them.
 const PROTECTED: [&str; 3] = [TOKENS, LEASES, "pentad-tables"];
