@@ -184,7 +184,7 @@ pub(crate) enum TokenVerb {
     List,
     /// Revoke a token; calls that use it end at once
     Revoke {
-        /// The token's id from `token list`, or the token itself
+        /// The token's id from `token list`; a token has the form pentad_ID_SECRET
         id: String,
     },
 }

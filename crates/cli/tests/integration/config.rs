@@ -1,17 +1,8 @@
 //! Tests settings from a file, as an operator uses them.
 
-use std::path::Path;
-
 use crate::both::Both;
 use crate::run::Ran;
 use crate::support::Sandbox;
-
-#[test]
-fn the_settings_that_come_along_are_fine() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/pentad.toml");
-    let ran = Sandbox::new().done(&["config", "check", path.to_str().unwrap()]);
-    assert!(ran.text().ends_with("pentad.toml is valid\n"));
-}
 
 #[test]
 fn every_setting_is_shown_with_where_it_is_from_and_can_be_read_again() {

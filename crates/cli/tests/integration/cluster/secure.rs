@@ -4,6 +4,8 @@
 mod certificates;
 pub(super) mod certs;
 mod client_certificates;
+mod damage;
+mod deploy;
 mod neighbours;
 mod protocols;
 mod refusals;
