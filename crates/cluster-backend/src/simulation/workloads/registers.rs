@@ -156,7 +156,7 @@ async fn random_put(client: &mut Client, key: Bytes, value: Bytes) -> Option<Vec
         // Upload the value in two pieces, and put the upload.
         let value = Some(client.upload([value.slice(..3), value.slice(3..)], Step::Piece).await?);
         vec![Kind::PutStaged(wire::PutStaged { key, value, expiry: None }).into()]
-    } else if chance(50) {
+    } else if chance(250) {
         // Upload a pack of two values, and put the second.
         let step = |value| wire::Pack { values: vec![value] }.encode_to_vec().into();
         let pack = client.upload([key.clone(), value.clone()].map(step), Step::Pack).await?;
