@@ -6,7 +6,6 @@
 //! Most programs need only some of the files. So a certificate or key that cannot be read is no error at
 //! first: its `CertFile` keeps the error, and reports it only if the contents are needed.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -217,7 +216,7 @@ pub(super) fn open_to_all(certs: &Path, security: &Security) -> Vec<PathBuf> {
 fn is_open_to_all(path: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt as _;
     const READABLE_BY_OTHERS: u32 = 0o004;
-    fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & READABLE_BY_OTHERS != 0)
+    std::fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & READABLE_BY_OTHERS != 0)
 }
 
 #[cfg(not(unix))]
