@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use pentad_any::{AsyncStore, ContinuousBackup, Holders};
 use pentad_client::Client;
 use pentad_keyspace::expiries::Snapshots;
+use pentad_keyspace::tables::{commit_plain, commit_plain_blocking};
 use pentad_keyspace::turns::CallStyle;
 use pentad_keyspace::{Batch, Keyspace, Outcome};
 use pentad_local_backend::Directory;
@@ -51,6 +52,7 @@ impl Open {
     }
 
     fn namespace(&self, name: &str, create: bool) -> PyResult<Option<Self>> {
+        self.store.refuse_nesting(name).map_err(of_keyspace)?;
         Ok(match &self.place {
             Place::Directory(store) => {
                 let found = if create { store.namespace(name).map(Some) } else { store.find_namespace(name) };
@@ -217,8 +219,8 @@ impl Handle {
             self.wait_for_own_lock(batch.written_keys(&self.name).namespaces().map(|(name, _)| name))?;
         }
         self.explain(match self.commits_blocking()? && !may_wait_for_lock {
-            true => self.keyspace()?.commit_blocking(batch).map_err(of_keyspace),
-            false => wait(self.keyspace()?.commit(batch)),
+            true => commit_plain_blocking(&**self.keyspace()?, batch).map_err(of_keyspace),
+            false => wait(commit_plain(&**self.keyspace()?, batch)),
         })
     }
 
@@ -281,6 +283,11 @@ impl Handle {
     /// A number that the handles of one open store share, and the name of this namespace.
     pub(crate) fn lock_scope(&self) -> (usize, &str) {
         (Arc::as_ptr(&self.root).addr(), &self.name)
+    }
+
+    /// The name of the namespace; empty for the main keyspace.
+    pub(crate) fn name(&self) -> &str {
+        &self.name
     }
 
     pub(crate) fn is_main(&self) -> bool {

@@ -77,7 +77,8 @@ impl Range {
 
     /// The approximate number of keys, and their bytes on the disk. The cost does not depend on the size of the range.
     fn estimate(&self, py: Python<'_>) -> PyResult<(u64, u64)> {
-        let estimate = py.detach(|| wait(self.source.view()?.estimate(self.range.clone())))?;
+        let estimate =
+            py.detach(|| wait(self.source.plain_view(&self.range)?.estimate(self.range.clone())))?;
         Ok((estimate.keys, estimate.bytes))
     }
 
@@ -92,7 +93,8 @@ impl Range {
         reverse: bool,
     ) -> PyResult<Bound<'py, PyTuple>> {
         let scan = Scan { limit, ..self.scan(reverse) };
-        let page = py.detach(|| wait(pentad_keyspace::page(&*self.source.view()?, scan, token)))?;
+        let page =
+            py.detach(|| wait(pentad_keyspace::page(&*self.source.plain_view(&self.range)?, scan, token)))?;
         let rows =
             page.rows.iter().map(|row| self.part.of(py, &row.key, row.value.as_deref().unwrap_or_default()));
         (rows.collect::<PyResult<Vec<_>>>()?, page.next.as_deref()).into_pyobject(py)

@@ -7,7 +7,10 @@
 
 use std::sync::{Arc, PoisonError, RwLock};
 
-use pentad_keyspace::{At, Bytes, Consistency::Linearizable, Info, KeyRange, Lookup, Scan, Values, View};
+use pentad_keyspace::tables::{CATALOG, Tables, plain_view};
+use pentad_keyspace::{
+    At, Bytes, Consistency::Linearizable, ErrorKind, Info, KeyRange, Lookup, Scan, Values, View,
+};
 use pentad_local_backend::DirectoryView;
 use pyo3::PyResult;
 
@@ -28,11 +31,13 @@ type Held = RwLock<Option<Arc<dyn View>>>;
 pub(crate) struct Source {
     snapshot: Option<OfProcess<Held>>,
     pub(crate) handle: Arc<Handle>,
+    /// The namespace that a snapshot reads, if it is not that of `handle`.
+    namespace: Option<String>,
 }
 
 impl Source {
     pub(crate) fn present(handle: Arc<Handle>) -> Self {
-        Self { snapshot: None, handle }
+        Self { snapshot: None, handle, namespace: None }
     }
 
     pub(crate) fn snapshot(handle: Arc<Handle>, at: At) -> PyResult<Self> {
@@ -42,13 +47,16 @@ impl Source {
 
     fn of_view(handle: Arc<Handle>, view: Arc<dyn View>) -> Self {
         handle.snapshots().register(&view);
-        Self { snapshot: Some(OfProcess::new(RwLock::new(Some(view)))), handle }
+        Self { snapshot: Some(OfProcess::new(RwLock::new(Some(view)))), handle, namespace: None }
     }
 
     /// The same state of another namespace, if that exists.
     pub(crate) fn namespace(&self, name: &str) -> PyResult<Option<Self>> {
         let view = wait(self.view()?.namespace(name))?;
-        Ok(view.map(|view| Self::of_view(Arc::clone(&self.handle), view)))
+        Ok(view.map(|view| Self {
+            namespace: Some(name.to_owned()),
+            ..Self::of_view(Arc::clone(&self.handle), view)
+        }))
     }
 
     pub(crate) fn view(&self) -> PyResult<Arc<dyn View>> {
@@ -56,6 +64,15 @@ impl Source {
         let Some(held) = &self.snapshot else { return wait(keyspace.view(At::NOW)) };
         let view = held.get()?.read().unwrap_or_else(PoisonError::into_inner).clone();
         view.ok_or_else(|| ClosedError::new_err("the snapshot is closed"))
+    }
+
+    fn name(&self) -> &str {
+        self.namespace.as_deref().unwrap_or(self.handle.name())
+    }
+
+    /// The view for reading `range`, which leaves out the rows of typed tables.
+    pub(crate) fn plain_view(&self, range: &KeyRange) -> PyResult<Arc<dyn View>> {
+        wait(plain_view(self.view()?, self.name(), range))
     }
 
     /// The engine's store, if this is the current state of a directory, and the namespace was not dropped.
@@ -114,11 +131,28 @@ impl Source {
     }
 
     pub(crate) fn count(&self, range: KeyRange) -> PyResult<u64> {
-        wait(self.view()?.count(range))
+        wait(self.plain_view(&range)?.count(range))
+    }
+
+    /// Whether the namespace has typed tables now.
+    fn has_tables(&self) -> PyResult<bool> {
+        let keyspace = self.handle.keyspace()?;
+        if wait(keyspace.find_namespace(CATALOG, Linearizable))?.is_none() {
+            return Ok(false);
+        }
+        let view = self.view()?;
+        wait(async {
+            match Tables::within(&*view, self.name(), &KeyRange::ALL).await {
+                // A token for a prefix cannot list all tables. The status counts the keys with its prefix.
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(false),
+                listed => listed.map(|tables| !tables.is_empty()),
+            }
+        })
     }
 
     pub(crate) fn length(&self) -> PyResult<u64> {
         match (self.direct()?, &self.snapshot) {
+            (_, None) if self.has_tables()? => self.count(KeyRange::ALL),
             // `len` counts in a closed or failed store too, so a read checks the store afterwards.
             (Some(store), _) => {
                 let length = store.len();
@@ -140,16 +174,22 @@ impl Source {
 
     pub(crate) fn rows(&self, scan: Scan) -> PyResult<Rows> {
         let has_values = scan.values == Values::All;
-        Ok(match (self.direct()?.filter(|_| has_values), &self.snapshot) {
-            (Some(store), _) => Rows::InPlace(store.snapshot().map_err(of_engine)?, scan),
-            (None, Some(_)) => {
-                let view = self.view()?;
-                match view.implementation().and_then(|view| view.downcast_ref::<DirectoryView>()) {
-                    Some(DirectoryView(snapshot)) if has_values => Rows::InPlace(snapshot.clone(), scan),
-                    _ => Rows::of_stream(view.scan(scan)),
+        let view = match (self.direct()?.filter(|_| has_values), &self.snapshot) {
+            (Some(store), _) => {
+                let snapshot = store.snapshot().map_err(of_engine)?;
+                if !snapshot.may_have_tables() {
+                    return Ok(Rows::InPlace(snapshot, scan));
                 }
+                self.plain_view(&scan.range)?
             }
-            (None, None) => Rows::of_stream(wait(self.handle.keyspace()?.scan(scan, Linearizable))?.1),
+            (None, Some(_)) => self.plain_view(&scan.range)?,
+            (None, None) => {
+                return Ok(Rows::of_stream(wait(self.handle.keyspace()?.scan_plain(scan, Linearizable))?));
+            }
+        };
+        Ok(match view.implementation().and_then(|view| view.downcast_ref::<DirectoryView>()) {
+            Some(DirectoryView(snapshot)) if has_values => Rows::InPlace(snapshot.clone(), scan),
+            _ => Rows::of_stream(view.scan(scan)),
         })
     }
 

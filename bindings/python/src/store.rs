@@ -127,7 +127,7 @@ impl Store {
         Ok(self.write(py, |batch| batch.delete_prefix(prefix))?.deleted)
     }
 
-    /// Deletes every key, in one commit.
+    /// Deletes every key, in one commit. The rows of typed tables stay.
     fn clear(&self, py: Python<'_>) -> PyResult<()> {
         self.write(py, |batch| batch.delete_range(KeyRange::ALL)).map(drop)
     }
@@ -157,7 +157,7 @@ impl Store {
         loop {
             let first = py.detach(|| {
                 let scan = Scan { limit: 1, ..Scan::keys(KeyRange::ALL) };
-                wait(wait(self.handle.keyspace()?.scan(scan, Consistency::Linearizable))?.1.try_next())
+                wait(wait(self.handle.keyspace()?.scan_plain(scan, Consistency::Linearizable))?.try_next())
             });
             let key = first?.ok_or_else(|| PyKeyError::new_err("the store is empty"))?.key;
             // Another caller may have deleted it since.
