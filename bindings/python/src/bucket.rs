@@ -10,7 +10,9 @@ use crate::open::Settings;
 pub(crate) fn options(settings: &Settings) -> PyResult<Options> {
     use pentad_any::bucket::Retention;
 
-    let mut options = of_environment().create(settings.create);
+    let lock_timeout = crate::arguments::seconds_of(settings.lock_timeout)?;
+    let mut options =
+        of_environment().create(settings.create).lock_timeout(lock_timeout).take_over(settings.take_over);
     if let Some(commits) = settings.keep_commits {
         options = options.retention(Retention::Commits(commits));
     }

@@ -63,6 +63,8 @@ pub(crate) struct Settings {
     pub(crate) compression: Option<bool>,
     #[pyo3(default)]
     pub(crate) encryption_key_file: Option<PathBuf>,
+    #[pyo3(default)]
+    pub(crate) take_over: bool,
     pub(crate) certs: Option<PathBuf>,
     pub(crate) token: Option<String>,
     pub(crate) token_file: Option<PathBuf>,
@@ -106,7 +108,7 @@ impl Settings {
             ("shared", self.shared, &[directory]),
             ("follow", self.follow, &[directory]),
             ("durability", self.durability_os, &[directory]),
-            ("lock_timeout", self.lock_timeout != 0.0, &[directory]),
+            ("lock_timeout", self.lock_timeout != 0.0, &[directory, bucket]),
             ("alignment", self.alignment_64, &[directory]),
             ("keep_commits", self.keep_commits.is_some(), &[directory, bucket]),
             ("whole_history", self.whole_history, &[directory]),
@@ -115,6 +117,7 @@ impl Settings {
             ("count_overhead", self.count_overhead, &[directory]),
             ("compression", self.compression == Some(true), &[directory]),
             ("encryption_key_file", self.encryption_key_file.is_some(), &[bucket]),
+            ("take_over", self.take_over, &[bucket]),
             ("certs", self.certs.is_some(), &[cluster]),
             ("token", self.token.is_some(), &[cluster]),
             ("token_file", self.token_file.is_some(), &[cluster]),
@@ -138,7 +141,7 @@ impl Settings {
 /// and file). An os.PathLike is always a directory. A keyword that the backend does not support raises
 /// InputError.
 ///
-/// For a directory; a bucket takes `read_only`, `create` and `keep_commits`:
+/// For a directory; a bucket takes `read_only`, `create`, `lock_timeout` and `keep_commits`:
 ///
 /// - `read_only`: opens an existing store for reading, also while another process writes.
 /// - `shared`: lets any number of processes open the store and write. Each of them passes it.
@@ -161,11 +164,14 @@ impl Settings {
 ///
 /// A cluster takes `certs`, `token`, `token_file` and `deadline`, as `connect` does. In a bucket, `deadline` is how many
 /// seconds a failing request is repeated; 30 by default. `encryption_key_file` encrypts a bucket; see `new_encryption_key`.
+///
+/// After a crash of its writer, the next open of a bucket waits 20 seconds. `take_over` opens it at once, and shuts out
+/// a writer that still runs.
 #[pyfunction]
 #[pyo3(signature = (path, *, read_only=false, shared=false, follow=false, create=true, durability="disk",
     lock_timeout=0.0, alignment=8, keep_commits=None, whole_history=false, size_max=None, evict=false,
     compression=None, certs=None, token=None, token_file=None, deadline=None, count_overhead=false,
-    encryption_key_file=None))]
+    encryption_key_file=None, take_over=false))]
 #[expect(clippy::too_many_arguments, reason = "they are keywords in Python")]
 pub(crate) fn open(
     py: Python<'_>,
@@ -188,6 +194,7 @@ pub(crate) fn open(
     deadline: Option<f64>,
     count_overhead: bool,
     encryption_key_file: Option<PathBuf>,
+    take_over: bool,
 ) -> PyResult<Py<Store>> {
     let address = match path.is_instance_of::<PyString>() {
         true => Address::resolve(path.extract::<OsString>()?).map_err(of_keyspace)?,
@@ -215,6 +222,7 @@ pub(crate) fn open(
         original_size_max: None,
         compression,
         encryption_key_file,
+        take_over,
         certs,
         token,
         token_file,

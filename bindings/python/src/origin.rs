@@ -43,6 +43,7 @@ impl Origin {
         };
         let settings = Settings {
             create: false,
+            take_over: false,
             // The store remembers its retention and its size bound.
             keep_commits: None,
             size_max: None,

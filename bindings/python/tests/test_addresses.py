@@ -52,12 +52,12 @@ def test_a_wrong_address_of_a_cluster_is_refused(nodes: str) -> None:
 
 
 def test_a_place_names_the_keyword_that_it_cannot_follow(node: str, tmp_path: Path) -> None:
-    of_files: dict[str, Any] = {"durability": "os", "lock_timeout": 1, "alignment": 64, "whole_history": True}
+    of_files: dict[str, Any] = {"durability": "os", "alignment": 64, "whole_history": True}
     of_files |= {"shared": True, "follow": True, "size_max": 1 << 20, "evict": True}
     of_nodes: dict[str, Any] = {"certs": tmp_path, "token": "secret", "token_file": tmp_path}
     refused = [
-        ("a directory", str(tmp_path / "store"), of_nodes | {"deadline": 1}),
-        ("a cluster", f"pentad://{node}", of_files | {"read_only": True, "keep_commits": 1}),
+        ("a directory", str(tmp_path / "store"), of_nodes | {"deadline": 1, "take_over": True}),
+        ("a cluster", f"pentad://{node}", of_files | {"read_only": True, "keep_commits": 1, "lock_timeout": 1}),
         ("a bucket", (tmp_path / "bucket").as_uri(), of_files | of_nodes),
     ]
     for place, address, keywords in refused:
@@ -87,6 +87,20 @@ if HAS_BUCKETS:
             assert dict(db) == {b"a": b"1"}
             with pytest.raises(pentad.ReadOnlyError):
                 db["a"] = b"2"
+
+    def test_a_second_writer_of_a_bucket_is_refused_unless_it_takes_over(tmp_path: Path) -> None:
+        url = (tmp_path / "bucket").as_uri()
+        with pentad.open(url) as first:
+            with pytest.raises(pentad.LockedError, match="take over"):
+                pentad.open(url, lock_timeout=0.1)
+            first["a"] = b"1"
+            with pentad.open(url, take_over=True) as second:
+                second["a"] = b"2"
+                # The outcome is unknown if the write starts before the handle has noticed its successor.
+                with pytest.raises((pentad.ClosedError, pentad.OutcomeUnknownError), match="another writer"):
+                    first["a"] = b"3"
+                with pytest.raises(pentad.ClosedError, match="another writer"):
+                    first["a"]
 
 else:
 

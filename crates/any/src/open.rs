@@ -266,8 +266,8 @@ impl Options {
         self
     }
 
-    /// How long an open of a directory waits while another process or handle has the store open. After that
-    /// it fails with [`ErrorKind::Locked`](crate::ErrorKind). By default it fails at once. A directory of
+    /// How long an open waits while another process or handle writes the directory or the bucket. After that
+    /// it fails with [`ErrorKind::Locked`](crate::ErrorKind). By default it does not wait. A directory of
     /// backups waits as long.
     #[cfg(feature = "directory")]
     pub fn lock_timeout(mut self, timeout: Duration) -> Self {
@@ -354,7 +354,7 @@ impl Options {
     ///
     /// | [kind](crate::ErrorKind) | cause |
     /// | --- | --- |
-    /// | `Locked` | Another process or handle writes the directory; see `lock_timeout` and `shared`. |
+    /// | `Locked` | Another process or handle writes the directory or the bucket; see `lock_timeout`, `shared`, and the bucket's `take_over`. |
     /// | `StoreNotFound` | With `read_only`, there is no store at the address. |
     /// | `NotAStore` | The address holds other files, or a store of a newer version. |
     /// | `Damaged`, `Io`, `DiskFull` | The store or its disk has a fault, which the message names. |
@@ -425,12 +425,14 @@ impl Options {
         }
     }
 
-    /// The settings for a bucket, with the retention and the durability of `self`.
+    /// The settings for a bucket, with the common settings applied.
     #[cfg(feature = "object")]
     fn bucket_options(&self) -> Result<crate::ObjectOptions> {
         use crate::bucket;
 
         let options = self.bucket.clone();
+        #[cfg(feature = "directory")]
+        let options = self.lock_timeout.into_iter().fold(options, crate::ObjectOptions::lock_timeout);
         #[cfg(feature = "directory")]
         let options = match self.retention {
             None => options,

@@ -105,7 +105,10 @@ pub(crate) struct Global {
     /// How long to wait while another process has the store open, as in 30s or 5m; 0 does not wait
     #[arg(id = "lock_timeout", long = "wait", value_name = "TIME", global = true)]
     #[arg(value_parser = parse_wait_time, default_value = "10s")]
-    lock_timeout: Duration,
+    pub(crate) lock_timeout: Duration,
+    /// Write to a bucket at once, and shut out its writer if that still runs
+    #[arg(long, global = true)]
+    pub(crate) take_over: bool,
     /// Compress values with LZ4 from now on; the store records this
     #[arg(long, global = true, conflicts_with = "endpoints")]
     compress: bool,
@@ -397,7 +400,7 @@ impl Arguments {
     pub(crate) fn find_store(&mut self, variables: &[(OsString, OsString)]) -> Result<()> {
         if self.verb.needs_store() && !self.global.names_store() {
             self.global.store = settings::default_store(variables)?.map(PathBuf::from);
-            // A benchmark would shut out the writer of a bucket, or push the older commits out of a cluster.
+            // A benchmark would keep the writer of a bucket out, or push the older commits out of a cluster.
             if self.global.store.is_some() && matches!(self.verb, Verb::Bench(_)) {
                 let text = "bench disturbs a store that is in use, so it ignores PENTAD_STORE; name a place with \
                             --store or --endpoints";

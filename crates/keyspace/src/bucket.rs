@@ -9,19 +9,63 @@ use bytes::Bytes;
 use crate::error::Result;
 use crate::keyspace::Keyspace;
 
-/// A store with one writer and any number of readers, and a numbered list of claims beside it. All methods block,
-/// and fail if the bucket is unreachable or holds something else.
+/// A store with one writer and any number of readers, for `pentad-server`. All methods block, and fail if the bucket is
+/// unreachable or holds something else.
 pub trait SharedBucket: Debug + RefUnwindSafe + Send + Sync + 'static {
     /// Opens the store for reading, beside its writer.
     fn open_reader(&self) -> Result<Arc<dyn Keyspace>>;
 
-    /// Opens or creates the store for writing. From then on, no earlier writer can commit. The keyspace honours
-    /// [`Batch::request`](crate::Batch::request).
-    fn open_writer(&self) -> Result<Arc<dyn Keyspace>>;
+    /// Creates the store if it is missing. Fails with `Locked` while it has a writer.
+    #[doc(hidden)]
+    fn create(&self) -> Result<()>;
 
-    /// The newest claim and its number, if that is higher than `after`. Numbers begin at 1 and skip none.
-    fn newest_claim(&self, after: u64) -> Result<Option<(u64, Bytes)>>;
+    /// The claim that names the writer.
+    #[doc(hidden)]
+    fn newest_claim(&self) -> Result<WriterClaim>;
 
-    /// Adds a claim, unless there is one with this number. A claim never changes.
-    fn claim(&self, number: u64, contents: Bytes) -> Result<()>;
+    /// Makes the server `id` at `address` the writer, in place of the holder of the claim `after`.
+    ///
+    /// If that holder is a server, the open only waits for the end of its lease. It fails with `Locked` if the holder
+    /// is a running program, or if a writer has added a claim since.
+    #[doc(hidden)]
+    fn open_writer(&self, after: u64, id: u32, address: &str) -> Result<ServedStore>;
+}
+
+/// The record in a bucket that names its writer.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WriterClaim {
+    /// Later claims have higher numbers.
+    pub number: u64,
+    /// The id that all servers of the store share.
+    pub cluster_id: Bytes,
+    pub holder: Holder,
+}
+
+/// The writer that a claim names. It may have died since.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Holder {
+    /// The last writer has closed the store.
+    Nobody,
+    /// A writer that is no server.
+    Program,
+    Server {
+        id: u32,
+        address: String,
+    },
+}
+
+/// A store that a server has opened as its writer. No earlier writer can commit any more.
+#[doc(hidden)]
+pub struct ServedStore {
+    /// It honours [`Batch::request`](crate::Batch::request). Its close lets the next writer open at once.
+    pub keyspace: Arc<dyn Keyspace>,
+    pub lease: Arc<dyn ServerLease>,
+}
+
+/// The time in which no other server writes. The store renews it while it finds no newer claim.
+#[doc(hidden)]
+pub trait ServerLease: Send + Sync {
+    fn is_valid(&self) -> bool;
 }

@@ -75,6 +75,8 @@ pub use batch::{Batch, Content, Durability, Expect, Expiry, Outcome, Staged, Ste
 pub use blocking::{Blocking, wait, wait_for};
 pub use bucket::SharedBucket;
 #[doc(hidden)]
+pub use bucket::{Holder, ServedStore, ServerLease, WriterClaim};
+#[doc(hidden)]
 pub use budget::yield_periodically;
 pub use copies::{carry, copy, transfer};
 pub use entry_handle::EntryHandleExt;

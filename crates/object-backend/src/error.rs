@@ -22,8 +22,8 @@ pub(crate) const BEHIND_BOUNDARY: &str = "are missing, according to";
 /// Marks the message for a write that a local disk had no space for.
 pub(crate) const NO_SPACE: &str = "No space left";
 
-/// The [cause](Error::cause) of an error after another writer has opened the store. The kind of that error is
-/// [`ErrorKind::Closed`]. Open the store again to take over.
+/// The [cause](Error::cause) of a failed read or write after another writer has
+/// [taken over](crate::ObjectOptions::take_over). The kind of that error is [`ErrorKind::Closed`].
 ///
 /// ```
 /// use pentad_object_backend::{Error, Fenced};
@@ -44,6 +44,15 @@ impl fmt::Display for Fenced {
 }
 
 impl std::error::Error for Fenced {}
+
+/// The error of a writer that has lost its store. `doing` is the failed action.
+pub(crate) fn fenced(doing: impl fmt::Display) -> Error {
+    let text = format!(
+        "{doing}: another writer has opened the store, so this handle can no longer read or write. Open the \
+         store again"
+    );
+    with_details(Error::wrap(ErrorKind::Closed, Fenced { text }))
+}
 
 pub(crate) fn is_fenced(error: &Error) -> bool {
     error.cause::<Fenced>().is_some()
@@ -67,13 +76,7 @@ pub(crate) fn internal(text: impl Into<String>) -> Error {
 /// Converts an error of SlateDB. `doing` is the failed action.
 pub(crate) fn of_slate(doing: impl fmt::Display, error: &slatedb::Error) -> Error {
     let kind = match error.kind() {
-        slatedb::ErrorKind::Closed(CloseReason::Fenced) => {
-            let text = format!(
-                "{doing}: another writer has opened the store, so this handle can no longer write. \
-                 Open it again to take over"
-            );
-            return with_details(Error::wrap(ErrorKind::Closed, Fenced { text }));
-        }
+        slatedb::ErrorKind::Closed(CloseReason::Fenced) => return fenced(doing),
         slatedb::ErrorKind::Closed(CloseReason::Clean) => {
             return Error::new(ErrorKind::Closed, format!("{doing}: the store is closed"));
         }

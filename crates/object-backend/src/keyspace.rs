@@ -9,8 +9,8 @@
 //!
 //! A program opens the store as its one *writer*, or as a *reader* that follows the writer. To catch up, a
 //! reader fetches the new commits. The writer only waits for its running write, which readers may see
-//! already. Writes fail unless this program is the writer. A bucket keeps no older states. It only keeps the
-//! batch log.
+//! already. Writes fail unless this program is the writer, and so do the reads of a writer that has lost its
+//! claim. A bucket keeps no older states. It only keeps the batch log.
 //!
 //! Invariant: every future and stream that reaches SlateDB or Tokio is polled through [`Store::around`],
 //! which enters the store's own runtime. So callers need no runtime.
@@ -77,6 +77,7 @@ impl Bucket {
             }
             (Reads::AsRequested, Consistency::Eventual) | (Reads::Eventual, _) => {}
         }
+        self.store.confirm_claim().await?;
         self.store.view()
     }
 

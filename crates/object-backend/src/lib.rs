@@ -42,9 +42,9 @@
 //!
 //! # One writer, any number of readers
 //!
-//! A store has one writer: the program that opened it last. Writes of the previous writer fail with the
-//! cause [`Fenced`]. Readers ([`ObjectBackend::open_reader`]) run on any machine and are about a second
-//! behind. Before a linearizable read of [`ClientApi`] or of the keyspace, a reader catches up with the
+//! A store has one writer, and a second [`open`](ObjectOptions::open) fails with
+//! [`Locked`](ErrorKind::Locked). Readers ([`ObjectBackend::open_reader`]) run on any machine and are about a
+//! second behind. Before a linearizable read of [`ClientApi`] or of the keyspace, a reader catches up with the
 //! object store.
 //!
 //! # Limits
@@ -60,6 +60,7 @@
 mod archive;
 mod backend;
 mod background;
+mod claims;
 mod clock;
 mod encryption;
 mod error;

@@ -16,6 +16,7 @@ use pentad_keyspace::Keyspace;
 
 use crate::archive::Archive;
 use crate::backend::ObjectBackend;
+use crate::claims::{IfHeld, Standby};
 use crate::clock::{self, Source};
 use crate::encryption::EncryptionKey;
 use crate::error::Result;
@@ -101,6 +102,10 @@ pub struct ObjectOptions {
     /// Whether a server opens the store. Its close must be quick, because a standby server waits to take
     /// over.
     pub(crate) is_served: bool,
+    /// The server that becomes the writer.
+    pub(crate) standby: Option<Standby>,
+    pub(crate) if_held: IfHeld,
+    pub(crate) lock_timeout: Duration,
     pub(crate) if_missing: IfMissing,
     pub(crate) reclaim_after_first_load: bool,
     pub(crate) clock: Source,
@@ -153,6 +158,9 @@ impl Default for ObjectOptions {
             refresh: Duration::from_secs(1),
             follows: true,
             is_served: false,
+            standby: None,
+            if_held: IfHeld::Ask,
+            lock_timeout: Duration::ZERO,
             if_missing: IfMissing::Create,
             reclaim_after_first_load: false,
             clock: clock::of_the_machine(),
@@ -267,6 +275,24 @@ impl ObjectOptions {
         self
     }
 
+    /// How long an open waits for a running writer to close the store. After that it fails with
+    /// [`Locked`](crate::ErrorKind::Locked). By default it fails as soon as that writer has answered.
+    pub fn lock_timeout(mut self, timeout: Duration) -> Self {
+        self.lock_timeout = timeout;
+        self
+    }
+
+    /// Whether an open takes the store at once, even from a running writer. Off by default. Use it if the
+    /// previous writer is known to be dead.
+    ///
+    /// A running writer commits nothing more, and loses its commits with [`Durability::Memory`] that it has not sent.
+    /// Its reads fail after about a second, or after 15 seconds if it cannot reach the object store. The
+    /// errors have the cause [`Fenced`](crate::Fenced) once it has learned of its successor.
+    pub fn take_over(mut self, take_over: bool) -> Self {
+        self.if_held = if take_over { IfHeld::TakeOver } else { IfHeld::Ask };
+        self
+    }
+
     /// Whether a writer that has filled a new store deletes its replaced tables when it closes. Off by
     /// default.
     ///
@@ -312,13 +338,13 @@ impl ObjectOptions {
     /// Opens the store at `url` as its only writer: `s3://bucket/prefix`, `file:///directory` or
     /// `memory:///`.
     ///
-    /// Blocks until the store is open. The next write of a previous writer fails with the cause
-    /// [`Fenced`](crate::Fenced).
+    /// Blocks until the store is open. If the previous writer has not closed the store, the open asks it
+    /// whether it runs, and waits up to 20 seconds for the answer; see [`take_over`](Self::take_over).
     ///
     /// # Errors
     ///
-    /// If the URL has another form, if the location holds something other than a store, or if the object
-    /// store does not answer or refuses the credentials.
+    /// [`Locked`](crate::ErrorKind::Locked) if another writer runs. Other errors if the URL has another form, if the
+    /// location holds something other than a store, or if the object store does not answer or refuses the credentials.
     pub fn open(&self, url: impl AsRef<str>) -> Result<ObjectBackend> {
         Ok(ObjectBackend::new(Store::open(url.as_ref(), None, self)?))
     }

@@ -1,22 +1,16 @@
 //! `SharedBucket` for object storage: the interface through which several servers share one store.
 //!
-//! One server opens the store as its writer, and the others as readers. The servers agree on the writer
-//! through *writer claims*, or just claims in this file. Each is an object `claims/NUMBER` beside the store,
-//! and the newest claim names the writer. This file stores the claims and leaves their contents to the
-//! servers.
-//!
-//! Invariants: the numbers of claims begin at 1 and have no gaps. A claim never changes.
+//! One server opens the store as its writer, and the others as readers. They find the writer through the claims of
+//! the store, which `claims.rs` describes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::TryStreamExt as _;
-use object_store::path::Path;
-use object_store::{ObjectStoreExt as _, PutMode};
-use pentad_keyspace::{Keyspace, Result, SharedBucket};
+use pentad_keyspace::{Error, ErrorKind, Keyspace, Result, ServedStore, SharedBucket, WriterClaim};
+use tokio::sync::Mutex;
 
 use crate::background::Threads;
-use crate::error;
+use crate::claims::{Claims, IfHeld, Standby};
 use crate::location::Location;
 use crate::options::{Durability, IfMissing, ObjectOptions};
 
@@ -25,49 +19,36 @@ struct Shared {
     url: String,
     options: ObjectOptions,
     location: Location,
+    claims: Mutex<Claims>,
     /// The runtime for the requests on claims. Each opened store starts its own runtime.
     threads: Threads,
 }
 
-/// No method changes a field, so a panic cannot leave a field half changed.
+/// Only `claims` changes, and it never holds half of a claim.
 impl std::panic::RefUnwindSafe for Shared {}
 
 impl ObjectOptions {
     /// The store at `url`, for a server. This makes no request yet. All commits are durable.
     ///
+    /// While a program writes the store, the server only reads, and waits until that program has ended.
+    ///
     /// # Errors
     ///
-    /// The URL is invalid, or there are no credentials for it.
+    /// The URL is invalid, there are no credentials for it, or [`take_over`](Self::take_over) is on.
     pub fn shared(&self, url: impl Into<String>) -> Result<Arc<dyn SharedBucket>> {
+        if self.if_held == IfHeld::TakeOver {
+            let text =
+                "a server has no option to take over; it becomes the writer when the running one stops";
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
         let url = url.into();
-        let options = Self { durability: Durability::Disk, is_served: true, ..self.clone() };
+        // A server repeats a refused open itself, and follows the other servers in between.
+        let lock_timeout = Duration::ZERO;
+        let options = Self { durability: Durability::Disk, is_served: true, lock_timeout, ..self.clone() };
         let location = Location::of_url(&url, self, self.if_missing)?;
+        let claims = Mutex::new(Claims::new(&location));
         let threads = Threads::start(&location.name)?;
-        Ok(Arc::new(Shared { url, options, location, threads }))
-    }
-}
-
-impl Shared {
-    fn claims_folder(&self) -> Path {
-        self.location.prefix.clone().join("claims")
-    }
-
-    fn claim_path(&self, number: u64) -> Path {
-        self.claims_folder().join(format!("{number:020}"))
-    }
-
-    /// The highest number in a listing of the claims; `None` if there is no claim.
-    async fn highest_listed_claim(&self) -> object_store::Result<Option<u64>> {
-        let claims: Vec<_> = self.location.objects.list(Some(&self.claims_folder())).try_collect().await?;
-        Ok(claims.iter().filter_map(|claim| claim.location.filename()?.parse::<u64>().ok()).max())
-    }
-
-    /// Checks the encryption key, if there is one, and then blocks until `requests` have ended.
-    fn wait<T>(&self, requests: impl Future<Output = object_store::Result<T>>) -> Result<T> {
-        self.threads.background.wait(self.location.unlock(IfMissing::Fail))?;
-        let failed =
-            |error| error::of_request(format!("cannot use the claims of {}", self.location.name), &error);
-        self.threads.background.wait(requests).map_err(failed)
+        Ok(Arc::new(Shared { url, options, location, claims, threads }))
     }
 }
 
@@ -76,40 +57,21 @@ impl SharedBucket for Shared {
         Ok(self.options.open_reader(&self.url)?.keyspace())
     }
 
-    fn open_writer(&self) -> Result<Arc<dyn Keyspace>> {
-        Ok(self.options.open(&self.url)?.keyspace())
+    fn create(&self) -> Result<()> {
+        self.options.open(&self.url)?.close()
     }
 
-    fn newest_claim(&self, after: u64) -> Result<Option<(u64, Bytes)>> {
-        self.wait(async {
-            let objects = &self.location.objects;
-            let mut next = after + 1;
-            // A listing costs as much as a dozen gets, so only a server that has seen no claim yet makes one.
-            if after == 0 {
-                next = self.highest_listed_claim().await?.unwrap_or(1);
-            }
-            // The numbers have no gaps, so the newest claim comes right before the first missing number.
-            let mut newest = None;
-            loop {
-                match objects.get(&self.claim_path(next)).await {
-                    Err(object_store::Error::NotFound { .. }) => return Ok(newest),
-                    found => {
-                        newest = Some((next, found?.bytes().await?));
-                        next += 1;
-                    }
-                }
-            }
+    fn newest_claim(&self) -> Result<WriterClaim> {
+        self.threads.background.wait(async {
+            self.location.unlock(IfMissing::Fail).await?;
+            self.claims.lock().await.newest_or_create().await
         })
     }
 
-    fn claim(&self, number: u64, contents: Bytes) -> Result<()> {
-        self.wait(async {
-            let path = self.claim_path(number);
-            match self.location.objects.put_opts(&path, contents.into(), PutMode::Create.into()).await {
-                // The first claim with a number wins. The caller must read the claim to learn whose it is.
-                Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
-                put => put.map(drop),
-            }
-        })
+    fn open_writer(&self, after: u64, id: u32, address: &str) -> Result<ServedStore> {
+        let standby = Some(Standby { after, id, address: address.to_owned() });
+        let backend = ObjectOptions { standby, ..self.options.clone() }.open(&self.url)?;
+        let hold = backend.store.hold().expect("a writer has a claim").clone();
+        Ok(ServedStore { keyspace: backend.keyspace(), lease: Arc::new(hold) })
     }
 }

@@ -1,8 +1,8 @@
 //! The backend of servers that share a bucket. They need no disk and no Raft group.
 //!
-//! A *claim* is a numbered object in the bucket, and the newest claim names the *writer*. Each time the
-//! writer finds no newer claim, it renews its *lease*: the time in which it may assume that it is still the
-//! writer. A *standby* is a server that takes over when the writer stops.
+//! The store keeps *claims* in the bucket, and the newest one names the *writer*. It also renews the writer's
+//! *lease*: the time in which a server may assume that it is still the writer. A *standby* is a server that
+//! takes over when the writer stops.
 //!
 //! | file | contents |
 //! | --- | --- |

@@ -21,6 +21,10 @@ impl Options {
                 if self.retention.is_some() {
                     ignored.push("retention");
                 }
+                #[cfg(feature = "directory")]
+                if self.lock_timeout.is_some_and(|timeout| !timeout.is_zero()) {
+                    ignored.push("lock_timeout");
+                }
                 "a cluster"
             }
         };
@@ -35,7 +39,6 @@ impl Options {
         let options = [
             ("shared", self.is_shared == Some(true)),
             ("compression", self.is_compressed == Some(true)),
-            ("lock_timeout", self.lock_timeout.is_some_and(|timeout| !timeout.is_zero())),
             ("index_memory_bytes", self.index_memory_bytes.is_some()),
             ("scrub", self.scrub_bytes_per_second.is_some_and(|rate| rate > 0)),
             ("whole_history", self.has_whole_history == Some(true)),

@@ -89,10 +89,12 @@ const BUCKET: Table<pentad_any::ObjectOptions> = &[
     ("disk_cache", |it, _| it.disk_cache(std::env::temp_dir().join("cache"), 64 << 20)),
     ("durability", |it, _| it.durability(pentad_any::bucket::Durability::Memory)),
     ("key_bytes_max", |it, _| it.key_bytes_max(100)),
+    ("lock_timeout", |it, _| it.lock_timeout(PATIENCE)),
     ("patience", |it, _| it.patience(PATIENCE)),
     ("reclaim_after_first_load", |it, _| it.reclaim_after_first_load(true)),
     ("refresh", |it, _| it.refresh(Duration::from_millis(100))),
     ("retention", |it, _| it.retention(pentad_any::bucket::Retention::Commits(20))),
+    ("take_over", |it, _| it.take_over(true)),
     ("value_bytes_max", |it, _| it.value_bytes_max(2 << 20)),
 ];
 

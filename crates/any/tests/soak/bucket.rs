@@ -61,8 +61,11 @@ fn f33_a_bucket_does_not_age() {
     });
 }
 
+/// All objects but the claims. Those have a limit of their own, which a short soak does not reach.
 fn objects(service: &Service) -> Vec<ObjectMeta> {
-    wait(service.objects.list(None).try_collect()).unwrap()
+    let mut objects: Vec<ObjectMeta> = wait(service.objects.list(None).try_collect()).unwrap();
+    objects.retain(|object| !object.location.as_ref().starts_with("s/claims/"));
+    objects
 }
 
 fn bytes(service: &Service) -> u64 {

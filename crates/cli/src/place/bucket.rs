@@ -12,10 +12,12 @@ mod maintenance;
 mod open;
 
 #[cfg(not(feature = "object"))]
-pub(crate) use disabled::{compact, open_options, run_key, shared, verify, with_key, with_store_key};
+pub(crate) use disabled::{
+    compact, open_options, run_key, session_options, shared, verify, with_key, with_store_key,
+};
 #[cfg(feature = "object")]
 pub(crate) use {
     key::{run_key, with_key, with_store_key},
     maintenance::{compact, verify},
-    open::{open_options, shared},
+    open::{open_options, session_options, shared},
 };

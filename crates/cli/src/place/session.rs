@@ -62,6 +62,7 @@ impl Access {
 /// The address of a place, and the settings for opening it.
 #[derive(Debug)]
 pub(crate) struct Session<'a> {
+    pub(crate) global: &'a Global,
     pub(crate) address: Address,
     /// The namespace to enter; `None` for the main keyspace.
     pub(crate) namespace: Option<&'a str>,
@@ -112,7 +113,7 @@ impl<'a> Session<'a> {
         let options = global.options();
         let security = global.security.settings();
         let key_file = global.encryption_key_file.as_ref();
-        Self { address, namespace: global.namespace(), options, security, key_file, at: At::NOW }
+        Self { global, address, namespace: global.namespace(), options, security, key_file, at: At::NOW }
     }
 
     /// Gives a target the chosen alignment, or else the alignment of the source.
@@ -218,6 +219,9 @@ impl<'a> Session<'a> {
             Access::Damaged => OpenMode::Damaged,
             Access::Write | Access::Create => OpenMode::Write,
         };
+        if self.global.take_over && access.is_write() && !matches!(self.address, Address::Bucket(_)) {
+            return Err(Failure::Usage("--take-over is for a store in a bucket".to_owned()));
+        }
         let options = match &self.address {
             Address::Directory(given_path) => return self.open_directory(given_path, access, mode),
             Address::Cluster(_) => {
@@ -226,7 +230,7 @@ impl<'a> Session<'a> {
             }
             Address::Bucket(url) => {
                 let encryption_key = self.key_file.map(KeyFile::read).transpose()?;
-                bucket::open_options(url, encryption_key, access)?
+                bucket::session_options(self.global, url, encryption_key, access)?
             }
         };
         Ok(options.open_address(&self.address, mode)?)

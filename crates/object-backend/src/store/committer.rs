@@ -39,6 +39,7 @@ use super::source::{Published, Source};
 use super::stream::Staged;
 use super::writer::{INDEXED_ROWS_MAX, KeyFilter, Purge, STEPS_MAX, Writer};
 use super::{marker, reading};
+use crate::claims::Hold;
 use crate::clock::Clock;
 use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
@@ -65,6 +66,7 @@ const LOAD_BYTES_MIN: u64 = 4 << 20;
 pub(super) struct Committer {
     pub(super) db: Db,
     pub(super) location: Location,
+    pub(super) hold: Hold,
     pub(super) maintenance: Arc<Maintenance>,
     /// The next id for a long value or a namespace. Streams take their ids from it too.
     pub(super) ids: Arc<AtomicU64>,
@@ -157,7 +159,9 @@ impl Committer {
                 Some(Job::Close(answer)) => {
                     queue.close();
                     let committed_bytes = self.state.tail - tail_at_open;
-                    reply(answer, self.close(committed_bytes).await);
+                    let closed = self.close(committed_bytes).await;
+                    self.hold.release().await;
+                    reply(answer, closed);
                     return;
                 }
                 None => {}
@@ -262,6 +266,7 @@ impl Committer {
         if let Some(error) = &self.fatal_error {
             return Err(error.clone());
         }
+        self.hold.check()?;
         self.db.begin(IsolationLevel::Snapshot).map_err(|error| error::of_slate(self.error_context(), &error))
     }
 
@@ -330,21 +335,20 @@ impl Committer {
     /// Stops all writes after a write with an unknown outcome. Returns the error for the callers of that
     /// write.
     ///
-    /// Unless another writer has taken over, the write stays in flight, with a failure. So the linearizable
-    /// reads that would wait for it fail, and do not return a value that the write may have replaced.
+    /// The write stays in flight, with a failure. So the linearizable reads that would wait for it fail, and
+    /// do not return a value that the write may have replaced.
     fn fail_write(&mut self, error: &Error) -> Error {
         let text = format!("{error}; reopen the store to find out whether this write was committed");
         self.fatal_error = Some(error::reworded(
             error,
             format!("{error}; the store takes no more writes until it is opened again"),
         ));
-        self.published.send_modify(|published| match &mut published.in_flight {
-            Some(write) if !error::is_fenced(error) => {
+        self.hold.note_fatal(error);
+        self.published.send_modify(|published| {
+            if let Some(write) = &mut published.in_flight {
                 let text = format!("cannot read after a write with an unknown outcome: {text}");
                 write.failure = Some(error::reworded(error, text));
             }
-            // A writer that was fenced off is out of date in any case, so its reads go on.
-            in_flight => *in_flight = None,
         });
         error::unknown_outcome(error, text)
     }
@@ -373,8 +377,8 @@ impl Committer {
     /// Closes the database. `committed_bytes` is the length of the commits since the open.
     async fn close(&mut self, committed_bytes: u64) -> Result<()> {
         let is_load = committed_bytes >= LOAD_BYTES_MIN;
-        let should_clean_up =
-            is_load && self.fatal_error.is_none() && self.db.status().close_reason.is_none();
+        let can_write = self.fatal_error.is_none() && self.hold.check().is_ok();
+        let should_clean_up = is_load && can_write && self.db.status().close_reason.is_none();
         // SlateDB closes a failed database without an error, even if that loses acknowledged commits. The
         // sync reports such a loss.
         let has_volatile_commits = self.db.status().durable_seq < self.acknowledged_seq;
@@ -500,6 +504,7 @@ impl Committer {
         let error_context = format!("cannot make the last commits to {} durable", self.location.name);
         if let Err(error) = self.maintenance.watchdog.call(&error_context, self.db.flush()).await {
             self.fatal_error = Some(error.clone());
+            self.hold.note_fatal(&error);
             return Err(error::unknown_outcome(&error, error.to_string()));
         }
         self.has_unflushed_rows = false;

@@ -28,6 +28,7 @@ use super::unindexed::Unindexed;
 use super::view::RowView;
 use super::writer::searched_hash;
 use crate::background::{Around, Background, Threads};
+use crate::claims::Hold;
 use crate::clock::Clock;
 use crate::error::{self, Error, ErrorKind, Result};
 use crate::location::Location;
@@ -99,7 +100,7 @@ pub(super) struct Opened {
 
 /// Whether a store was opened for writing or reading.
 pub(super) enum Side {
-    Writer { requests: mpsc::UnboundedSender<Job>, streams: StreamContext, turns: turns::Queue },
+    Writer { requests: mpsc::UnboundedSender<Job>, streams: StreamContext, turns: turns::Queue, hold: Hold },
     Reader { requests: mpsc::UnboundedSender<refresher::Request> },
 }
 
@@ -182,8 +183,20 @@ impl Store {
         if self.shared.is_closed.load(Ordering::Acquire) { Err(self.closed()) } else { Ok(()) }
     }
 
-    /// The main keyspace at the last visible commit. A linearizable read calls `catch_up` first. Fails if the
-    /// last refresh of a reader has failed.
+    /// The claim of a writer; `None` in a reader.
+    pub(crate) fn hold(&self) -> Option<&Hold> {
+        if let Side::Writer { hold, .. } = &self.shared.side { Some(hold) } else { None }
+    }
+
+    /// Fails in a writer that may have lost the store, because its state may be old.
+    pub(crate) async fn confirm_claim(&self) -> Result<()> {
+        let Some(hold) = self.hold() else { return Ok(()) };
+        self.check_open()?;
+        hold.confirm().await
+    }
+
+    /// The main keyspace at the last visible commit. A read calls `confirm_claim` first, and a linearizable one
+    /// also `catch_up`. Fails if the last refresh of a reader has failed.
     pub(crate) fn view(&self) -> Result<RowView> {
         self.check_open()?;
         let Published { rows, state, failure, .. } = self.shared.published.borrow().clone();
@@ -235,11 +248,19 @@ impl Store {
         }
     }
 
-    /// Returns when the visible state is no longer `seen`, or a refresh has failed.
+    /// Returns when the visible state is no longer `seen`, or a refresh has failed. Fails when a writer loses the store.
     pub(crate) async fn changed(&self, seen: State) -> Result<()> {
         let mut published = self.shared.published.clone();
-        let changed = published.wait_for(|now| now.state != seen || now.failure.is_some()).await;
-        changed.map(drop).map_err(|_| self.closed())
+        let changed = async {
+            let changed = published.wait_for(|now| now.state != seen || now.failure.is_some()).await;
+            changed.map(drop).map_err(|_| self.closed())
+        };
+        let Some(hold) = self.hold() else { return changed.await };
+        tokio::select! {
+            biased;
+            changed = changed => changed,
+            error = hold.lost() => Err(error),
+        }
     }
 
     /// Sends a request to the background task immediately. `request` builds it from the sender for the
@@ -276,6 +297,8 @@ impl Store {
         let turns = self.turns().ok_or_else(|| self.read_only())?;
         // A batch beyond a limit is refused before it waits for anything.
         batch::check(&batch, &self.shared.limits)?;
+        // A commit that changes nothing meets no fence, and its outcome is a read.
+        self.confirm_claim().await?;
         // A step that must find the keys with a hash needs the index by hash.
         if batch.steps.iter().any(|step| searched_hash(step, batch.merges_hashes).is_some()) {
             self.await_indexes().await?;
@@ -345,7 +368,8 @@ impl Store {
 
     /// Makes all earlier commits durable.
     pub(crate) async fn submit_sync(&self) -> Result<()> {
-        self.send_job(Job::Sync).await
+        self.send_job(Job::Sync).await?;
+        self.confirm_claim().await
     }
 
     /// Builds the indexes by hash and by age, unless the store has them. Commits continue meanwhile.

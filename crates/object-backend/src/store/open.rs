@@ -3,10 +3,11 @@
 //! A writer takes these steps:
 //!
 //! 1. It checks or creates the marker.
-//! 2. It checks the manifest and the WAL for lost objects.
-//! 3. It opens SlateDB, which fences off the previous writer.
-//! 4. It reads the counters of the store, and removes the values that earlier writers left half streamed.
-//! 5. It starts the committer.
+//! 2. It takes the claim, or fails because another writer runs (`claims.rs`).
+//! 3. It checks the manifest and the WAL for lost objects.
+//! 4. It opens SlateDB, which fences off the previous writer.
+//! 5. It reads the counters of the store, and removes the values that earlier writers left half streamed.
+//! 6. It starts the committer.
 //!
 //! A reader checks the marker, and starts the refresher.
 //!
@@ -14,6 +15,7 @@
 //! (`reach`) past each timestamp that it finds.
 //!
 //! Invariant: a writer checks the marker, the service and the WAL before it fences off the previous writer.
+//! A failed open gives its claim back.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,8 +23,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use object_store::ObjectStore;
-use slatedb::Db;
 use slatedb::config::{CompressionCodec, ObjectStoreCacheOptions, Settings};
+use slatedb::{CloseReason, Db, DbStatus};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::block_cache::BlockCache;
@@ -42,6 +44,7 @@ use super::watchdog::RETRIES;
 use super::writer::{KeyFilter, Purge};
 use super::{builders, marker, reading};
 use crate::background::{Background, Threads};
+use crate::claims::{self, Hold};
 use crate::clock::Clock;
 use crate::error::{self, ErrorKind, Result};
 use crate::location::Location;
@@ -53,7 +56,7 @@ const TABLE_BYTES: usize = 16 << 20;
 const UNWRITTEN_BYTES_MAX: usize = 40 << 20;
 /// The id of the database in its block cache. No other database shares that cache.
 pub(super) const CACHE_ID: u64 = 0;
-/// How often an idle writer checks whether another writer has taken over.
+/// How often SlateDB checks whether a writer without a claim has fenced off an idle writer.
 const IDLE_POLL: Duration = Duration::from_secs(5);
 
 impl Store {
@@ -107,13 +110,31 @@ fn locate(
     Ok((location, id))
 }
 
-/// Opens the database as its writer, recovers the state, and starts the committer.
+/// Takes the claim, and opens the store under it.
 async fn start_writer(
     location: &Location,
     options: &ObjectOptions,
     background: &Background,
 ) -> Result<Opened> {
     let format = marker::claim(location, options.if_missing).await?;
+    let hold = claims::take(location, options).await?;
+    let opened = Box::pin(start_holder(location, options, background, format, &hold)).await;
+    if opened.is_err() {
+        hold.release().await;
+    }
+    opened
+}
+
+/// Opens the database as its writer, recovers the state, and starts the committer.
+async fn start_holder(
+    location: &Location,
+    options: &ObjectOptions,
+    background: &Background,
+    format: u8,
+    hold: &Hold,
+) -> Result<Opened> {
+    // A writer that has lost its claim meanwhile must not fence off its successor.
+    hold.confirm().await?;
     let maintenance = Maintenance::new(location, options);
     let error_context = format!("cannot open {}", location.name);
     maintenance.use_format(format);
@@ -125,6 +146,7 @@ async fn start_writer(
         }
         opened => opened?,
     };
+    background.spawn(notice_fence(db.subscribe(), hold.clone()));
     let open_error = |error| error::of_slate(&error_context, &error);
 
     // The previous writer may have written until the fence, so there can be newer timestamps. Every commit
@@ -154,6 +176,7 @@ async fn start_writer(
     let mut committer = Committer {
         db: db.clone(),
         location: location.clone(),
+        hold: hold.clone(),
         maintenance: Arc::clone(&maintenance),
         ids: Arc::clone(&ids),
         filter: KeyFilter::new(state),
@@ -185,7 +208,15 @@ async fn start_writer(
     let piece_writers = Arc::new(Semaphore::new(stream::PIECE_WRITERS_MAX));
     let streams =
         StreamContext { db, maintenance, background: background.clone(), ids, budget, piece_writers };
-    Ok(Opened { side: Side::Writer { requests, streams, turns }, published, clock })
+    Ok(Opened { side: Side::Writer { requests, streams, turns, hold: hold.clone() }, published, clock })
+}
+
+/// Ends `hold` when SlateDB finds that it is fenced off.
+async fn notice_fence(mut status: watch::Receiver<DbStatus>, hold: Hold) {
+    let is_fenced = status.wait_for(|status| status.close_reason == Some(CloseReason::Fenced)).await.is_ok();
+    if is_fenced {
+        hold.lose();
+    }
 }
 
 /// Checks the manifest and the WAL, and opens SlateDB, which fences off the previous writer.

@@ -102,7 +102,7 @@ fn the_next_open_removes_what_an_interrupted_stream_left() {
     assert_eq!(row_kinds(&first), "lsuvvv");
 
     // The first writer has not removed the value, as if the process had been killed.
-    let second = ObjectBackend::options().open_on(objects, "s").unwrap();
+    let second = ObjectBackend::options().take_over(true).open_on(objects, "s").unwrap();
     second.put_batch(&[]).unwrap();
     assert_eq!(row_kinds(&second), "lls");
     drop(staged);
@@ -160,7 +160,7 @@ fn the_next_open_removes_the_fragments_of_a_stream() {
     first.put_batch(&[]).unwrap();
     assert_eq!(row_kinds(&first), "lsuvv");
 
-    let second = ObjectBackend::options().open_on(objects, "s").unwrap();
+    let second = ObjectBackend::options().take_over(true).open_on(objects, "s").unwrap();
     second.put_batch(&[]).unwrap();
     assert_eq!(row_kinds(&second), "lls");
 }

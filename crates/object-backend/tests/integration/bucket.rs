@@ -48,8 +48,8 @@ fn a_server_that_is_killed_amid_commits_loses_nothing_that_was_acknowledged() {
     }
     assert_eq!(put(&backend, present + 1), Ok(present + 1));
 
-    // A second writer fences off the first one, also in a bucket.
-    let second = open(&server);
+    assert_eq!(server.options().open(&url).unwrap_err().kind(), ErrorKind::Locked);
+    let second = server.options().take_over(true).open(&url).unwrap();
     assert_eq!(put(&second, present + 2), Ok(present + 2));
     let mut batch = pentad_keyspace::Batch::new();
     batch.put("late", "v");

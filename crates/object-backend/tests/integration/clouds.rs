@@ -44,13 +44,10 @@ fn a_lost_or_refused_request_is_repeated() {
         let mut faults = [(); 2].map(|()| Some(fault.clone()));
         let options = service(move |head| {
             let is_put = head.starts_with("put");
-            faults[usize::from(is_put)]
-                .take()
-                .unwrap_or(Some((if is_put { 200 } else { 404 }, String::new())))
+            let status = if is_put || head.contains("list-type") { 200 } else { 404 };
+            faults[usize::from(is_put)].take().unwrap_or(Some((status, "<ListBucketResult/>".to_owned())))
         });
-        let bucket = options.shared("s3://shop/orders").unwrap();
-        assert_eq!(bucket.newest_claim(1).unwrap(), None);
-        bucket.claim(2, "me".into()).unwrap();
+        assert_eq!(options.shared("s3://shop/orders").unwrap().newest_claim().unwrap().number, 1);
     }
 }
 

@@ -19,7 +19,13 @@ fn skip_an_id(service: &Arc<Service>) {
 /// A conflict counted as an existing object: it left a gap in the log, or shut out the only writer.
 #[test]
 fn f30_every_put_is_repeated_after_a_conflict() {
-    let puts = [("put s/pentad", 2), ("put s/wal", 2), ("put s/manifest", 3), ("put s/compact", 3)];
+    let puts = [
+        ("put s/pentad", 2),
+        ("put s/claims", 1),
+        ("put s/wal", 2),
+        ("put s/manifest", 3),
+        ("put s/compact", 3),
+    ];
     for (request, at) in puts.into_iter().flat_map(|(request, count)| (0..count).map(move |at| (request, at)))
     {
         let service = Service::new();

@@ -20,17 +20,22 @@ fn put_all(store: &ObjectBackend, keys: impl Iterator<Item = u32>, expiry: Expir
     store.keyspace().commit_blocking(batch).unwrap();
 }
 
+/// The prices are those of S3 Standard. The collection of garbage, every ten minutes, adds about $0.15.
 #[test]
-fn an_idle_writer_sends_less_than_a_request_per_second() {
+fn an_idle_writer_costs_less_than_three_dollars_a_month() {
+    const SECONDS_PER_MONTH: f64 = 30.0 * 86_400.0;
     let service = Service::new();
     let writer = service.writer().unwrap();
     put(&writer, "k", 1).unwrap();
     writer.store().compact().unwrap();
     let begun = Instant::now();
     service.requests();
-    thread::sleep(Duration::from_secs(1));
+    // This covers SlateDB's poll of the manifest. A slow machine only sends fewer requests.
+    thread::sleep(Duration::from_secs(6));
     let requests = service.requests();
-    assert!(requests.len() as u64 <= 4 + begun.elapsed().as_secs(), "{requests:?}");
+    let dollars = |request: &String| if request.starts_with("get") { 0.4e-6 } else { 5e-6 };
+    let bill = requests.iter().map(dollars).sum::<f64>() * SECONDS_PER_MONTH / begun.elapsed().as_secs_f64();
+    assert!(bill < 2.8, "${bill} for {requests:?}");
 }
 
 /// A reader replayed up to 4,096 objects. The ninth table needs a compaction first.

@@ -229,7 +229,7 @@ fn commits_that_wait_for_a_slow_object_store_share_its_puts() {
     let log = block_on(objects.list_with_delimiter(Some(&"s/wal".into()))).unwrap().objects.len() as u64;
     assert!((COMMITS..THREADS * COMMITS).contains(&log), "the commits took {log} puts");
     // The second writer comes while the first one is open, as after a crash.
-    let next = ObjectBackend::options().open_on(objects, "s").unwrap();
+    let next = ObjectBackend::options().take_over(true).open_on(objects, "s").unwrap();
     assert_eq!(next.current_sequence(), THREADS * COMMITS);
     assert_eq!(next.range_scan(b"", b"", usize::MAX, true).unwrap().len() as u64, THREADS * COMMITS);
 }
@@ -281,7 +281,7 @@ fn a_killed_writer_loses_nothing_that_it_acknowledged() {
         }
         child.wait().unwrap();
         assert!(reported >= 10, "the writer ended by itself");
-        let backend = ObjectBackend::open(&place).unwrap();
+        let backend = ObjectBackend::options().take_over(true).open(&place).unwrap();
         acknowledged = check(&backend, acknowledged);
         backend.close().unwrap();
     }

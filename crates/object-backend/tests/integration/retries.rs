@@ -7,7 +7,7 @@
 
 use std::thread;
 
-use pentad_keyspace::{At, Batch, Lookup, wait};
+use pentad_keyspace::{At, Batch, Holder, Lookup, wait};
 use pentad_object_backend::{Archive, EncryptionKey, ErrorKind, ObjectBackend, ObjectOptions};
 
 use crate::s3_mock::{Fault, S3Mock};
@@ -171,11 +171,16 @@ fn f30_no_single_fault_fails_an_encrypted_store_or_the_change_of_its_key() {
 
 #[test]
 fn f30_no_single_fault_fails_a_claim() {
-    with_each_fault("", |_, faulty| {
+    with_each_fault("claims", |sound, faulty| {
+        write(&sound.options(), "key");
         let bucket = faulty.options().shared(STORE).unwrap();
-        bucket.claim(1, "mine".into()).unwrap();
-        bucket.claim(1, "late".into()).unwrap();
-        assert_eq!(bucket.newest_claim(0).unwrap(), Some((1, "mine".into())));
+        let vacancy = bucket.newest_claim().unwrap();
+        let store = bucket.open_writer(vacancy.number, 7, "a:1").unwrap();
+        let claim = bucket.newest_claim().unwrap();
+        assert_eq!((claim.number, claim.holder), (3, Holder::Server { id: 7, address: "a:1".to_owned() }));
+        assert_eq!(sound.options().open(STORE).unwrap_err().kind(), ErrorKind::Locked);
+        store.keyspace.close().unwrap();
+        assert_eq!(bucket.newest_claim().unwrap().holder, Holder::Nobody);
     });
 }
 
@@ -186,7 +191,7 @@ fn f30_a_repeated_create_does_not_take_the_object_of_another_writer_for_its_own(
     let faulty = sound.connect();
 
     let writer = faulty.options().open(STORE).unwrap();
-    let other = sound.options();
+    let other = sound.options().take_over(true);
     faulty.at_first_fault(move || write(&other, "winner"));
     faulty.inject(Fault::ResetBefore, "PUT /b/store/wal/");
     put(&writer, "loser", 100).unwrap_err();

@@ -89,7 +89,10 @@ impl Server {
         };
         let backend = until("the server is ready", || {
             self.make_bucket().map_err(|error| with_log(error.to_string()))?;
-            self.options().open(format!("{}/ready", self.url())).map_err(|error| with_log(error.to_string()))
+            self.options()
+                .take_over(true)
+                .open(format!("{}/ready", self.url()))
+                .map_err(|error| with_log(error.to_string()))
         });
         backend.close().unwrap();
     }

@@ -52,8 +52,9 @@ pub(crate) struct Service {
     hook: Mutex<Option<Hook>>,
 }
 
+/// A writer takes over, so that it does not wait for the killed writer of a [`Service::fork`].
 pub(crate) fn options() -> ObjectOptions {
-    ObjectOptions::new().patience(Duration::from_millis(1)).refresh(Duration::from_millis(10))
+    ObjectOptions::new().take_over(true).patience(Duration::from_millis(1)).refresh(Duration::from_millis(10))
 }
 
 /// Bytes that do not compress.

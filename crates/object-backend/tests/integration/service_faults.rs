@@ -27,9 +27,10 @@ fn f30_a_gap_in_the_log_is_damage_for_readers_and_writers() {
     for lost in &log[..6] {
         let damaged = service.fork();
         damaged.lose(lost);
-        let before = damaged.paths("s");
+        let paths = || ["s/wal", "s/manifest", "s/compacted"].map(|folder| damaged.paths(folder));
+        let before = paths();
         assert_names(&damaged.writer().unwrap_err(), ErrorKind::Damaged, lost.as_ref());
-        assert_eq!(damaged.paths("s"), before);
+        assert_eq!(paths(), before);
         assert_names(&damaged.reader().unwrap_err(), ErrorKind::Damaged, lost.as_ref());
     }
     service.lose(&log[3]);
@@ -139,12 +140,12 @@ fn f30_a_compaction_names_a_damaged_table() {
 
 /// The slower creator took the objects of the faster one for foreign or damaged ones.
 #[test]
-fn f30_the_slower_of_two_creators_takes_over() {
-    for request in ["list s", "put s/pentad-store", "list s/wal", "put s/manifest"] {
+fn f30_the_slower_of_two_creators_follows_the_faster_one() {
+    for request in ["list s", "put s/pentad-store", "list s/claims", "put s/claims"] {
         let service = Service::new();
         let other = service.clone();
         service.before(request, move || put(&other.writer().unwrap(), "faster", 1).unwrap());
-        let writer = service.writer().expect(request);
+        let writer = options().take_over(false).open_on(service, "s").expect(request);
         put(&writer, "slower", 1).unwrap();
         assert_eq!(len(&writer), 2, "{request}");
     }

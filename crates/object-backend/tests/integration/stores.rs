@@ -98,6 +98,10 @@ impl Stores {
         self.open_with(&self.options(), place)
     }
 
+    pub(crate) fn take_over(&self, place: &str) -> ObjectBackend {
+        self.open_with(&self.options().take_over(true), place)
+    }
+
     pub(crate) fn open_reader(&self, place: &str) -> ObjectBackend {
         self.open_reader_with(&self.options().refresh(Duration::from_millis(50)), place)
     }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_keyspace::{Batch, wait};
+use futures_util::StreamExt as _;
+use pentad_keyspace::{Batch, Expect, WatchRequest, wait};
 use pentad_object_backend::object_store::memory::InMemory;
 use pentad_object_backend::{
     ClientApi, ClientApiError, Durability, ErrorKind, Fenced, KvBackend, KvError, ObjectBackend, StoreEngine,
@@ -11,6 +12,7 @@ use pentad_object_backend::{
 use pentad_testkit::until;
 use pentad_traits::conformance::block_on;
 
+use crate::service::Service;
 use crate::stores::Stores;
 
 fn put(backend: &ObjectBackend, key: &str, value: &str) -> Result<u64, String> {
@@ -22,13 +24,65 @@ fn get(backend: &ObjectBackend, key: &str) -> Option<String> {
     found.map(|value| String::from_utf8(value).expect("it was written as text"))
 }
 
+/// A program that only read one key shut out the running writer.
 #[test]
-fn a_second_writer_fences_off_the_first() {
+fn f47_a_second_writer_is_refused_until_the_first_one_closes() {
+    for stores in [Stores::in_a_directory(), Stores::in_a_directory().encrypted()] {
+        let place = stores.new_place();
+        let first = stores.open(&place);
+        put(&first, "k", "1").unwrap();
+        let error = stores.options().open(&place).unwrap_err();
+        assert!(error.kind() == ErrorKind::Locked && error.to_string().contains("read-only"), "{error}");
+        assert_eq!(put(&first, "k", "2"), Ok(2));
+        drop(first);
+        assert_eq!(get(&stores.open(&place), "k").as_deref(), Some("2"));
+    }
+}
+
+/// A claim that stayed would make the next open ask its holder, and wait in vain.
+#[test]
+fn a_close_and_a_failed_open_give_the_claim_back() {
+    let service = Service::new();
+    let open = || crate::service::options().take_over(false).open_on(service.clone(), "s");
+    open().unwrap().close().unwrap();
+    drop(open().unwrap());
+    service.refuse("put s/manifest");
+    open().unwrap_err();
+    service.recover();
+    let _writer = open().unwrap();
+    assert_eq!(service.paths("s/claims").len(), 3 * 2 + 1);
+}
+
+/// Such a writer returned its old values for ever. A successor of version 0.1.3 adds no claim.
+#[test]
+fn f47_a_writer_that_was_taken_over_stops_reading() {
+    for adds_claims in [true, false] {
+        let service = Service::new();
+        let first = service.writer().unwrap();
+        put(&first, "k", "old").unwrap();
+        let mut watch = wait(first.keyspace().watch(WatchRequest::default())).unwrap();
+        // The first writer does not see the claims of the second one.
+        if !adds_claims {
+            service.refuse("get s/claims");
+        }
+        put(&service.connect().writer().unwrap(), "k", "new").unwrap();
+
+        let error = std::iter::from_fn(|| wait(watch.next())).find_map(Result::err).unwrap();
+        assert!(error.cause::<Fenced>().is_some(), "{error:?}");
+        assert!(StoreEngine::get(&first, b"k").unwrap_err().contains("another writer has opened"));
+        let mut unmet = Batch::new();
+        unmet.when("k", Expect::Absent).put("k", "");
+        first.keyspace().commit_blocking(unmet).unwrap_err();
+    }
+}
+
+#[test]
+fn a_writer_that_takes_over_fences_off_the_first() {
     for stores in [Stores::in_memory(), Stores::in_a_directory()] {
         let place = stores.new_place();
         let first = stores.open(&place);
         put(&first, "k", "of the first").unwrap();
-        let second = stores.open(&place);
+        let second = stores.take_over(&place);
         assert_eq!(get(&second, "k").as_deref(), Some("of the first"));
         put(&second, "k", "of the second").unwrap();
 
@@ -116,7 +170,7 @@ fn soft_commits_are_seen_at_once_and_durable_after_a_sync() {
     }
     wait(writer.keyspace().sync()).unwrap();
     // The first writer is not closed, so it flushes nothing for the second one.
-    assert_eq!(get(&stores.open(&place), "k").as_deref(), Some("100"));
+    assert_eq!(get(&stores.take_over(&place), "k").as_deref(), Some("100"));
 }
 
 /// A group that changed no row skipped its flush.
@@ -129,7 +183,7 @@ fn f01_an_empty_durable_commit_makes_soft_commits_durable() {
     let mut flush = Batch::new();
     flush.durability = pentad_keyspace::Durability::Durable;
     writer.keyspace().commit_blocking(flush).unwrap();
-    assert_eq!(get(&stores.open(&place), "k").as_deref(), Some("soft"));
+    assert_eq!(get(&stores.take_over(&place), "k").as_deref(), Some("soft"));
 }
 
 #[test]

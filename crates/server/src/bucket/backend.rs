@@ -25,7 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use futures_util::future::join_all;
-use pentad_keyspace::{Consistency, ErrorKind, Keyspace, SharedBucket, async_trait, wait};
+use pentad_keyspace::{Consistency, ErrorKind, Holder, Keyspace, SharedBucket, async_trait, wait};
 use pentad_protocol::security::TOKENS;
 use pentad_protocol::wire::cluster_client::ClusterClient;
 use pentad_protocol::wire::{self, Role, call, operation::Kind, reply};
@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::body::Body;
 
 use super::store::BucketServer;
-use super::takeover::{self, Claim};
+use super::takeover;
 use crate::backend::{Backend, Members, Place, Read, Source, plain_members, plain_status, reply_to, within};
 use crate::error::{
     Failure, FailureKind, Result, failure, failure_of, no_cluster, stopped, timed_out, write_timed_out,
@@ -42,6 +42,9 @@ use crate::grpc::unary;
 use crate::host::{Host, random_id};
 use crate::peers::{AGAIN as RETRY_DELAY, STATUS_MAX, forward};
 use crate::telemetry::Exposition;
+
+/// How often a server tries to create a store that another program is creating. An attempt takes about a second.
+const CREATION_ATTEMPTS_MAX: u32 = 30;
 
 /// The part that a server of a bucket may take.
 ///
@@ -69,14 +72,15 @@ pub(crate) fn start(
         return Err(Failure::invalid("the server of a bucket needs an address to listen on").into());
     }
     let reader = open_reader_or_create(&*bucket, role)?;
-    // The random id becomes the id of the cluster only if the bucket has no claim yet.
-    let claim = Claim::newest_or_create(&*bucket, random_id()?)?;
-    if !claim.writer.address.is_empty() && claim.writer.address != address {
-        let check = check_writer(Arc::clone(&host), claim.writer.address.clone());
+    let claim = bucket.newest_claim()?;
+    if let Holder::Server { address: writer_address, .. } = &claim.holder
+        && *writer_address != address
+    {
+        let check = check_writer(Arc::clone(&host), writer_address.clone());
         wait(host.run(check)).ok_or_else(stopped)??;
     }
     let me = wire::NodeIdentity {
-        cluster_id: claim.writer.cluster_id.clone(),
+        cluster_id: claim.cluster_id.clone(),
         group_id: 0,
         // A server stores nothing, so it derives its id from its address. The id 0 means "no cluster".
         node_id: crc32fast::hash(address.as_bytes()).max(1),
@@ -115,12 +119,24 @@ fn open_reader_or_create(
 ) -> pentad_keyspace::Result<Arc<dyn Keyspace>> {
     match bucket.open_reader() {
         Err(error) if error.kind() == ErrorKind::StoreNotFound && role == BucketRole::Writer => {
-            // A server that starts at the same time may create the store instead. So a failed creation is
-            // reported only if the store still cannot be opened.
-            let created = bucket.open_writer().and_then(|writer| writer.close());
-            bucket.open_reader().map_err(|open_error| created.err().unwrap_or(open_error))
+            create(bucket)
         }
         result => result,
+    }
+}
+
+/// Creates the store, and opens it for reading. A server that starts at the same time may create it instead. So a
+/// failed creation is reported only if the store still cannot be opened.
+fn create(bucket: &dyn SharedBucket) -> pentad_keyspace::Result<Arc<dyn Keyspace>> {
+    let mut attempts = 1;
+    loop {
+        let created = bucket.create();
+        match bucket.open_reader().map_err(|open_error| created.err().unwrap_or(open_error)) {
+            Err(error) if error.kind() == ErrorKind::Locked && attempts < CREATION_ATTEMPTS_MAX => {
+                attempts += 1
+            }
+            result => return result,
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 //! is in one of three states:
 //!
 //! - Open as a *reader*. Every server begins in this state.
-//! - Open as the writer. The lease then lasts for [`LEASE`] after each check of the claims.
+//! - Open as the writer. The store then renews the lease for as long as it has the claim.
 //! - Closed, after the server has stopped writing or has shut down.
 //!
 //! Invariant: the writer answers a linearizable read only while it has its lease. Its successor opens the
@@ -13,13 +13,13 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::{
-    At, Consistency, Error, ErrorKind, KeyRange, Keyspace, Lookup, Result, Row, Scan, SharedBucket,
+    At, Consistency, Error, ErrorKind, KeyRange, Keyspace, Lookup, Result, Row, Scan, ServerLease,
+    SharedBucket,
 };
 use pentad_protocol::security::TOKENS;
 use pentad_protocol::wire;
@@ -29,36 +29,13 @@ use crate::error::no_namespace;
 use crate::host::{Host, blocking, random_id};
 use crate::writes::{RequestIds, Writer};
 
-/// How long a lease lasts.
-pub(crate) const LEASE: Duration = Duration::from_secs(3);
-
-/// The start of a lease: the moment at which the writer began a check that found no newer claim.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Lease {
-    monotonic_start: Instant,
-    /// The monotonic clock may stand still while the machine is suspended, but the wall clock goes on.
-    wall_start: SystemTime,
-}
-
-impl Lease {
-    pub(crate) fn from_now() -> Self {
-        Self { monotonic_start: Instant::now(), wall_start: SystemTime::now() }
-    }
-
-    /// Whether the lease still lasts by both clocks.
-    fn is_valid(&self) -> bool {
-        let age = self.monotonic_start.elapsed().max(self.wall_start.elapsed().unwrap_or_default());
-        age < LEASE
-    }
-}
-
 #[derive(Clone)]
 struct OpenStore {
     /// The keyspace of the store is `store.keyspace`. A reader has the wrapper `Writer` too, but does not
     /// commit through it.
     store: Arc<Writer>,
-    /// The latest lease of the writer, which may have ended; `None` in a reader.
-    lease: Option<Lease>,
+    /// The lease of the writer, which may have ended; `None` in a reader.
+    lease: Option<Arc<dyn ServerLease>>,
 }
 
 pub(crate) struct BucketServer {
@@ -117,13 +94,13 @@ impl BucketServer {
         self.open.send_replace(Some(OpenStore { store, lease: None }));
     }
 
-    /// Serves `store` as the writer, with a new lease. If this replaces a reader, the reader's keyspace stays
+    /// Serves `store` as the writer. If this replaces a reader, the reader's keyspace stays
     /// open for as long as it has views.
-    pub(crate) fn serve_as_writer(&self, store: Arc<Writer>, lease: Lease) {
+    pub(crate) fn serve_as_writer(&self, store: Arc<Writer>, lease: Arc<dyn ServerLease>) {
         self.open.send_replace(Some(OpenStore { store, lease: Some(lease) }));
     }
 
-    /// Stops serving, and closes the store.
+    /// Stops serving, and closes the store. A writer leaves a vacancy, so that a standby can take over at once.
     pub(crate) async fn close(&self) -> Result<()> {
         let Some(OpenStore { store, .. }) = self.open.send_replace(None) else { return Ok(()) };
         blocking(move || store.keyspace.close()).await
@@ -137,7 +114,7 @@ impl BucketServer {
     pub(crate) fn writer(&self) -> Option<Arc<Writer>> {
         let open = self.open.borrow();
         let OpenStore { store, lease } = open.as_ref()?;
-        let has_lease = lease.is_some_and(|lease| lease.is_valid());
+        let has_lease = lease.as_ref().is_some_and(|lease| lease.is_valid());
         has_lease.then(|| Arc::clone(store))
     }
 
@@ -159,7 +136,7 @@ impl BucketServer {
     /// reads.
     pub(crate) fn main(&self, consistency: Consistency) -> Result<Arc<dyn Keyspace>> {
         let can_serve = |open: &OpenStore| {
-            consistency == Consistency::Eventual || open.lease.is_none_or(|lease| lease.is_valid())
+            consistency == Consistency::Eventual || open.lease.as_ref().is_none_or(|lease| lease.is_valid())
         };
         let open = self.open.borrow().clone().filter(can_serve);
         let text = "this server has lost its contact with the bucket, and opens the store again";

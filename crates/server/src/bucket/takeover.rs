@@ -1,22 +1,22 @@
 //! Chooses the writer among the servers of a bucket. Each server runs [`run`] as a task until it shuts down.
 //!
-//! The other servers send the writer heartbeats. If it stops answering, a standby adds the next claim, waits
-//! until the old lease has ended, and opens the store.
+//! The other servers send the writer heartbeats. If it stops answering, a standby opens the store in its place.
+//! The store itself keeps the claims and the lease; this file only decides when to open it.
 //!
-//! A *vacancy* is a claim that names no writer. The first claim of a bucket is one, and a writer adds one
-//! when it shuts down. A vacancy has no lease, so a standby takes over at once. A read-only server sends
-//! heartbeats and reads the claims too, but never takes over.
+//! A *vacancy* is a claim that names no writer. A writer leaves one when it closes the store, and a standby then
+//! takes over at once. A program that is no server gets no heartbeats: the open fails while it runs. A read-only
+//! server sends heartbeats and reads the claims too, but never takes over.
 //!
 //! Invariants: opening the store fences all earlier writers: they can commit no more. So no write depends on
-//! a clock. A server answers as the writer only after it has opened the store and then found no newer claim.
+//! a clock. A server answers as the writer only while it has the store open and its lease lasts.
 //!
 //! # When the writer stops
 //!
 //! 1. A standby misses four heartbeats. That takes a second, or five if the writer is silent.
-//! 2. It adds a claim (`docs/reference/bucket-format.md`) to the bucket. Only one standby succeeds.
-//! 3. It waits 3.75 seconds. A lease lasts 3 seconds, so the old writer has stopped answering linearizable
+//! 2. Its open adds a claim (`docs/reference/bucket-format.md`) to the bucket. Only one standby succeeds.
+//! 3. The open waits 3.75 seconds. A lease lasts 3 seconds, so the old writer has stopped answering linearizable
 //!    reads by then.
-//! 4. It opens the store, which fences the old writer whatever the clocks say.
+//! 4. The open fences the old writer whatever the clocks say.
 //!
 //! A writer that cannot write closes the store, and leaves the next claim to its standbys for five seconds.
 //!
@@ -37,13 +37,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use pentad_keyspace::{Consistency, Error, ErrorKind, Result, SharedBucket};
+use pentad_keyspace::{
+    Consistency, Error, ErrorKind, Holder, Result, ServedStore, SharedBucket, WriterClaim,
+};
 use pentad_protocol::wire::{self, Role};
 use pentad_protocol::{Failure, FailureKind};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::store::{BucketServer, LEASE, Lease};
+use super::store::BucketServer;
 use crate::host::blocking;
 use crate::peers;
 use crate::relay::Relay;
@@ -57,6 +59,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The additional pause after a round that has failed, or in which a read-only server has found no writer.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The pause after an open that a running program has refused. Each attempt costs both sides a put.
+const PROGRAM_DELAY: Duration = Duration::from_secs(5);
 /// How long a stopping server waits for its running calls. A standby waits as long.
 const LAST_CALLS_MAX: Duration = Duration::from_secs(5);
 /// A standby takes over after this many heartbeats in a row without an answer.
@@ -66,47 +70,12 @@ const FAILED_WRITER_MISSED_MAX: u32 = 5 * MISSED_MAX;
 /// A silent server leaves the list of members after this time.
 const SILENT_MAX: Duration = Duration::from_secs(10);
 
-#[derive(Default)]
-pub(crate) struct Claim {
-    /// Claims are numbered from 1 on, without gaps.
-    number: u64,
-    /// The server that has added the claim. An identity without an address is a vacancy.
-    pub(crate) writer: wire::NodeIdentity,
-}
-
-impl Claim {
-    /// The newest claim. If the bucket has none, this adds a vacancy with `cluster_id`. All servers take
-    /// their cluster id from the claims, so the first server chooses it for all.
-    pub(crate) fn newest_or_create(bucket: &dyn SharedBucket, cluster_id: Bytes) -> Result<Self> {
-        if let Some(claim) = Self::newest_after(bucket, 0)? {
-            return Ok(claim);
-        }
-        let vacancy = wire::NodeIdentity { cluster_id, ..Default::default() };
-        bucket.claim(1, vacancy.encode_to_vec().into())?;
-        // Another server may have added claim 1 first, so the claim has to be read back.
-        Self::newest_after(bucket, 0)?
-            .ok_or_else(|| Error::new(ErrorKind::Unavailable, "the bucket has lost a new claim"))
-    }
-
-    /// The newest claim, if its number is higher than `after`.
-    fn newest_after(bucket: &dyn SharedBucket, after: u64) -> Result<Option<Self>> {
-        let Some((number, bytes)) = bucket.newest_claim(after)? else { return Ok(None) };
-        let damaged = |_| {
-            Error::new(
-                ErrorKind::Damaged,
-                format!("claim {number} is damaged; stop all servers, and delete claims/"),
-            )
-        };
-        Ok(Some(Self { number, writer: Message::decode(bytes).map_err(damaged)? }))
-    }
-}
-
 /// Keeps the list of members. In the writer it receives the heartbeats, and answers each with that list.
 struct Roster {
     server: Arc<BucketServer>,
     /// This server as a follower or a learner, which is how its own heartbeats describe it.
     me: wire::Member,
-    /// Whether this server has the newest claim, and is opening the store.
+    /// Whether this server is opening the store as its writer.
     is_opening: AtomicBool,
     /// Each member by its id, with the time at which this server last heard from it.
     last_heartbeats: Mutex<BTreeMap<u32, (wire::Member, Instant)>>,
@@ -156,15 +125,17 @@ struct Candidate {
     server: Arc<BucketServer>,
     roster: Arc<Roster>,
     /// The newest claim that this server has seen.
-    claim: Claim,
+    claim: WriterClaim,
     /// The number of rounds in a row in which the writer of `claim` has not answered. A round is one call of
     /// `run_round`, and has at most one heartbeat.
     missed: u32,
+    /// Whether this server has failed as the writer, and no other server has answered since.
+    has_failed: bool,
 }
 
 /// Takes part in the choice of the writer until the server shuts down. Then waits for the running calls, and
 /// hands the bucket over. `claim` is the newest claim at the start.
-pub(crate) async fn run(server: Arc<BucketServer>, claim: Claim) {
+pub(crate) async fn run(server: Arc<BucketServer>, claim: WriterClaim) {
     let me = own_member(&server);
     let roster = server.host.relays.find_or_add(PROTOCOL, || Roster {
         server: Arc::clone(&server),
@@ -173,7 +144,8 @@ pub(crate) async fn run(server: Arc<BucketServer>, claim: Claim) {
         last_heartbeats: Mutex::default(),
     });
     roster.forget_leader();
-    let mut candidate = Candidate { server: Arc::clone(&server), roster, claim, missed: 0 };
+    let mut candidate =
+        Candidate { server: Arc::clone(&server), roster, claim, missed: 0, has_failed: false };
     tokio::select! {
         () = candidate.run() => {}
         () = keep_reloading(&server) => {}
@@ -185,7 +157,7 @@ pub(crate) async fn run(server: Arc<BucketServer>, claim: Claim) {
     if tokio::time::timeout(LAST_CALLS_MAX, server.host.finish_calls()).await.is_err() {
         tracing::warn!("some calls have not finished before the shutdown");
     }
-    if let Err(error) = candidate.resign().await {
+    if let Err(error) = server.close().await {
         tracing::warn!(%error, "cannot hand the bucket over; a standby takes it after the lease");
     }
     server.has_ended.send_replace(true);
@@ -248,23 +220,20 @@ impl Candidate {
 
         // A claim with this server's own address gets no heartbeat, and the round counts as missed. Such a
         // claim is left over: this server has stopped writing, or has restarted since.
-        let writer_address = self.claim.writer.address.clone();
-        let is_vacant = writer_address.is_empty();
-        if !is_vacant && writer_address != self.server.me.address {
-            let has_answered = self.follow_writer(&writer_address).await;
-            if has_answered {
-                return Ok(());
-            }
+        if let Holder::Server { id, address } = self.claim.holder.clone()
+            && address != self.server.me.address
+            && self.follow_writer(id, &address).await
+        {
+            return Ok(());
         }
 
         self.missed = self.missed.saturating_add(1);
-        let missed_max = self.missed_max();
         let has_newer_claim = self.adopt_newer_claim().await?;
         if has_newer_claim {
             // The next round follows the new claim.
             return Ok(());
         }
-        if !is_vacant && self.missed < missed_max {
+        if self.missed < self.missed_max() {
             return Ok(());
         }
 
@@ -273,51 +242,75 @@ impl Candidate {
             sleep(RETRY_DELAY).await;
             return Ok(());
         }
-        self.take_over(is_vacant).await
+        self.take_over().await
     }
 
     /// The number of rounds without an answer after which this server tries to take over.
     fn missed_max(&self) -> u32 {
-        let me = &self.server.me;
-        // If the newest claim names this server, the server was the writer and has failed. It would probably
-        // fail again, so its standbys go first.
-        let has_failed_as_writer = self.claim.writer == *me;
-        let is_standby = |member: &wire::Member| member.role() == Role::Follower && member.id != me.node_id;
-        let makes_way = has_failed_as_writer && self.server.members.load().iter().any(is_standby);
+        if !self.has_failed {
+            return if self.claim.holder == Holder::Nobody { 0 } else { MISSED_MAX };
+        }
+        // This server would probably fail again, so its standbys go first.
+        let my_id = self.server.me.node_id;
+        let is_standby = |member: &wire::Member| member.role() == Role::Follower && member.id != my_id;
+        let makes_way = self.server.members.load().iter().any(is_standby);
         if makes_way { FAILED_WRITER_MISSED_MAX } else { MISSED_MAX }
     }
 
-    /// Tries to add the next claim. If this server wins, it is the writer until it loses the store, and then
-    /// closes the store. `was_vacant` says whether the previous claim was a vacancy.
-    async fn take_over(&mut self, was_vacant: bool) -> Result<()> {
-        let me = self.server.me.clone();
-        self.add_claim(&me).await?;
-        // Only the stored claim tells who has won. The answer to a repeated put does not say whose claim the
-        // bucket has.
-        let has_newer_claim = self.adopt_newer_claim().await?;
-        let has_won = has_newer_claim && self.claim.writer == me;
-        if !has_won {
-            return Ok(());
-        }
-
+    /// Tries to open the store as its writer. If this server wins, it is the writer until it loses the store, and
+    /// then closes the store.
+    async fn take_over(&mut self) -> Result<()> {
+        let (after, me) = (self.claim.number, self.server.me.clone());
         self.roster.is_opening.store(true, Ordering::SeqCst);
-        // `lead` runs for as long as this server is the writer, and never returns `Ok`.
-        let Err(error) = self.lead(was_vacant).await;
-        self.roster.is_opening.store(false, Ordering::SeqCst);
+        let opened = self.on_bucket(move |bucket| bucket.open_writer(after, me.node_id, &me.address)).await;
+        let store = match opened {
+            Ok(store) => store,
+            Err(error) => return self.give_way(error).await,
+        };
+        let Err(error) = self.lead(store).await;
         self.roster.forget_leader();
+        self.note_failure();
         self.server.host.telemetry.events.warn(format!("this server stops writing: {error}"));
         self.server.fault.store(Some(Arc::new(error.to_string())));
         self.server.close().await
     }
 
+    /// Lets the other standbys try first.
+    fn note_failure(&mut self) {
+        self.has_failed = true;
+        self.missed = 0;
+    }
+
+    /// Follows a failed open. A faster standby is no fault, but a program that keeps the store is one.
+    async fn give_way(&mut self, error: Error) -> Result<()> {
+        self.roster.is_opening.store(false, Ordering::SeqCst);
+        self.roster.forget_leader();
+        if error.kind() != ErrorKind::Locked {
+            self.note_failure();
+            return Err(error);
+        }
+        self.adopt_newer_claim().await?;
+        if self.claim.holder == Holder::Program {
+            let fault = format!(
+                "a program writes {}, so this server only reads until that program ends",
+                self.server.url
+            );
+            self.server.host.telemetry.events.warn(fault.clone());
+            self.server.fault.store(Some(Arc::new(fault)));
+            sleep(PROGRAM_DELAY).await;
+        }
+        Ok(())
+    }
+
     /// Sends a heartbeat to the writer, and adopts its list of members. Returns whether the writer has
     /// answered.
-    async fn follow_writer(&mut self, address: &str) -> bool {
-        match self.heartbeat(address).await {
+    async fn follow_writer(&mut self, id: u32, address: &str) -> bool {
+        match self.heartbeat(id, address).await {
             Ok(members) => {
                 self.server.members.store(Arc::new(members));
                 self.server.fault.store(None);
                 self.missed = 0;
+                self.has_failed = false;
                 true
             }
             Err(why) => {
@@ -332,9 +325,9 @@ impl Candidate {
     }
 
     /// Sends one heartbeat to the writer at `address`, and returns the members that the writer lists.
-    async fn heartbeat(&self, address: &str) -> Result<Vec<wire::Member>, Failure> {
+    async fn heartbeat(&self, id: u32, address: &str) -> Result<Vec<wire::Member>, Failure> {
         let request = wire::RelayRequest {
-            header: peers::header(self.server.me.clone(), self.claim.writer.node_id),
+            header: peers::header(self.server.me.clone(), id),
             protocol: PROTOCOL.to_owned(),
             payload: self.roster.me.encode_to_vec().into(),
         };
@@ -350,80 +343,29 @@ impl Candidate {
 
     /// Reads the newest claim of the bucket, and adopts it if it is new. Returns whether it was new.
     async fn adopt_newer_claim(&mut self) -> Result<bool> {
-        let after = self.claim.number;
-        let Some(claim) = self.on_bucket(move |bucket| Claim::newest_after(bucket, after)).await? else {
+        let claim = self.on_bucket(|bucket| bucket.newest_claim()).await?;
+        if claim.number == self.claim.number {
             return Ok(false);
-        };
+        }
         self.claim = claim;
         self.missed = 0;
         Ok(true)
     }
 
-    /// Adds the claim after the newest known one. This also succeeds, without an effect, if another server
-    /// has added that claim first.
-    async fn add_claim(&self, writer: &wire::NodeIdentity) -> Result<()> {
-        let number = self.claim.number + 1;
-        let contents = writer.encode_to_vec().into();
-        self.on_bucket(move |bucket| bucket.claim(number, contents)).await
-    }
-
-    /// Opens the store as its writer, and keeps renewing the lease. Ends only with an error: when another
-    /// server or program takes the store, or when the bucket fails.
-    async fn lead(&mut self, was_vacant: bool) -> Result<std::convert::Infallible> {
-        if !was_vacant {
-            // Wait until the lease of the previous writer has ended. The margin covers clocks that run at
-            // different rates.
-            sleep(LEASE + LEASE / 4).await;
-        }
-        let keyspace = self.on_bucket(|bucket| bucket.open_writer()).await?;
-        let writer = Arc::new(Writer::new(keyspace));
-        self.renew(&writer).await?;
+    /// Serves `store` as the writer. Ends only with an error: when another server or program takes the store, or
+    /// when the bucket fails.
+    async fn lead(&self, store: ServedStore) -> Result<std::convert::Infallible> {
+        let writer = Arc::new(Writer::new(store.keyspace));
+        self.server.serve_as_writer(Arc::clone(&writer), store.lease);
         self.roster.is_opening.store(false, Ordering::SeqCst);
         self.server.host.telemetry.events.info("this server is the writer now");
         self.server.fault.store(None);
-        let renewals = async {
-            loop {
-                sleep(LEASE / 3).await;
-                self.renew(&writer).await?;
-            }
-        };
-        // The probes call `sync`, so that the writer notices a store that can no longer write. They have a
-        // loop of their own, because a sync waits behind long commits and must not delay a renewal.
-        let probes = async {
-            loop {
-                sleep(HEARTBEAT_INTERVAL).await;
-                writer.keyspace.sync().await?;
-                writer.expire_uploads().await;
-            }
-        };
-        tokio::select! {
-            failed = renewals => failed,
-            failed = probes => failed,
+        loop {
+            self.roster.publish(None);
+            sleep(HEARTBEAT_INTERVAL).await;
+            // This probe fails if the store can no longer write, or has lost its claim.
+            writer.keyspace.sync().await?;
+            writer.expire_uploads().await;
         }
-    }
-
-    /// Renews the lease of the writer. Fails if the bucket has a newer claim. The first renewal is also the
-    /// moment at which this server begins to answer as the writer.
-    async fn renew(&mut self, writer: &Arc<Writer>) -> Result<()> {
-        // The lease counts from before the check, because a newer claim may appear while the check runs.
-        let lease = Lease::from_now();
-        if self.adopt_newer_claim().await? {
-            return Err(Error::new(ErrorKind::Closed, "another server has taken over"));
-        }
-        self.server.serve_as_writer(Arc::clone(writer), lease);
-        self.roster.publish(None);
-        Ok(())
-    }
-
-    /// Closes the store. A writer then adds a vacancy, so that a standby can take over at once.
-    async fn resign(&self) -> Result<()> {
-        let was_writer = self.server.writer().is_some();
-        self.server.close().await?;
-        if !was_writer {
-            return Ok(());
-        }
-        let vacancy =
-            wire::NodeIdentity { cluster_id: self.claim.writer.cluster_id.clone(), ..Default::default() };
-        self.add_claim(&vacancy).await
     }
 }

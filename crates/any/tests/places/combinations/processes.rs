@@ -66,10 +66,21 @@ impl Run {
             let mut process = run.start_job(compacts);
             thread::sleep(Duration::from_millis(run.random.pick(&[0, 5, 20, 80, 300])));
             assert_eq!(process.try_wait().unwrap(), None, "the job has failed");
+            drop(process);
+            run.release_bucket();
         });
         self.note_large_write();
         if compacts {
             self.end_promises_of_undo();
+        }
+    }
+
+    /// Spares the next open of a bucket its wait for a killed writer.
+    fn release_bucket(&self) {
+        let is_bucket = !self.plan.has_directory() && !self.plan.place.is_cluster();
+        let mut setup = self.plan.setup.clone();
+        if is_bucket && setup.names.insert("take_over") {
+            setup.options(self.plan.place).open(self.site.address()).unwrap().close().unwrap();
         }
     }
 

@@ -24,6 +24,15 @@ pub(crate) fn open_options(url: &str, _: Option<&EncryptionKey>, _: Access) -> R
     Err(refusal(url))
 }
 
+pub(crate) fn session_options(
+    _: &Global,
+    url: &str,
+    _: Option<&EncryptionKey>,
+    _: Access,
+) -> Result<Options> {
+    Err(refusal(url))
+}
+
 pub(crate) fn shared(_: &Global, url: &str, _create: bool) -> Result<Arc<dyn pentad_keyspace::SharedBucket>> {
     Err(refusal(url))
 }

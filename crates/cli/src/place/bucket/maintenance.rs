@@ -14,7 +14,7 @@ use pentad_keyspace::wait;
 use pentad_object_backend::{ErrorKind, Verified};
 use serde_json::{Value, json};
 
-use super::open::options;
+use super::open::{options, writer_options};
 use crate::args::Global;
 use crate::error::{Failure, Result};
 use crate::terminal::output::Output;
@@ -62,10 +62,10 @@ fn verify_json(verified: Verified, damage: &[Value]) -> Value {
     })
 }
 
-/// Opens the store as its writer, which fences off any other writer, and frees all unused space. With
-/// `prune`, it first discards all retained commits.
+/// Opens the store as its writer, and frees all unused space. With `prune`, it first discards all retained
+/// commits.
 pub(crate) fn compact(global: &Global, url: &str, prune: bool) -> Result<()> {
-    let backend = options(url, global.encryption_key()?)?.create(false).open(url)?;
+    let backend = writer_options(global, url, global.encryption_key()?)?.create(false).open(url)?;
     let pruned = if prune { backend.store().prune(u64::MAX)? } else { 0 };
     let compacted = backend.store().compact()?;
     let entries = wait(all_entries(&*backend.keyspace()))?;

@@ -22,15 +22,37 @@ pub(super) fn options(url: &str, key: Option<&EncryptionKey>) -> Result<ObjectOp
     Ok(ObjectOptions::new().machine_credentials(machine).encryption_key(key.cloned()).refresh(REFRESH))
 }
 
+/// The options for `url`, with the flags that say how to treat another writer.
+pub(super) fn writer_options(
+    global: &Global,
+    url: &str,
+    key: Option<&EncryptionKey>,
+) -> Result<ObjectOptions> {
+    Ok(options(url, key)?.lock_timeout(global.lock_timeout).take_over(global.take_over))
+}
+
 /// The options of a verb that reads or writes keys.
+pub(crate) fn session_options(
+    global: &Global,
+    url: &str,
+    key: Option<&EncryptionKey>,
+    access: Access,
+) -> Result<pentad_any::Options> {
+    Ok(for_access(writer_options(global, url, key)?, access))
+}
+
+/// The options of a verb that opens no writer.
 pub(crate) fn open_options(
     url: &str,
     key: Option<&EncryptionKey>,
     access: Access,
 ) -> Result<pentad_any::Options> {
-    let options =
-        options(url, key)?.create(access == Access::Create).reclaim_after_first_load(access.is_write());
-    Ok(pentad_any::Options::new().bucket(options))
+    Ok(for_access(options(url, key)?, access))
+}
+
+fn for_access(options: ObjectOptions, access: Access) -> pentad_any::Options {
+    let options = options.create(access == Access::Create).reclaim_after_first_load(access.is_write());
+    pentad_any::Options::new().bucket(options)
 }
 
 /// The store for `serve`, whose readers refresh every second.
@@ -39,5 +61,6 @@ pub(crate) fn shared(
     url: &str,
     create: bool,
 ) -> Result<Arc<dyn pentad_keyspace::SharedBucket>> {
-    Ok(options(url, global.encryption_key()?)?.refresh(Duration::from_secs(1)).create(create).shared(url)?)
+    let options = writer_options(global, url, global.encryption_key()?)?;
+    Ok(options.refresh(Duration::from_secs(1)).create(create).shared(url)?)
 }

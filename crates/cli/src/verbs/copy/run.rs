@@ -3,7 +3,7 @@
 //! The source and the target are each a directory, a cluster or a bucket. The steps are:
 //!
 //! 1. Check the target as far as possible before it is opened for writing. That open creates a directory, and
-//!    fences off the current writer of a bucket.
+//!    with `--take-over` it shuts out the writer of a bucket.
 //! 2. Open the target. Refuse it if it is the source, or if it has entries and `--force` is not given.
 //! 3. Copy the key types of tables, and then the entries of each keyspace. Keys with a lease of etcd and
 //!    expired entries are left out.
@@ -14,7 +14,7 @@
 //! the present state.
 //!
 //! Invariants: the source is only read, unless `--at` copies an older commit back into its own store. A
-//! refused copy writes nothing, and does not fence off the writer of a bucket.
+//! refused copy writes nothing, and does not shut out the writer of a bucket.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -182,7 +182,7 @@ pub(crate) fn warn_of_leased_keys(leased: &HashSet<Bytes>) {
     }
 }
 
-/// The checks before the target is opened for writing, which would create a directory or fence off a bucket's
+/// The checks before the target is opened for writing, which would create a directory or shut out a bucket's
 /// writer.
 fn check_unopened_target(
     from: &Place,

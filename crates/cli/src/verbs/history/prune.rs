@@ -19,7 +19,7 @@ pub(crate) fn run(global: &Global, arguments: &PruneArgs) -> Result<()> {
     let session = Session::of(global)?;
     let age = arguments.keep_seconds.map(|seconds| Retention::Age(Duration::from_secs(seconds)));
     let window = arguments.keep_bytes.map(Retention::Bytes).or(age);
-    // Refused before the store is opened, which would fence off the writer of a bucket.
+    // Refused before the store is opened, which could shut out the writer of a bucket.
     if window.is_some() {
         if matches!(session.address, Address::Cluster(_)) {
             let text = "a cluster cannot prune by bytes or seconds: use --before or --keep";

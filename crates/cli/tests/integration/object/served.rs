@@ -11,6 +11,7 @@ use futures_util::StreamExt as _;
 use pentad_client::wire::{self, call, operation::Kind};
 use pentad_client::{Client, Transport as _};
 use pentad_keyspace::{Batch, Event, WatchRequest, wait};
+use pentad_object_backend::{ObjectBackend, StoreEngine as _};
 use pentad_testkit::{PATIENCE, Process, free_address, until};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -188,12 +189,26 @@ fn a_standby_forwards_writes_and_a_read_only_server_refuses_them() {
         ["leader", "follower", "learner"].iter().all(|role| reader.page("/").contains(role))
     });
     shell.ends(&format!("--endpoints {} compact", reader.address), 3, "only the writer");
+    shell.ends("--store URL/served --wait 0 put n 5", 3, &format!("the server at {} writes", writer.address));
     // A verb takes the store from the writer, and a server takes it back.
-    shell.done("--store URL/served put n 5");
+    shell.done("--store URL/served --take-over put n 5");
     until("a server writes", || ask(&standby, "SET other 1") == "+OK");
     drop((writer, standby));
     assert_eq!(ask(&reader, "GET n"), "5");
     assert!(reader.page("/readyz").contains(" 200 "));
+}
+
+/// The server shut out the running program.
+#[test]
+fn f47_a_server_only_reads_until_a_writing_program_has_ended() {
+    let shell = Shell::new();
+    let program = ObjectBackend::open(format!("{}/served", shell.url)).unwrap();
+    let server = Server::start(&shell, "--insecure");
+    until("it names the cause", || server.page("/").contains("a program writes"));
+    program.put_batch(&[("k".into(), "v".into())]).unwrap();
+    assert_eq!(reply(send(&server.redis, "GET k")).unwrap(), "v");
+    program.close().unwrap();
+    until("it writes", || server.is_writer());
 }
 
 #[test]

@@ -97,3 +97,19 @@ fn reading_and_refused_verbs_leave_the_writer_alone() {
     assert!(!shell.both.sandbox.path("new").exists());
     assert_eq!(writer.put_batch(&[]), Ok(2));
 }
+
+/// A `put` shut out the running writer, which then read its old value.
+#[test]
+fn f47_a_writing_verb_shuts_out_a_writer_only_on_request() {
+    let shell = Shell::new();
+    let writer = ObjectBackend::open(&shell.url).unwrap();
+    for verb in ["put k refused", "compact"] {
+        shell.ends(&format!("--store URL --wait 0 {verb}"), 3, "another program or handle writes");
+    }
+    writer.put_batch(&[("k".into(), "old".into())]).unwrap();
+    shell.ends("--store store --take-over put k v", 2, "is for a store in a bucket");
+    shell.ends("serve --store URL --take-over --insecure --listen 127.0.0.1:0", 2, "no option to take over");
+    shell.done("--store URL --take-over put k new");
+    pentad_testkit::until("the old writer stops reading", || writer.get(b"k").is_err());
+    assert_eq!(shell.done("--store URL get k").text(), "new");
+}
