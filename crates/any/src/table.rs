@@ -31,10 +31,10 @@ mod layout;
 mod listing;
 mod page;
 mod reads;
-mod value;
 mod watch;
 mod writes;
 
+pub use pentad_core::tables::{OwnedValueSuchAsString, TableValue};
 use pentad_core::tables::{TableDefinition, TableKey};
 use pentad_keyspace::{Batch, Result};
 
@@ -47,7 +47,6 @@ use self::layout::Layout;
 pub use self::listing::{TableInfo, recorded_key_type, tables_in};
 pub use self::page::{PageRequest, TablePage};
 pub use self::reads::TableRange;
-pub use self::value::{OwnedValueSuchAsString, TableValue};
 pub use self::watch::{TableChange, TableEvent, TableWatch};
 use crate::{
     AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader, Snapshot, Store, Transaction,
@@ -59,7 +58,7 @@ use crate::{
 /// The first put records the type of its keys. While the table has rows, calls with another type fail with
 /// [`WrongType`](crate::ErrorKind::WrongType). For the writes of a transaction or a batch, the commit fails.
 ///
-/// Reads need a value type that is `DeserializeOwned`. So use `String` for a `&str`, and write it with
+/// The type of the values must be `DeserializeOwned`. So use `String` for a `&str`, and write it with
 /// `put_ref`.
 ///
 /// ```
@@ -143,16 +142,19 @@ use crate::{
 ///
 /// # Values that a codec refuses
 ///
-/// A put refuses the following values with `InvalidInput`, and the old row stays.
+/// A put refuses with `InvalidInput` a value that would not come back as it is, and the old row stays. For example:
 ///
 /// - JSON has no NaN, no infinity, no `Some(None)` or `Some(())`, and at most 127 levels of nesting. Postcard
 ///   has all of these.
-/// - Postcard does not support serde's `untagged`, `tag`, `flatten` and `skip_serializing_if`.
+/// - Postcard has no `untagged`, `tag` or `flatten`, no field that `skip_serializing_if` skips, and no variant after
+///   one with `skip`.
+/// - With either codec, a skipped field may come back with another value, two fields may have one name, or an
+///   `untagged` enum may read as an earlier variant.
 ///
-/// Some types cannot read their own output: a field has `skip_serializing` and no default, two fields have
-/// one name, or a tagged enum holds a `u128`. A put needs only `Serialize`, so it cannot see that. After
-/// `with_codec`, also with `Codec::Json`, each put decodes its value once and refuses such a row. An
-/// `untagged` enum always reads as its first variant that fits.
+/// The check decodes the value, and compares what `Serialize` shows of the two. So it does not see a field that is never
+/// written, nor which of two `untagged` variants with equal contents a field has. A type of only derived and standard parts
+/// is decoded once for each variant and field. Any other is decoded at each put: one with `tag`, `untagged`, `flatten`,
+/// `with`, `alias`, several unnamed fields, a `Box`, or a `Deserialize` by hand.
 #[derive(Debug)]
 pub struct Table<P, K, V> {
     /// A reference to a store, a snapshot, a transaction or a batch, or the reader of a transaction.
@@ -169,7 +171,7 @@ impl<P, K, V> Table<P, K, V> {
 }
 
 /// A definition whose name [`Table::named`] replaces.
-fn unnamed<K, V>() -> TableDefinition<K, V> {
+fn unnamed<K, V: TableValue>() -> TableDefinition<K, V> {
     TableDefinition::new("unnamed")
 }
 
@@ -206,7 +208,7 @@ macro_rules! tables_of {
 
             /// A table whose name is known only at run time, with JSON values; [`Table::named`] allows other
             /// codecs. Fails if the name is empty or has a NUL.
-            pub fn table_named<K: TableKey, V>(
+            pub fn table_named<K: TableKey, V: TableValue>(
                 &$($mut)? self,
                 name: &str,
             ) -> Result<Table<&$($mut)? Self, K, V>> {
@@ -239,7 +241,7 @@ macro_rules! tables_of {
 
             /// A table whose name is known only at run time, with JSON values; [`Table::named`] allows other
             /// codecs. Fails if the name is empty or has a NUL.
-            pub fn table_named<K: TableKey, V>(
+            pub fn table_named<K: TableKey, V: TableValue>(
                 &$($mut)? self,
                 name: &str,
             ) -> Result<Table<&$($mut)? Self, K, V>> {
@@ -271,7 +273,7 @@ macro_rules! tables_of_reader {
             }
 
             /// A table whose name is known only at run time; see [`Store::table_named`].
-            pub fn table_named<K: TableKey, V>(self, name: &str) -> Result<Table<Self, K, V>> {
+            pub fn table_named<K: TableKey, V: TableValue>(self, name: &str) -> Result<Table<Self, K, V>> {
                 self.table(unnamed()).named(name)
             }
         }
@@ -301,7 +303,7 @@ pub trait BatchTables {
     fn table<K: TableKey, V>(&mut self, definition: TableDefinition<K, V>) -> Table<&mut Batch, K, V>;
 
     /// A table whose name is known only at run time; see [`Store::table_named`].
-    fn table_named<K: TableKey, V>(&mut self, name: &str) -> Result<Table<&mut Batch, K, V>> {
+    fn table_named<K: TableKey, V: TableValue>(&mut self, name: &str) -> Result<Table<&mut Batch, K, V>> {
         self.table(unnamed()).named(name)
     }
 }

@@ -10,8 +10,11 @@ mod key;
 mod key_text;
 mod key_type;
 mod output;
+mod round_trip;
+mod value;
 
 pub use codec::Codec;
 pub use definition::TableDefinition;
 pub use key::{INNER_PART, LAST_PART, TableKey};
 pub use key_type::KeyType;
+pub use value::{OwnedValueSuchAsString, TableValue};

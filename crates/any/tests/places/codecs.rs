@@ -73,26 +73,45 @@ fn keys_keep_their_types_inside_tagged_enums_and_flattened_fields() {
 }
 
 #[test]
-fn with_a_named_codec_the_type_itself_decides() {
+fn the_type_itself_decides() {
     #[derive(Debug, Deserialize, Serialize)]
     #[serde(tag = "kind")]
     enum Wide {
         Id { id: u128 },
     }
-    assert!(put(Some(Codec::Json), Wide::Id { id: 1 }).unwrap_err().contains("cannot be read back"));
+    assert!(put(None, Wide::Id { id: 1 }).unwrap_err().contains("cannot be read back"));
 
     fn or_nan<'a, D: Deserializer<'a>>(input: D) -> Result<f64, D::Error> {
         Ok(Option::deserialize(input)?.unwrap_or(f64::NAN))
     }
     #[derive(Debug, Deserialize, Serialize)]
     struct Reading(#[serde(deserialize_with = "or_nan")] f64);
-    put(Some(Codec::Json), Reading(f64::NAN)).unwrap();
-    put(Some(Codec::Json), Reading(f64::INFINITY)).unwrap_err();
+    put(None, Reading(f64::NAN)).unwrap();
+    put(None, Reading(f64::INFINITY)).unwrap_err();
 }
 
+/// Only a table with a named codec decoded its values, and none compared them. `pentad-core` tests each attribute.
 #[test]
-fn a_put_needs_no_deserialize() {
-    let store = Store::in_memory().unwrap();
-    store.table(TableDefinition::<u8, &str>::new("t")).put(1, "tea").unwrap();
-    assert_eq!(store.table(TableDefinition::<u8, String>::new("t")).get(1).unwrap().unwrap(), "tea");
+fn f47_a_put_refuses_a_value_that_would_change() {
+    #[derive(Debug, Deserialize, Serialize)]
+    enum Role {
+        Guest,
+        #[serde(skip)]
+        _Unknown,
+        Member,
+        Owner,
+    }
+    put(Some(Codec::Postcard), Role::Guest).unwrap();
+    let refusal = put(Some(Codec::Postcard), Role::Member).unwrap_err();
+    assert!(refusal.contains("as another value") && refusal.contains("Codec::Json"), "{refusal}");
+    put(None, Role::Member).unwrap();
+
+    #[derive(Debug, Deserialize, Serialize)]
+    #[serde(untagged)]
+    enum Number {
+        Small(u8),
+        Large(u64),
+    }
+    put(None, Number::Large(500)).unwrap();
+    assert!(put(None, Number::Large(5)).unwrap_err().contains("as another value"));
 }

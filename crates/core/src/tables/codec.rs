@@ -16,17 +16,18 @@ use serde::de::value::SeqDeserializer;
 
 use super::json;
 use super::output::Output;
+use super::round_trip::{Loss, RoundTrip};
 use crate::limits::VALUE_BYTES_MAX;
 
 /// The first byte of a value in postcard. UTF-8 never has this byte, so JSON cannot begin with it.
-const POSTCARD: u8 = 0xf5;
+pub(super) const POSTCARD: u8 = 0xf5;
 /// The first byte of a raw value, which `TableDefinition` writes itself. UTF-8 never has this byte either.
 pub(super) const RAW: u8 = 0xf6;
 /// The capacity with which the buffer for JSON begins.
 const JSON_CAPACITY_BYTES: usize = 128;
 
 /// The encoding in which a table writes its values. Every table reads all of them, so you can change the
-/// codec of a table that has rows.
+/// codec of a table that has rows. With either codec, a write refuses a value that would not read back as it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Codec {
@@ -38,71 +39,60 @@ pub enum Codec {
     /// [postcard](https://docs.rs/postcard), which is compact because it has no field names.
     ///
     /// So the fields of a type must never change; add a last variant to an enum instead. A write refuses a
-    /// value that it cannot read back, such as one with `#[serde(untagged)]`. Do not use
-    /// `skip_serializing_if`.
+    /// value that needs names, such as one with `#[serde(untagged)]` or with a field that `skip_serializing_if` skips.
     Postcard,
 }
 
-/// [`decode`] for one type.
-pub(super) type Decoder<V> = fn(&[u8]) -> Result<V, String>;
-
-/// Encodes `value`, and refuses it if it would not read back. With a `decoder`, the check includes a trial
-/// decoding. Postcard writes into `buffer`, which must be empty.
+/// Encodes `value` into the empty `buffer`, and refuses it if it would not read back as it is.
 ///
 /// An error is the end of a sentence that begins with "the value for this row".
 pub(super) fn encode<V: Serialize>(
     codec: Codec,
     value: &V,
-    decoder: Option<Decoder<V>>,
+    round_trip: RoundTrip<V>,
     buffer: Vec<u8>,
 ) -> Result<Vec<u8>, String> {
-    match codec {
-        Codec::Json => encode_json(value, decoder),
-        Codec::Postcard => encode_postcard(value, decoder, buffer),
-    }
-}
-
-fn encode_json<V: Serialize>(value: &V, decoder: Option<Decoder<V>>) -> Result<Vec<u8>, String> {
-    let refused = |error| format!("cannot be written as JSON: {error}");
-    let mut output = Output::new(Vec::with_capacity(JSON_CAPACITY_BYTES), VALUE_BYTES_MAX);
-    let written = json::write(value, &mut output);
-    // If the value is too long, that has also failed the encoder, and only the output knows the reason.
-    let bytes = output.finish()?;
-    written.map_err(refused)?;
-    let decoded = decoder.map(|decode| decode(&bytes));
-
-    // JSON writes some parts, such as NaN and `Some(None)`, as `null`, and so loses them.
-    let lossy_parts = json::lossy_nulls(value).map_err(refused)?;
-    if let Some(part) = lossy_parts.first() {
-        // A type with its own `Deserialize` may restore these parts.
-        let is_restored = match &decoded {
-            Some(Ok(copy)) => json::lossy_nulls(copy).map_err(refused)? == lossy_parts,
-            Some(Err(_)) | None => false,
-        };
-        if !is_restored {
-            return Err(format!("cannot be written as JSON: it contains {part}; use `Codec::Postcard`"));
-        }
-    }
-    if let Some(Err(why)) = decoded {
-        return Err(format!("cannot be read back from JSON: {why}"));
-    }
+    let bytes = match codec {
+        Codec::Json => encode_json(value, buffer)?,
+        Codec::Postcard => encode_postcard(value, buffer)?,
+    };
+    round_trip.check(codec, value, &bytes).map_err(|loss| refusal(codec, loss, &bytes))?;
     Ok(bytes)
 }
 
-fn encode_postcard<V: Serialize>(
-    value: &V,
-    decoder: Option<Decoder<V>>,
-    mut buffer: Vec<u8>,
-) -> Result<Vec<u8>, String> {
+fn encode_json<V: Serialize>(value: &V, mut buffer: Vec<u8>) -> Result<Vec<u8>, String> {
+    buffer.reserve(JSON_CAPACITY_BYTES);
+    let mut output = Output::new(buffer, VALUE_BYTES_MAX);
+    let written = json::write(value, &mut output);
+    // If the value is too long, that has also failed the encoder, and only the output knows the reason.
+    let bytes = output.finish()?;
+    written.map_err(|error| format!("cannot be written as JSON: {error}"))?;
+    Ok(bytes)
+}
+
+fn encode_postcard<V: Serialize>(value: &V, mut buffer: Vec<u8>) -> Result<Vec<u8>, String> {
     buffer.push(POSTCARD);
     let mut output = Output::new(buffer, VALUE_BYTES_MAX);
     let written = postcard::serialize_with_flavor(value, &mut output);
     let bytes = output.finish()?;
     written.map_err(|error| format!("cannot be written as postcard: {error}"))?;
-    if let Some(decode) = decoder {
-        decode(&bytes).map_err(|why| format!("needs `Codec::Json` to be read back: {why}"))?;
-    }
     Ok(bytes)
+}
+
+/// Describes the `loss` of the value that `codec` has encoded as `bytes`, and names the remedy.
+#[cold]
+fn refusal(codec: Codec, loss: Loss, bytes: &[u8]) -> String {
+    let why = match loss {
+        Loss::Unreadable(why) => why,
+        Loss::Changed => "it would come back as another value".to_owned(),
+    };
+    let has_null = bytes.windows(b"null".len()).any(|text| text == b"null");
+    let (name, other_codec) = match codec {
+        Codec::Json if has_null => ("JSON", ", or use `Codec::Postcard` for NaN, infinity and `Some(None)`"),
+        Codec::Json => ("JSON", ""),
+        Codec::Postcard => ("postcard", ", or use `Codec::Json`"),
+    };
+    format!("cannot be read back from {name}: {why}; change the serde attributes of its type{other_codec}")
 }
 
 /// Decodes a stored value in the encoding that its first byte names. An error says why it is not a `V`.

@@ -18,10 +18,12 @@ use bytes::{Buf as _, Bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::codec::{Codec, Decoder, RAW, decode, encode};
+use super::codec::{Codec, RAW, decode, encode};
 use super::key::{LAST_PART, PART_BYTES_MAX, TableKey};
 use super::key_text::describe_row;
 use super::output::too_long;
+use super::round_trip::RoundTrip;
+use super::value::TableValue;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::keys::prefix_bounds;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -53,9 +55,8 @@ pub struct TableDefinition<K, V> {
     name: &'static str,
     /// The encoding of written values. Reads detect the encoding from the first byte of a value.
     codec: Codec,
-    /// If set, each write decodes its value again, to check that it can be read. `with_codec` sets the
-    /// decoder. `new` cannot, because it does not require `V: Deserialize`.
-    decoder: Option<Decoder<V>>,
+    /// Checks that a written value reads back.
+    round_trip: RoundTrip<V>,
     /// If set, values are written as raw bytes, and `codec` is ignored.
     raw: Option<RawCodec<V>>,
     /// The name of the type of the whole key, for messages. `pentad-any` sets it when a handle has fixed the
@@ -85,24 +86,30 @@ impl<K, V> TableDefinition<K, V> {
     /// # Panics
     ///
     /// When the name is empty or contains a NUL. In a constant, this is a compile-time error.
-    pub const fn new(name: &'static str) -> Self {
+    pub const fn new(name: &'static str) -> Self
+    where
+        V: TableValue,
+    {
         assert!(!name.is_empty(), "a table has a name");
         let mut at = 0;
         while at < name.len() {
             assert!(name.as_bytes()[at] != 0, "the name of a table has no NUL in it");
             at += 1;
         }
-        Self { name, codec: Codec::Json, decoder: None, raw: None, key_type: None, types: PhantomData }
+        Self {
+            name,
+            codec: Codec::Json,
+            round_trip: RoundTrip::new(),
+            raw: None,
+            key_type: None,
+            types: PhantomData,
+        }
     }
 
-    /// A definition of this table that writes its values with `codec`. Each write also decodes its value
-    /// once, and refuses the value if that fails.
+    /// A definition of this table that writes its values with `codec`.
     #[must_use]
-    pub const fn with_codec(self, codec: Codec) -> Self
-    where
-        V: DeserializeOwned,
-    {
-        Self { codec, decoder: Some(decode::<V>), raw: None, ..self }
+    pub const fn with_codec(self, codec: Codec) -> Self {
+        Self { codec, raw: None, ..self }
     }
 
     /// A definition of this table that writes the bytes of its values as they are. With values of the type
@@ -118,8 +125,8 @@ impl<K, V> TableDefinition<K, V> {
     /// For `pentad-any`: a definition of this table with another type of keys.
     #[doc(hidden)]
     pub fn with_keys<L>(self) -> TableDefinition<L, V> {
-        let Self { name, codec, decoder, raw, key_type, .. } = self;
-        TableDefinition { name, codec, decoder, raw, key_type, types: PhantomData }
+        let Self { name, codec, round_trip, raw, key_type, .. } = self;
+        TableDefinition { name, codec, round_trip, raw, key_type, types: PhantomData }
     }
 
     /// For `pentad-any`: names the type of the whole key, of which `K` is only the last parts. Messages need
@@ -188,18 +195,12 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] if the key or the value is too long, or the codec cannot store the value.
+    /// [`ErrorKind::InvalidInput`] if the key or the value is too long, or the value would not
+    /// read back as it is.
     pub fn row(self, key: &K::Given<'_>, value: &V) -> Result<(Vec<u8>, Vec<u8>)> {
         let key = self.key(key);
         let value = self.write_value(&key, value)?;
         Ok((key, value))
-    }
-
-    /// For `pentad-any`: refuses a stored key of more than `limit` bytes, which would fail its whole commit.
-    #[doc(hidden)]
-    pub fn check_key(key: &[u8], limit: usize) -> Result<()> {
-        // Any name will do, because the message takes the name of the table from the stored key.
-        Self::new("unnamed").check_length(key, limit)
     }
 
     /// For `pentad-any`: refuses a stored key of more than `limit` bytes, and names its row in the error.
@@ -236,7 +237,7 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
             buffer.extend_from_slice(bytes);
             return Ok(buffer);
         }
-        encode(self.codec, value, self.decoder, buffer).map_err(|why| self.refused_value(key, &why))
+        encode(self.codec, value, self.round_trip, buffer).map_err(|why| self.refused_value(key, &why))
     }
 
     /// For `pentad-any`: refuses a value for the stored key `key` that takes at least `bytes`, if no store

@@ -1,13 +1,10 @@
 //! Values as JSON that reads back as it was written.
 //!
-//! A put needs only `Serialize`, so it cannot try to decode its value. These files handle the known mismatches
-//! between serde and JSON instead: [`writer`] the depth, [`nulls`] the values that become `null`, and [`reader`]
-//! the keys of maps that are not text. Such a *scalar* key is a number or a boolean.
+//! These files handle the mismatches between serde and JSON that need no refusal: [`reader`] reads the keys of maps that
+//! are not text, and [`writer`] keeps them apart from those that are. Such a *scalar* key is a number or a boolean.
 
-mod nulls;
 mod reader;
 mod writer;
 
-pub(super) use nulls::lossy_nulls;
 pub(super) use reader::read;
 pub(super) use writer::write;

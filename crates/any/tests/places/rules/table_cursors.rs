@@ -28,7 +28,8 @@ fn listed(keys: impl Iterator<Item = Result<u8>>) -> Vec<u8> {
 }
 
 pub(super) fn keys_decode_no_values(case: &Case) {
-    /// No row decodes as this type, and it is not even a serde type.
+    /// No row decodes as this type.
+    #[derive(serde::Deserialize)]
     struct Opaque;
     const KEYS: TableDefinition<(&str, u8), Opaque> = TableDefinition::new("t/m");
 

@@ -1,4 +1,4 @@
-//! The bound on the values of a read. It equals `DeserializeOwned`.
+//! The bound on the values of a table. It equals `DeserializeOwned`.
 //!
 //! For a `&str`, the compiler ignores custom diagnostics, and prints only the name of the trait with the lifetime. So
 //! that name says what to do.
