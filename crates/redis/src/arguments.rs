@@ -29,15 +29,6 @@ pub(crate) fn integer(argument: &[u8]) -> Result<i64, Refusal> {
     wrong("value is not an integer or out of range")
 }
 
-/// Parses a floating-point number. Infinity is valid, and NaN is not.
-pub(crate) fn float(argument: &[u8]) -> Result<f64, Refusal> {
-    let number = std::str::from_utf8(argument).ok().and_then(|text| text.parse::<f64>().ok());
-    match number {
-        Some(number) if !number.is_nan() => Ok(number),
-        _ => wrong("value is not a valid float"),
-    }
-}
-
 /// Whether an argument equals this word, ignoring case.
 pub(crate) fn is(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
@@ -125,7 +116,6 @@ mod tests {
         for bad in ["", "+1", "01", " 1", "1.0", "9223372036854775808", "-0"] {
             assert!(integer(bad.as_bytes()).is_err(), "{bad}");
         }
-        assert!(float(b"nan").is_err() && float(b"x").is_err());
     }
 
     #[test]

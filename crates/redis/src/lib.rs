@@ -114,7 +114,7 @@
 //! | | A cursor works on every node. If its own node has stopped, or made 10,000 newer ones, the scan starts over and repeats keys. |
 //! | `KEYS` | It refuses to list more than 1,000,000 keys. |
 //! | `RANDOMKEY` | From 64 keys on, the keys have different probabilities. |
-//! | `INCRBYFLOAT` | It computes with 64 bits: 0.1 + 0.2 is 0.30000000000000004. |
+//! | `INCRBYFLOAT` | It takes no hexadecimal numbers. On every processor, its sums are those of Redis on x86-64. |
 //! | `MEMORY USAGE` | It returns the bytes of the key and its value. |
 //! | `INFO` | Counters describe one node. `used_memory` is its resident memory, or its bounded size (`docs/operations/size.md`). `expires` and `avg_ttl` are estimates from the first 1,000 keys. |
 //! | `AUTH` | A node without tokens refuses it. The user name is ignored. |
@@ -146,6 +146,7 @@ mod databases;
 mod guide;
 mod invocation;
 mod link;
+mod long_double;
 mod pattern;
 mod peers;
 mod permission;

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use pentad_keyspace::Expiry;
 
 use super::strings::write_back;
-use crate::arguments::{float, integer};
+use crate::arguments::integer;
 use crate::databases::Database;
+use crate::long_double::LongDouble;
 use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::{INTEGER_BYTES_MAX, Reply, decimal};
 
@@ -36,16 +37,11 @@ pub(crate) fn checked_sum(before: i64, delta: i64) -> Result<i64, Refusal> {
 }
 
 pub(super) async fn add_float(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
-    let before = match keys.get(&arguments[0]).await? {
-        Some(value) => float(&value)?,
-        None => 0.0,
-    };
-    let sum = before + float(&arguments[1])?;
-    if !sum.is_finite() {
+    let before = keys.get(&arguments[0]).await?;
+    let before = LongDouble::parse(before.as_deref().unwrap_or(b"0"))?;
+    let Some(text) = before.sum_as_text(LongDouble::parse(&arguments[1])?) else {
         return wrong("increment would produce NaN or Infinity");
-    }
-    // The shortest text that reads as the same number; never with an exponent.
-    let text = sum.to_string();
+    };
     write_back(keys, &arguments[0], text.clone().into(), "incrbyfloat").await?;
     Ok(Reply::text(text))
 }

@@ -145,6 +145,36 @@ async fn rare_commands_and_errors_are_those_of_redis() {
     served.node.shutdown().await;
 }
 
+/// The sums had 53 bits, so 0.1 + 0.2 was 0.30000000000000004. On other processors, Redis itself has other sums.
+#[cfg(target_arch = "x86_64")]
+#[tokio::test]
+async fn f47_sums_of_floats_are_those_of_redis() {
+    let Some(redis) = Redis::start().await else {
+        return skip("f47_sums_of_floats_are_those_of_redis", "redis-server is not installed");
+    };
+    let served = ServedDirectory::start().await;
+    let mut pair = Pair::connect(&redis, &served.address, 2).await;
+    let edges = "0 -0 0.1 +.2 5. 1000.1 -1E3 9007199254740993 18446744073709551617 18446744073709551619 1e-17 -4e-18 \
+                 0.000003814697265625 1e400 1.1e4932 1.2e4932 1e-4940 1e-4960 0e99999999999 1e99999999999 \
+                 -inf Infinity nan 1e . 1_0 --1";
+    let longest = ["1".repeat(4_000), format!("1.{}", "3".repeat(5_117)), format!("1.{}", "3".repeat(5_118))];
+    let edges = Vec::from_iter(edges.split(' ').chain(longest.iter().map(String::as_str)));
+    for first in &edges {
+        let sums =
+            Vec::from_iter(edges.iter().map(|second| format!("SET f {first}; INCRBYFLOAT f {second}")));
+        pair.compare(&sums.join("; ")).await;
+    }
+
+    let mut random = Random::new(11);
+    for power in -25..25 {
+        let mut add =
+            || format!("INCRBYFLOAT f {}{}e{power}", ["", "-"][random.index(2)], random.index(100_000));
+        let sums = Vec::from_iter((0..40).map(|_| add()));
+        pair.compare(&format!("DEL f; {}; GET f", sums.join("; "))).await;
+    }
+    served.server.shutdown().await;
+}
+
 /// `cjson` changed fractions, made objects of arrays with gaps, and raised errors that became successful replies.
 #[tokio::test]
 async fn f31_scripts_convert_values_as_in_redis() {
