@@ -122,7 +122,7 @@ fn kind_of(object: Borrowed<'_, '_, PyAny>) -> String {
     object.get_type().name().map_or_else(|_| "this type".to_owned(), |name| name.to_string())
 }
 
-/// A time to live: a number of seconds, a `timedelta`, or the deadline as a `datetime`.
+/// A time to live: a number of seconds, a `timedelta`, the deadline as a `datetime`, or "keep".
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TimeToLive(Expiry);
 
@@ -136,10 +136,13 @@ impl FromPyObject<'_, '_> for TimeToLive {
         if object.is_instance_of::<PyDateTime>() {
             return Ok(Self(time_of_datetime(&object, "ttl")?.into()));
         }
+        if object.cast::<PyString>().is_ok_and(|text| *text == "keep") {
+            return Ok(Self(Expiry::Keep));
+        }
         let seconds: f64 = object.extract().map_err(|_| {
             let kind = kind_of(object);
             PyTypeError::new_err(format!(
-                "a time to live must be a number of seconds or a timedelta, not {kind}"
+                "a time to live must be a number of seconds, a timedelta, a datetime or \"keep\", not {kind}"
             ))
         })?;
         seconds_of(seconds).map(Expiry::After).map(Self)

@@ -73,10 +73,10 @@ impl Batch {
         Ok(())
     }
 
-    /// Adds to the decimal number at a key; an absent key counts as 0.
-    #[pyo3(signature = (key, by=1, /))]
-    fn increment(&mut self, key: Key, by: i64) -> PyResult<()> {
-        self.contents()?.increment(key, by);
+    /// Adds to the decimal number at a key; see `Store.increment`.
+    #[pyo3(signature = (key, by=1, /, *, ttl=None))]
+    fn increment(&mut self, key: Key, by: i64, ttl: Option<TimeToLive>) -> PyResult<()> {
+        self.contents()?.increment_expiring(key, by, expiry_of(ttl));
         Ok(())
     }
 

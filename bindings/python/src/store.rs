@@ -87,7 +87,8 @@ impl Store {
         }
     }
 
-    /// Stores a value. With `ttl`, it expires in that many seconds, or at that `datetime`.
+    /// Stores a value. With `ttl`, it expires in that many seconds, or at that `datetime`. With "keep", the key
+    /// keeps its deadline.
     #[pyo3(signature = (key, value, *, ttl=None))]
     fn put(&self, py: Python<'_>, key: Key, value: Value, ttl: Option<TimeToLive>) -> PyResult<()> {
         self.write(py, |batch| value.put_into(batch, key, ttl)).map(drop)
@@ -235,10 +236,11 @@ impl Store {
         Ok(self.write(py, |batch| value.put_into(batch.when(&key, expect_of(expected)), key, ttl))?.applied)
     }
 
-    /// Adds to the decimal number at a key and returns the sum. An absent key counts as 0.
-    #[pyo3(signature = (key, by=1, /))]
-    fn increment(&self, py: Python<'_>, key: Key, by: i64) -> PyResult<i64> {
-        Ok(self.write(py, |batch| batch.increment(key, by))?.counter.unwrap_or(by))
+    /// Adds to the decimal number at a key and returns the sum. The key keeps its deadline. An absent key
+    /// counts as 0, and gets `ttl`. A sum beyond 64 bits raises InputError.
+    #[pyo3(signature = (key, by=1, /, *, ttl=None))]
+    fn increment(&self, py: Python<'_>, key: Key, by: i64, ttl: Option<TimeToLive>) -> PyResult<i64> {
+        Ok(self.write(py, |batch| batch.increment_expiring(key, by, expiry_of(ttl)))?.counter.unwrap_or(by))
     }
 
     /// Makes a key expire in `ttl` seconds, or never with None. Returns whether the key exists. The value is

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use pentad_any::Holding;
 use pentad_keyspace::draft::End;
-use pentad_keyspace::{Expiry, KeyRange, Lookup, Row, Scan, Transaction as Running};
+use pentad_keyspace::{KeyRange, Lookup, Row, Scan, Transaction as Running};
 use pyo3::exceptions::PyKeyError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PySlice, PyType};
@@ -13,7 +13,6 @@ use pyo3::types::{PyBytes, PyList, PySlice, PyType};
 use crate::arguments::{Key, TimeToLive, Value, durability_of, expiry_of, range_of, range_of_slice};
 use crate::errors::{ClosedError, ConflictError, of_keyspace};
 use crate::handle::Handle;
-use crate::info::time_of;
 use crate::process::fork::OfProcess;
 use crate::process::interrupt::wait;
 use crate::rows::{Part, RowIterator, Rows};
@@ -205,14 +204,11 @@ impl Transaction {
         Ok(())
     }
 
-    /// For `Cache`: the deadline of a key that this transaction has not written.
+    /// When a key expires; None if it never does, or is absent. The commit depends on the key.
     #[pyo3(signature = (key, /))]
-    fn _deadline(&mut self, py: Python<'_>, key: Key) -> PyResult<Option<SystemTime>> {
+    fn deadline(&mut self, py: Python<'_>, key: Key) -> PyResult<Option<SystemTime>> {
         let running = self.running()?;
-        Ok(match py.detach(|| wait(running.expiry(key.as_ref())))? {
-            Expiry::At(nanoseconds) => Some(time_of(nanoseconds)),
-            Expiry::Never | Expiry::After(_) => None,
-        })
+        py.detach(|| wait(running.expires_at(key)))
     }
 
     /// The number of keys from `start` (inclusive) to `stop` (exclusive). The commit depends on the whole range.
@@ -241,11 +237,11 @@ impl Transaction {
         Ok(self.running()?.view().sequence())
     }
 
-    /// Adds to the decimal number at a key and returns the sum. An absent key counts as 0.
-    #[pyo3(signature = (key, by=1, /))]
-    fn increment(&mut self, py: Python<'_>, key: Key, by: i64) -> PyResult<i64> {
+    /// Adds to the decimal number at a key and returns the sum. See `Store.increment`.
+    #[pyo3(signature = (key, by=1, /, *, ttl=None))]
+    fn increment(&mut self, py: Python<'_>, key: Key, by: i64, ttl: Option<TimeToLive>) -> PyResult<i64> {
         let running = self.running()?;
-        py.detach(|| wait(running.increment(key, by)))
+        py.detach(|| wait(running.increment(key, by, expiry_of(ttl))))
     }
 
     /// Deletes a key if it exists. The commit does not depend on whether it does.

@@ -48,6 +48,8 @@ SPELLINGS = {
     "*.entry_info": ".info",
     "*.iter": ".range",
     "*.put_expiring": ".put.ttl",
+    "*.increment_expiring": ".increment.ttl",
+    "Transaction.expires_at": ".deadline",
     "*.set_expiry": ".expire",
     "*.reader": ".get_file",
     "Store.stream StreamWriter.finish": "Store.put_file",

@@ -184,6 +184,31 @@ def test_counters(db: pentad.Store) -> None:
         db.increment("name")
 
 
+def test_f47_counters_and_puts_keep_deadlines(db: pentad.Store) -> None:
+    """An increment removed the deadline, so a rate limit never started again."""
+    deadline = datetime(2100, 1, 1, tzinfo=UTC)
+    assert db.increment("of the store", ttl=deadline) == 1
+    with db.batch() as batch:
+        batch.increment("of a batch", ttl=deadline)
+    db.transact(lambda transaction: transaction.increment("of a transaction", ttl=deadline))
+    for key in ["of the store", "of a batch", "of a transaction"]:
+        db.put(key, b"10", ttl="keep")
+        assert db.increment(key, ttl=1) == 11
+        with db.transaction() as transaction:
+            transaction.put(key, b"20", ttl="keep")
+            assert transaction.increment(key) == 21
+        with db.transaction() as transaction:
+            assert (transaction.deadline(key), transaction.deadline("absent")) == (deadline, None)
+
+
+def test_f47_a_counter_refuses_an_overflow(db: pentad.Store) -> None:
+    """The sum saturated."""
+    db.increment("n", 2**63 - 1)
+    with pytest.raises(pentad.InputError, match="overflows"):
+        db.increment("n")
+    assert int(db["n"]) == 2**63 - 1
+
+
 def test_entries_expire(db: pentad.Store) -> None:
     db.put("a", b"1", ttl=0.05)
     db.put("b", b"1", ttl=timedelta(hours=1))

@@ -21,12 +21,13 @@ use std::future::poll_fn;
 use std::ops::RangeBounds;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use pentad_core::draft::End;
 use pentad_core::turns::CallStyle;
 use pentad_keyspace::turns::{Watchdog, holding};
 use pentad_keyspace::{
-    At, Bytes, Error, ErrorKind, KeyRange, Outcome, Result, Row, Scan, View, wait, yield_periodically,
+    At, Bytes, Error, ErrorKind, Expiry, KeyRange, Outcome, Result, Row, Scan, View, wait, yield_periodically,
 };
 
 pub use self::holders::{Holders, Holding};
@@ -324,7 +325,23 @@ with_blocking!(
         /// Adds `delta` to the decimal number at `key`, and returns the sum, like [`Store::increment`]. It
         /// reads and puts the key, so no two committed transactions get the same number.
         pub async fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
-            self.core.increment(key, delta).await
+            self.core.increment(key, delta, Expiry::Never).await
+        }
+
+        /// Like [`Self::increment`]. If the key is missing, the new counter gets `expiry`.
+        pub async fn increment_expiring(
+            &mut self,
+            key: impl AsRef<[u8]>,
+            delta: i64,
+            expiry: impl Into<Expiry>,
+        ) -> Result<i64> {
+            self.core.increment(key, delta, expiry.into()).await
+        }
+
+        /// When `key` expires; `None` if it never does, or is absent. A time to live that this transaction has
+        /// set begins only at the commit, so the answer counts it from now.
+        pub async fn expires_at(&mut self, key: impl AsRef<[u8]>) -> Result<Option<SystemTime>> {
+            self.core.expires_at(key).await
         }
     }
 );

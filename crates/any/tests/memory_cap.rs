@@ -140,7 +140,12 @@ fn check_store(store: &Store, long: &Long) {
     refused(commit(&|batch| batch.rename(key, "k")), KEY_BYTES);
     refused(commit(&|batch| batch.when(key, Expect::Absent)), KEY_BYTES);
     refused(commit(&|batch| batch.when("k", Expect::Present).put("k", value)), VALUE_BYTES);
-    refused(commit(&|batch| batch.push(Step::Increment { key: long.key.clone(), delta: 1 })), KEY_BYTES);
+    refused(
+        commit(&|batch| {
+            batch.push(Step::Increment { key: long.key.clone(), delta: 1, expiry: Expiry::Never })
+        }),
+        KEY_BYTES,
+    );
     for (key, value, length) in [(key, &b"v"[..], KEY_BYTES), (b"k", value, VALUE_BYTES)] {
         let mut transaction = store.transaction().unwrap();
         assert!(transaction.get(key).unwrap().is_none());

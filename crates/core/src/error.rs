@@ -76,6 +76,9 @@ pub enum ErrorKind {
     /// A condition of `Batch::ensure` does not hold. Nothing was written. Read the
     /// current state and decide again.
     ConditionFailed,
+    /// The leader of a shared store runs an older version, which lacks this kind of write. Nothing was
+    /// written. Upgrade that process, or stop it.
+    Unsupported,
 }
 
 /// An error of the engine. Cheap to clone: all commits of a failed group share one.
@@ -199,6 +202,7 @@ impl From<Error> for io::Error {
             ErrorKind::Locked => io::ErrorKind::WouldBlock,
             ErrorKind::ReadOnly => io::ErrorKind::ReadOnlyFilesystem,
             ErrorKind::Closed => io::ErrorKind::NotConnected,
+            ErrorKind::Unsupported => io::ErrorKind::Unsupported,
             ErrorKind::DiskFull => io::ErrorKind::StorageFull,
             ErrorKind::LimitExceeded => io::ErrorKind::QuotaExceeded,
             ErrorKind::Conflict | ErrorKind::ConditionFailed | ErrorKind::Cancelled => io::ErrorKind::Other,

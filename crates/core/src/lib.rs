@@ -9,12 +9,14 @@
 //! | [`draft`] | buffers the reads and writes of a transaction |
 //! | [`turns`] | lets a transaction finish under contention |
 //! | `tables` | converts typed rows to bytes and back; needs the feature `tables` |
+//! | [`counters`] | parses and adds the numbers of increments |
 //! | [`keys`], [`limits`], [`WatchFilter`] | hash, bound and select keys |
 //! | [`error`], [`numbers`], [`reports`] | the engine's types that the codecs and the keyspace use too |
 //! | `warnings` | carries the warnings of all crates to the program |
 
 #![forbid(unsafe_code)]
 
+pub mod counters;
 pub mod draft;
 pub mod error;
 pub mod keys;

@@ -52,6 +52,8 @@ pub enum Expiry {
     After(Duration),
     /// At this many **nanoseconds** after 1970-01-01 UTC. Prefer a [`SystemTime`], which converts to this.
     At(u64),
+    /// When the entry that the write replaces would have expired. A new key never expires.
+    Keep,
 }
 
 impl From<Duration> for Expiry {
@@ -184,17 +186,54 @@ impl From<Staged> for Content {
 #[expect(missing_docs, reason = "the methods of `Batch` describe each step")]
 pub enum Step {
     InNamespace(String),
-    When { key: Bytes, expect: Expect },
-    WhenRange { range: KeyRange, keys: u64, since: u64 },
-    Put { key: Bytes, value: Content, expiry: Expiry },
-    PutHashed { hash: u64, value: Content },
-    Delete { key: Bytes },
-    DeleteWithHashed { key: Bytes },
-    DeleteHashed { hash: u64 },
-    DeleteRange { range: KeyRange },
-    Increment { key: Bytes, delta: i64 },
-    SetExpiry { key: Bytes, expiry: Expiry },
-    Rename { from: Bytes, to: Bytes },
+    When {
+        key: Bytes,
+        expect: Expect,
+    },
+    WhenRange {
+        range: KeyRange,
+        keys: u64,
+        since: u64,
+    },
+    Put {
+        key: Bytes,
+        value: Content,
+        expiry: Expiry,
+    },
+    PutHashed {
+        hash: u64,
+        value: Content,
+    },
+    Delete {
+        key: Bytes,
+    },
+    DeleteWithHashed {
+        key: Bytes,
+    },
+    DeleteHashed {
+        hash: u64,
+    },
+    DeleteRange {
+        range: KeyRange,
+    },
+    Increment {
+        key: Bytes,
+        delta: i64,
+        expiry: Expiry,
+    },
+    /// The increment of [`KvBackend`](crate::KvBackend): it clears the deadline, and its sum saturates.
+    SaturatingIncrement {
+        key: Bytes,
+        delta: i64,
+    },
+    SetExpiry {
+        key: Bytes,
+        expiry: Expiry,
+    },
+    Rename {
+        from: Bytes,
+        to: Bytes,
+    },
     DropNamespace(String),
 }
 
@@ -283,7 +322,7 @@ impl Batch {
 
     /// Adds the step that `step_of` makes from a copy of `key`, unless the key is too long.
     #[inline]
-    fn push_keyed(&mut self, key: &[u8], step_of: impl FnOnce(Bytes) -> Step) -> &mut Self {
+    pub(crate) fn push_keyed(&mut self, key: &[u8], step_of: impl FnOnce(Bytes) -> Step) -> &mut Self {
         if let Err(error) = check_write(key, 0) {
             return self.refuse(key, error);
         }
@@ -330,7 +369,7 @@ impl Batch {
         self.put_expiring(key, value, Expiry::Never)
     }
 
-    /// Stores a copy of `value` under `key` until it expires.
+    /// Stores a copy of `value` under `key` until it expires. [`Expiry::Keep`] keeps the deadline of the key.
     pub fn put_expiring(
         &mut self,
         key: impl AsRef<[u8]>,
@@ -386,10 +425,20 @@ impl Batch {
         self.delete_range(KeyRange::prefix(prefix))
     }
 
-    /// Adds `delta` to the decimal number at `key`, and clears its deadline. A missing key counts as 0, and
-    /// the sum saturates.
+    /// Adds `delta` to the decimal number at `key`, and keeps its deadline. A missing key counts as 0. The
+    /// commit fails with [`ErrorKind::InvalidInput`] if the sum is no `i64`.
     pub fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> &mut Self {
-        self.push_keyed(key.as_ref(), |key| Step::Increment { key, delta })
+        self.increment_expiring(key, delta, Expiry::Never)
+    }
+
+    /// Like [`Batch::increment`]. If the key is missing, the new counter gets `expiry`.
+    pub fn increment_expiring(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        delta: i64,
+        expiry: impl Into<Expiry>,
+    ) -> &mut Self {
+        self.push_keyed(key.as_ref(), |key| Step::Increment { key, delta, expiry: expiry.into() })
     }
 
     /// Changes the deadline of `key` and keeps its value. A missing key stays absent.
@@ -439,7 +488,7 @@ impl Batch {
 }
 
 impl Step {
-    fn is_operation(&self) -> bool {
+    pub(crate) fn is_operation(&self) -> bool {
         !matches!(self, Self::InNamespace(_) | Self::When { .. } | Self::WhenRange { .. })
     }
 }

@@ -328,7 +328,9 @@ pub(crate) fn visit_steps<'a>(mut namespace: &'a str, steps: &'a [Step], visitor
             Step::DeleteWithHashed { key } => visitor(write(Target::KeyAndHash(key))),
             Step::DeleteHashed { .. } => visitor(write(Target::All)),
             Step::DeleteRange { range } => visitor(write(range.into())),
-            Step::Increment { key, .. } => visitor(effect(Action::Update, Target::Key(key)).storing()),
+            Step::Increment { key, .. } | Step::SaturatingIncrement { key, .. } => {
+                visitor(effect(Action::Update, Target::Key(key)).storing())
+            }
             Step::Rename { from, to } => {
                 visitor(write(Target::Key(from)));
                 visitor(write(Target::Key(to)).storing());

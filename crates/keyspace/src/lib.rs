@@ -61,6 +61,8 @@ mod interfaces;
 mod keyspace;
 #[doc(hidden)]
 pub mod limits;
+#[doc(hidden)]
+pub mod older_servers;
 mod page;
 mod range;
 #[doc(hidden)]
@@ -102,7 +104,7 @@ pub use bytes::Bytes;
 pub use pentad_core::keys::key_hash;
 pub use pentad_core::{WatchFilter, turns};
 #[doc(hidden)]
-pub use pentad_core::{draft, stream_budget, warnings};
+pub use pentad_core::{counters, draft, stream_budget, warnings};
 #[doc(hidden)]
 pub use pentad_traits as traits;
 pub use pentad_traits::{

@@ -22,7 +22,7 @@
 //!
 //! | read | the commit depends on |
 //! | --- | --- |
-//! | `get`, `get_many`, `info`, `expiry`, `prefetch_info` | each key that the view has answered |
+//! | `get`, `get_many`, `info`, `expires_at`, `prefetch_info` | each key that the view has answered |
 //! | `rows`, `scan` | the whole range; after `with_partial_ranges` or if exclusive, the part that was read |
 //! | `count` | the whole range |
 //! | `first`, `pop`, and their forms for a prefix | the range up to the returned row |
@@ -34,6 +34,7 @@
 //! commit. After a failed read, or a commit that failed or was dropped, no commit succeeds.
 
 mod commit;
+mod deadlines;
 mod part;
 mod rows;
 mod scans;
@@ -126,7 +127,7 @@ pub struct Pending {
     pub stored: Option<Info>,
     /// The length of the value.
     pub length: u64,
-    /// When the entry expires.
+    /// When the entry expires. This is never [`Expiry::Keep`].
     pub expiry: Expiry,
 }
 
@@ -401,22 +402,29 @@ impl Transaction {
     pub async fn info_shared(&self, key: impl AsRef<[u8]>) -> Result<Option<Pending>> {
         self.begin_call().await?;
         let key = clip_key(key.as_ref());
-        // A put or a delete decides the answer. A renewal only replaces the expiry of the stored entry.
-        let new_expiry = match self.part().lock().writes.get(key) {
+        // A put or a delete decides the answer, except for a deadline that the put keeps. A renewal only replaces
+        // the expiry of the stored entry.
+        let (put_length, new_expiry) = match self.part().lock().writes.get(key) {
             Some(Write::Delete) => return Ok(None),
             Some(Write::Put(value, expiry)) => {
                 let length = match value {
                     Value::Borrowed(bytes) => bytes.len() as u64,
                     Value::Held(content) => content.length(),
                 };
-                return Ok(Some(Pending { stored: None, length, expiry }));
+                if expiry != Expiry::Keep {
+                    return Ok(Some(Pending { stored: None, length, expiry }));
+                }
+                (Some(length), None)
             }
-            Some(Write::SetExpiry(expiry)) => Some(expiry),
-            None => None,
+            Some(Write::SetExpiry(expiry)) => (None, Some(expiry)),
+            None => (None, None),
         };
         if !self.part().infos().contains_key(key) {
             let info = self.read(self.view().info(Lookup::Key(key))).await?;
             self.part().add_read(Bytes::copy_from_slice(key), info);
+        }
+        if let Some(length) = put_length {
+            return Ok(Some(Pending { stored: None, length, expiry: self.part().kept_expiry(key) }));
         }
         let pending = |info: Info| Pending {
             stored: Some(info),
@@ -424,23 +432,6 @@ impl Transaction {
             expiry: new_expiry.unwrap_or(info.deadline.into()),
         };
         Ok(self.part().infos()[key].map(pending))
-    }
-
-    /// For the front ends: [`Pending::expiry`] alone, which is cheaper in a directory. An absent key never
-    /// expires.
-    #[doc(hidden)]
-    pub async fn expiry(&mut self, key: &[u8]) -> Result<Expiry> {
-        self.begin_call().await?;
-        let part = self.part_mut();
-        // A store in this process can look up the deadline without the rest of the metadata.
-        if part.draft().writes.get(key).is_none()
-            && let Some(view) = part.view.direct()
-        {
-            let deadline = view.deadline(key);
-            part.draft().reads.add_key(key);
-            return self.checked(deadline).map(Expiry::from);
-        }
-        Ok(self.info(key).await?.map_or(Expiry::Never, |entry| entry.expiry))
     }
 
     /// Like [`Transaction::info`] for each key, with overlapping reads. Later calls of `info` read nothing

@@ -29,6 +29,7 @@ pub fn keyspace_error(error: Error) -> keyspace::Error {
         ErrorKind::Conflict => To::Conflict,
         ErrorKind::WrongType => To::WrongType,
         ErrorKind::ConditionFailed => To::ConditionFailed,
+        ErrorKind::Unsupported => To::Unsupported,
         _ => To::Other,
     };
     let io_kind = error.io_kind();

@@ -96,7 +96,7 @@ impl KvBackend for LocalBackend {
     async fn increment(&self, key: &str, delta: i64) -> Result<i64, KvError> {
         self.check_kv_key(key)?;
         let commit = self.commit_within_quota(|batch| {
-            batch.increment(key, delta);
+            batch.saturating_increment(key, delta);
         });
         let outcome = commit.await.map_err(kv_error)?;
         outcome.counter.ok_or_else(|| {

@@ -14,13 +14,13 @@ pub struct Namespace {
 /// The deadline of an entry. An entry without this message does not expire.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Expiry {
-    /// An `Expiry` without either is refused.
-    #[prost(oneof = "expiry::When", tags = "1, 2")]
+    /// An `Expiry` without any is refused.
+    #[prost(oneof = "expiry::When", tags = "1, 2, 3")]
     pub when: ::core::option::Option<expiry::When>,
 }
 /// Nested message and enum types in `Expiry`.
 pub mod expiry {
-    /// An `Expiry` without either is refused.
+    /// An `Expiry` without any is refused.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum When {
         /// Nanoseconds after the leader accepts the write; saturates. With 0 the entry expires at once.
@@ -29,6 +29,9 @@ pub mod expiry {
         /// At this store time, in nanoseconds since 1970-01-01 UTC.
         #[prost(uint64, tag = "2")]
         AtNs(u64),
+        /// The deadline of the entry that the operation replaces. A new key does not expire. Level 5.
+        #[prost(message, tag = "3")]
+        Keep(super::Nothing),
     }
 }
 /// The state of a key that a write requires.
@@ -99,7 +102,7 @@ pub struct DeleteRange {
     pub bounds: ::core::option::Option<Bounds>,
 }
 /// Adds to the decimal number at `key`. A missing key counts as 0. The sum saturates at the ends of 64 bits.
-/// Clears the deadline.
+/// Clears the deadline. These are the rules of `KvBackend`; other callers want `CheckedIncrement`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Increment {
     /// The key.
@@ -156,7 +159,7 @@ pub struct Operation {
     /// An operation without any is refused.
     #[prost(
         oneof = "operation::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -216,6 +219,9 @@ pub mod operation {
         /// Changes nothing, and requests `tail` in the result. Level 1.
         #[prost(message, tag = "16")]
         Tail(super::Nothing),
+        /// Adds to a number, and keeps its deadline. Level 5.
+        #[prost(message, tag = "17")]
+        CheckedIncrement(super::CheckedIncrement),
     }
 }
 /// Operations that are applied together or not at all. All conditions are judged at the same instant. The
@@ -359,9 +365,9 @@ pub mod command {
         /// Like `extended_write`, for a write with `merges_hashes`, which older nodes would overlook. Level 3.
         #[prost(message, tag = "10")]
         MergingWrite(super::Write),
-        /// Like `extended_write`, for a `Stage` with a `pack`, which older nodes would take for a discard. Level 5.
+        /// Like `extended_write`, for a write with an operation of level 5. Older nodes would take a `pack` for a discard.
         #[prost(message, tag = "11")]
-        PackWrite(super::Write),
+        Level5Write(super::Write),
     }
 }
 /// The result of applying a command. Equal on all nodes.
@@ -542,6 +548,20 @@ pub struct Commands {
     /// The writes, in the order of their commits.
     #[prost(message, repeated, tag = "1")]
     pub commands: ::prost::alloc::vec::Vec<Command>,
+}
+/// Adds to the decimal number at `key`, and keeps its deadline. A missing key counts as 0. If the sum overflows 64
+/// bits, the write is refused with INVALID_INPUT.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckedIncrement {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The number to add.
+    #[prost(sint64, tag = "2")]
+    pub delta: i64,
+    /// The deadline of a new counter. An existing one ignores it.
+    #[prost(message, optional, tag = "3")]
+    pub expiry: ::core::option::Option<Expiry>,
 }
 /// Kinds of failures. Treat an unknown kind as UNSPECIFIED.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1852,7 +1872,8 @@ pub mod keys_client {
                 .insert(GrpcMethod::new("pentad.v1.Keys", "CompareAndSwap"));
             self.inner.unary(req, path, codec).await
         }
-        /// Adds to a number; `counter` is the sum.
+        /// Adds to a number by the rules of the message `Increment`; `counter` is the sum. To keep the deadline and refuse
+        /// an overflow, pass a `CheckedIncrement` to `Transact`.
         pub async fn increment(
             &mut self,
             request: impl tonic::IntoRequest<super::IncrementRequest>,
@@ -2125,7 +2146,8 @@ pub mod keys_server {
             &self,
             request: tonic::Request<super::CompareAndSwapRequest>,
         ) -> std::result::Result<tonic::Response<super::WriteResult>, tonic::Status>;
-        /// Adds to a number; `counter` is the sum.
+        /// Adds to a number by the rules of the message `Increment`; `counter` is the sum. To keep the deadline and refuse
+        /// an overflow, pass a `CheckedIncrement` to `Transact`.
         async fn increment(
             &self,
             request: tonic::Request<super::IncrementRequest>,

@@ -3,8 +3,8 @@
 
 use crate::wire::{self, Consistency, Failure, FailureKind, call, condition, operation, within_request};
 
-/// The level of the steps of a pack.
-pub const PACK_LEVEL: u32 = 5;
+/// The level of the steps of a pack, and of the operations that keep a deadline.
+pub const LEVEL_5: u32 = 5;
 
 impl call::Kind {
     /// Whether the call goes through the log of the cluster.
@@ -90,7 +90,19 @@ fn condition_level(expect: &condition::Expect) -> u32 {
 fn operation_level(kind: &operation::Kind) -> u32 {
     use operation::Kind;
     match kind {
-        Kind::Stage(wire::Stage { step: Some(wire::stage::Step::Pack(_)), .. }) => PACK_LEVEL,
+        Kind::Stage(wire::Stage { step: Some(wire::stage::Step::Pack(_)), .. }) => LEVEL_5,
+        // Every member must know the operations in a part. `check_write` refuses a part that does not decode.
+        Kind::Stage(wire::Stage { step: Some(wire::stage::Step::Part(part)), .. }) => {
+            crate::decode_part(part).map_or(1, |part| part.level().max(1))
+        }
+        Kind::CheckedIncrement(_) => LEVEL_5,
+        Kind::Put(wire::Put { expiry: Some(expiry), .. })
+        | Kind::PutStaged(wire::PutStaged { expiry: Some(expiry), .. })
+        | Kind::SetExpiry(wire::SetExpiry { expiry: Some(expiry), .. })
+            if matches!(expiry.when, Some(wire::expiry::When::Keep(_))) =>
+        {
+            LEVEL_5
+        }
         Kind::Put(_)
         | Kind::Delete(_)
         | Kind::DeleteRange(_)

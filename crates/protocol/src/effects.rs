@@ -164,8 +164,9 @@ fn visit_operations(message: &Write, visitor: Visitor<'_>) {
             Kind::DeleteHashed(_) => visitor(write(Target::All)),
             Kind::DeleteRange(delete) => visitor(write(target_of(delete.bounds.as_ref()))),
             // An increment returns the sum, so it writes the key and also reveals its value.
-            Kind::Increment(increment) => {
-                visitor(Effect::new(Action::Update, namespace, Target::Key(&increment.key)).storing())
+            Kind::Increment(crate::wire::Increment { key, .. })
+            | Kind::CheckedIncrement(crate::wire::CheckedIncrement { key, .. }) => {
+                visitor(Effect::new(Action::Update, namespace, Target::Key(key)).storing())
             }
             Kind::SetExpiry(set) => visitor(write(Target::Key(&set.key))),
             Kind::Rename(rename) => {

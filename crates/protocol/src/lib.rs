@@ -35,7 +35,7 @@ pub use wire::{Consistency, Failure, FailureKind};
 // For the other crates of Pentad.
 #[doc(hidden)]
 pub use {
-    call::PACK_LEVEL,
+    call::LEVEL_5,
     failure::{failure_of_request, never_left},
     limits::CALL_BYTES_MAX,
     opaque::Opaque,

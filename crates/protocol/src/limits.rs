@@ -112,6 +112,7 @@ fn check_operation(kind: &operation::Kind) -> Result<usize, Failure> {
         | Kind::DeleteWithHashed(wire::Delete { key })
         | Kind::PutStaged(wire::PutStaged { key, .. })
         | Kind::Increment(wire::Increment { key, .. })
+        | Kind::CheckedIncrement(wire::CheckedIncrement { key, .. })
         | Kind::SetExpiry(wire::SetExpiry { key, .. }) => {
             check_key(key)?;
             Ok(key.len())

@@ -194,6 +194,7 @@ fn check_totals(write: &Write) -> Result<(), Failure> {
             | Kind::DeleteWithHashed(wire::Delete { key })
             | Kind::PutStaged(wire::PutStaged { key, .. })
             | Kind::Increment(wire::Increment { key, .. })
+            | Kind::CheckedIncrement(wire::CheckedIncrement { key, .. })
             | Kind::SetExpiry(wire::SetExpiry { key, .. }) => (checked_length(key)?, 0),
             Kind::Rename(rename) => (checked_length(&rename.from)? + checked_length(&rename.to)?, 0),
             Kind::DeleteHashed(_) => (HASH_BYTES, 0),

@@ -300,6 +300,7 @@ class Transaction(_Lookups[pentad.Transaction]):
     increment = _awaitable(pentad.Transaction.increment)
     delete = _awaitable(pentad.Transaction.delete)
     expire = _awaitable(pentad.Transaction.expire)
+    deadline = _awaitable(pentad.Transaction.deadline)
     count = _awaitable(pentad.Transaction.count)
     first = _awaitable(pentad.Transaction.first)
     last = _awaitable(pentad.Transaction.last)

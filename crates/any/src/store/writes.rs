@@ -38,8 +38,8 @@ with_blocking!(
         /// A false condition of [`Batch::when`] is no error; look at [`Outcome::applied`].
         ///
         /// - [`ErrorKind::ConditionFailed`] if a condition of [`Batch::ensure`] does not hold.
-        /// - [`ErrorKind::InvalidInput`] if a key, a value or the batch is too large, or a step is
-        ///   contradictory.
+        /// - [`ErrorKind::InvalidInput`] if a key, a value or the batch is too large, a step is
+        ///   contradictory, or an increment overflows.
         /// - [`ErrorKind::KeyNotFound`] if a namespace or the source of a rename does not exist.
         /// - [`ErrorKind::WrongType`] if an incremented value is not a number, or a table has another key
         ///   type.
@@ -130,7 +130,7 @@ with_blocking!(
             self.put_expiring(key, value, Expiry::Never).await
         }
 
-        /// Stores `value` under `key` until it expires.
+        /// Stores `value` under `key` until it expires. [`Expiry::Keep`] keeps the deadline of the key.
         #[blocking_example]
         /// use std::time::{Duration, SystemTime};
         ///
@@ -209,7 +209,13 @@ with_blocking!(
             Ok(self.commit(batch).await?.previous.pop().flatten())
         }
 
-        /// Adds `delta` to the decimal number at `key`, and returns the sum; see [`Batch::increment`].
+        /// Adds `delta` to the decimal number at `key`, and returns the sum. The key keeps its deadline.
+        ///
+        /// # Errors
+        ///
+        /// - [`ErrorKind::WrongType`] if the value is not a number.
+        /// - [`ErrorKind::InvalidInput`] if the sum is no `i64`. The number stays as it is.
+        /// - The errors of [`Self::put`].
         #[blocking_example]
         /// assert_eq!(store.increment("stock", 5)?, 5); // a missing key counts as 0
         /// assert_eq!(store.increment("stock", -2)?, 3);
@@ -219,7 +225,27 @@ with_blocking!(
         /// assert_eq!(store.increment("stock", -2).await?, 3);
         /// assert_eq!(store.get("stock").await?.unwrap(), "3");
         pub async fn increment(&self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
-            let batch = batch_of(|batch| batch.increment(key, delta));
+            self.increment_expiring(key, delta, Expiry::Never).await
+        }
+
+        /// Like [`Self::increment`]. If the key is missing, the new counter gets `expiry` in the same commit.
+        #[blocking_example]
+        /// let hour = std::time::Duration::from_secs(3600);
+        /// // The count starts again an hour after the first request.
+        /// let requests = store.increment_expiring("requests:ada", 1, hour)?;
+        /// assert!(requests <= 100, "too many requests");
+        #[async_example]
+        /// let hour = std::time::Duration::from_secs(3600);
+        /// // The count starts again an hour after the first request.
+        /// let requests = store.increment_expiring("requests:ada", 1, hour).await?;
+        /// assert!(requests <= 100, "too many requests");
+        pub async fn increment_expiring(
+            &self,
+            key: impl AsRef<[u8]>,
+            delta: i64,
+            expiry: impl Into<Expiry>,
+        ) -> Result<i64> {
+            let batch = batch_of(|batch| batch.increment_expiring(key, delta, expiry));
             let sum = self.commit(batch).await?.counter;
             sum.ok_or_else(|| Error::new(ErrorKind::Other, "an increment was acknowledged without a result"))
         }

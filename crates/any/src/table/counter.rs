@@ -12,7 +12,7 @@ use std::fmt::Display;
 
 use pentad_core::tables::TableKey;
 use pentad_keyspace::tables::WriteKind;
-use pentad_keyspace::{Error, ErrorKind, Result};
+use pentad_keyspace::{Error, ErrorKind, Expiry, Result};
 use serde::Serialize;
 
 use super::checks::passed;
@@ -63,12 +63,22 @@ impl TableCounter for u128 {
 }
 
 impl<K: TableKey, V: TableCounter> Layout<K, V> {
-    /// Adds `delta` to the row with the stored key `key`. After an error, the transaction has no new write.
-    async fn increment(&self, transaction: &mut AsyncTransaction, key: &[u8], delta: i64) -> Result<V> {
+    /// Adds `delta` to the row with the stored key `key`. Only a new row gets `expiry`. After an error, the
+    /// transaction has no new write.
+    async fn increment(
+        &self,
+        transaction: &mut AsyncTransaction,
+        key: &[u8],
+        delta: i64,
+        expiry: Expiry,
+    ) -> Result<V> {
         // Refuse a table that has another key type.
         passed(transaction.check_read(&self.table)).await?;
         let found = transaction.get(key).await;
-        let number = self.read_found(key, found)?.unwrap_or_default();
+        let (number, expiry) = match self.read_found(key, found)? {
+            Some(number) => (number, transaction.core.expiry(key).await?),
+            None => (V::default(), expiry),
+        };
         let Some(sum) = number.checked_add_delta(delta) else {
             let row = self.values.describe(key);
             let integer = type_name::<V>();
@@ -83,21 +93,20 @@ impl<K: TableKey, V: TableCounter> Layout<K, V> {
         }
         let value = self.values.write_value(key, &sum).map_err(invalid)?;
         transaction.note_table_write(&self.table, WriteKind::Put);
-        transaction.put(key, value);
+        transaction.put_expiring(key, value, expiry);
         Ok(sum)
     }
 }
 
 impl<K: TableKey, V: TableCounter> Table<&Store, K, V> {
-    /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. Like a
-    /// put, the call clears the deadline of the row.
+    /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. The
+    /// row keeps its deadline.
     ///
     /// It runs as a [`Store::transact`], so concurrent increments of one row commit one after the other.
     ///
     /// # Errors
     ///
-    /// - [`ErrorKind::InvalidInput`] if the value's type cannot hold the sum. The row stays as it is, whereas
-    ///   [`Store::increment`] saturates.
+    /// - [`ErrorKind::InvalidInput`] if the value's type cannot hold the sum. The row stays as it is.
     /// - [`ErrorKind::WrongType`] if the table has another key type, or the row does not decode.
     /// - The errors of [`Store::transact`].
     ///
@@ -117,16 +126,22 @@ impl<K: TableKey, V: TableCounter> Table<&Store, K, V> {
     /// # Ok::<(), pentad_any::Error>(())
     /// ```
     pub fn increment(&self, key: K::Given<'_>, delta: i64) -> Result<V> {
+        self.increment_expiring(key, delta, Expiry::Never)
+    }
+
+    /// Like [`Self::increment`]. If the row is missing, the new row gets `expiry` in the same commit.
+    pub fn increment_expiring(&self, key: K::Given<'_>, delta: i64, expiry: impl Into<Expiry>) -> Result<V> {
         let key = self.layout.key(&key);
+        let expiry = expiry.into();
         self.place.transact(|transaction| {
-            pentad_keyspace::wait(self.layout.increment(transaction.inner(), &key, delta))
+            pentad_keyspace::wait(self.layout.increment(transaction.inner(), &key, delta, expiry))
         })
     }
 }
 
 impl<K: TableKey, V: TableCounter> Table<&AsyncStore, K, V> {
-    /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. Like a
-    /// put, the call clears the deadline of the row.
+    /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. The
+    /// row keeps its deadline.
     ///
     /// If you drop the future, the call may still take effect, but never in part.
     ///
@@ -136,8 +151,22 @@ impl<K: TableKey, V: TableCounter> Table<&AsyncStore, K, V> {
     /// - [`ErrorKind::WrongType`] if the table has another key type, or the row does not decode.
     /// - The errors of [`AsyncStore::transact`].
     pub async fn increment(&self, key: K::Given<'_>, delta: i64) -> Result<V> {
+        self.increment_expiring(key, delta, Expiry::Never).await
+    }
+
+    /// Like [`Self::increment`]. If the row is missing, the new row gets `expiry` in the same commit. If you
+    /// drop the future, the call may still take effect, but never in part.
+    pub async fn increment_expiring(
+        &self,
+        key: K::Given<'_>,
+        delta: i64,
+        expiry: impl Into<Expiry>,
+    ) -> Result<V> {
         let key = self.layout.key(&key);
-        self.place.transact(async |transaction| self.layout.increment(transaction, &key, delta).await).await
+        let expiry = expiry.into();
+        self.place
+            .transact(async |transaction| self.layout.increment(transaction, &key, delta, expiry).await)
+            .await
     }
 }
 
@@ -145,8 +174,8 @@ with_blocking!(
     #[blocking(Table<&mut Transaction, K, V>, dropped = "no effect")]
     impl<K: TableKey, V: TableCounter> Table<&mut AsyncTransaction, K, V> {
         /// Adds `delta` to the value of `key`, and returns the sum. A missing row counts as 0. The call reads
-        /// and puts the row, so it clears the deadline, and no two committed transactions get the same
-        /// number.
+        /// and puts the row, so no two committed transactions get the same number. The row keeps its
+        /// deadline.
         ///
         /// # Errors
         ///
@@ -154,8 +183,18 @@ with_blocking!(
         ///   row and the other writes then stay.
         /// - [`ErrorKind::WrongType`] if the table has another key type, or the row does not decode.
         pub async fn increment(&mut self, key: K::Given<'_>, delta: i64) -> Result<V> {
+            self.increment_expiring(key, delta, Expiry::Never).await
+        }
+
+        /// Like [`Self::increment`]. If the row is missing, the new row gets `expiry`.
+        pub async fn increment_expiring(
+            &mut self,
+            key: K::Given<'_>,
+            delta: i64,
+            expiry: impl Into<Expiry>,
+        ) -> Result<V> {
             let key = self.layout.key(&key);
-            self.layout.increment(self.place, &key, delta).await
+            self.layout.increment(self.place, &key, delta, expiry.into()).await
         }
     }
 );

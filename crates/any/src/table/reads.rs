@@ -333,6 +333,13 @@ with_blocking!(
             self.read().last().await
         }
 
+        /// When a row expires; see [`Transaction::expires_at`].
+        pub async fn expires_at(&mut self, key: K::Given<'_>) -> Result<Option<std::time::SystemTime>> {
+            let key = self.layout.key(&key);
+            passed(self.place.check_read(&self.layout.table)).await?;
+            self.place.expires_at(key).await
+        }
+
         /// The first row, which the commit deletes.
         pub async fn pop_first(&mut self) -> Result<Option<(K::Read, V)>> {
             passed(self.place.check_read(&self.layout.table)).await?;

@@ -62,7 +62,7 @@ with_blocking!(
             self.put_expiring(key, value, Expiry::Never).await
         }
 
-        /// Stores a row until it expires.
+        /// Stores a row until it expires. [`Expiry::Keep`] keeps the deadline of the row.
         pub async fn put_expiring(
             &self,
             key: K::Given<'_>,

@@ -27,7 +27,7 @@ macro_rules! buffered {
             }
 
             /// Stores `value` under `key` at the commit, with a deadline. A time to live begins at the
-            /// commit.
+            /// commit. With [`Expiry::Keep`] the commit depends on the key, as after a read.
             pub fn put_expiring(
                 &mut self,
                 key: impl AsRef<[u8]>,

@@ -4,7 +4,7 @@
 
 use std::ops::Bound;
 
-use pentad_any::keyspace::{At, Blocking, Lookup, Values, wait};
+use pentad_any::keyspace::{At, Blocking, Lookup, Step, Values, wait};
 use pentad_any::{Batch, Bytes, Database, Expect, Expiry, KeyRange, LocalOptions, Result, Scan, key_hash};
 use pentad_testkit::Random;
 
@@ -71,7 +71,11 @@ impl Dice {
     }
 
     fn expiry(&mut self) -> Expiry {
-        self.0.pick(&[Expiry::Never, Expiry::Never, Expiry::At(DEADLINE), Expiry::At(1)])
+        self.0.pick(&[Expiry::Never, Expiry::Never, Expiry::Keep, Expiry::At(DEADLINE), Expiry::At(1)])
+    }
+
+    fn delta(&mut self) -> i64 {
+        self.0.pick(&[1, -1, i64::MAX])
     }
 
     fn range(&mut self) -> KeyRange {
@@ -124,7 +128,7 @@ impl Dice {
 
     fn add(&mut self, batch: &mut Batch, newest: u64) {
         let key = self.key();
-        match self.0.index(16) {
+        match self.0.index(18) {
             0 => batch.when(key, Expect::Absent),
             1 => batch.when(key, Expect::Value(self.value())),
             2 => batch.when_range(self.range(), self.0.index(3) as u64, newest),
@@ -134,9 +138,11 @@ impl Dice {
             6 => batch.delete_with_hashed(key),
             7 => batch.delete_hashed(key_hash(key)),
             8 => batch.delete_range(self.range()),
-            9 => batch.increment(key, self.0.pick(&[1, -1, i64::MAX])),
+            9 => batch.increment(key, self.delta()),
             10 => batch.set_expiry(key, self.expiry()),
             11 => batch.rename(key, self.key()),
+            12 => batch.increment_expiring(key, self.delta(), self.expiry()),
+            13 => batch.push(Step::SaturatingIncrement { key: key.into(), delta: self.delta() }),
             _ => batch.put_content(key, self.value(), self.expiry()),
         };
     }

@@ -3,6 +3,7 @@
 //! The rules of `reads` run first, before any commit can change the state. The others work in a namespace of their own.
 
 mod commits;
+mod counters;
 mod cursors;
 mod drops;
 mod plain_ranges;
@@ -44,6 +45,12 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     commits::overlapping_ranges_of_a_batch_delete_each_key_once,
     commits::one_batch_spans_namespaces,
     commits::f47_namespaces_do_not_nest,
+    counters::an_increment_keeps_the_deadline,
+    counters::an_increment_refuses_an_overflow,
+    counters::any_put_can_keep_the_deadline,
+    counters::a_transaction_reads_and_keeps_deadlines,
+    counters::a_key_that_expires_under_a_lock_stays_expired,
+    counters::a_transaction_can_replace_a_batch_of_increments,
     streams::an_aborted_stream_leaves_nothing,
     streams::a_stream_commits_with_its_transaction,
     streams::a_reader_seeks_in_one_version,
@@ -62,6 +69,7 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     tables::tables_are_listed_dropped_and_given_another_type,
     tables::a_loop_over_a_prefix_of_two_parts_writes_raw_values,
     table_counters::an_increment_writes_what_a_get_reads,
+    table_counters::a_row_keeps_its_deadline,
     table_counters::a_refused_increment_changes_nothing,
     table_counters::fifty_rivals_lose_no_increment,
     plain_ranges::f47_listings_and_counts_leave_out_the_rows,

@@ -28,6 +28,9 @@ pub(crate) struct PutArgs {
     /// Let the entry expire after this time
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) ttl: Option<Duration>,
+    /// Keep the deadline of the old value
+    #[arg(long, conflicts_with = "ttl")]
+    pub(crate) keep_ttl: bool,
     /// Only if the key does not exist
     #[arg(long)]
     pub(crate) if_absent: bool,
@@ -94,9 +97,9 @@ pub(crate) struct IncrArgs {
     /// The number to add
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     pub(crate) by: i64,
-    /// Keep the deadline of the old value
-    #[arg(long)]
-    pub(crate) keep_ttl: bool,
+    /// Let a new counter expire after this time
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) ttl: Option<Duration>,
 }
 
 /// Arguments of `txn`.

@@ -155,9 +155,9 @@ The value does not change. Write times as 90s, 15m, 1h 30m, 7d. If the key does 
 With --json, one object: {\"sequence\"}.";
 
 pub(super) const INCR: &str = "\
-The value is a decimal number. A missing key counts as 0. The command prints the sum, which stops at the limits of 64 bits.
-The new value has no time to live. --keep-ttl keeps the old deadline, for example for a limit that starts again every hour:
-  pentad --store demo put hits 0 --ttl 1h --if-absent; pentad --store demo incr hits --keep-ttl
+The value is a decimal number. A missing key counts as 0. The command prints the sum, and refuses one beyond 64 bits.
+The counter keeps its deadline. --ttl gives one to a new counter, for example for a limit that starts again every hour:
+  pentad --store demo incr hits --ttl 1h
 
 With --json, one object: {\"value\", \"sequence\"}.";
 
@@ -168,9 +168,9 @@ all conditions hold:
   {\"if\": KEY, \"present\": true}                the key exists
   {\"if\": KEY, \"value\": VALUE}                 the key has this value
   {\"if\": KEY, \"sequence\": N}                  this commit wrote the key last (see `pentad info`)
-  {\"put\": KEY, \"value\": VALUE, \"ttl\": TIME}   stores a value; without \"ttl\" it never expires
+  {\"put\": KEY, \"value\": VALUE, \"ttl\": TIME}   stores a value; without \"ttl\" it never expires, and \"keep\" keeps its deadline
   {\"delete\": KEY}, {\"delete_prefix\": PREFIX}
-  {\"increment\": KEY, \"by\": N}
+  {\"increment\": KEY, \"by\": N, \"ttl\": TIME}    adds to a number; only a new counter gets the \"ttl\"
   {\"rename\": KEY, \"to\": KEY}
   {\"expire\": KEY, \"ttl\": TIME}                sets a time to live; without \"ttl\" removes it
 Write times as \"90s\", \"15m\", \"1h 30m\", \"7d\". For bytes that are not UTF-8, add _base64 to the name of the field, as in

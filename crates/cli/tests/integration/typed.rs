@@ -37,15 +37,19 @@ fn a_key_that_loses_a_letter_to_an_escape_gets_a_note() {
     assert_eq!(sandbox.done(&["put", "\\x00\\xff\\\\", "v"]).errors, "");
 }
 
+/// `incr` removed the time to live unless a flag kept it, and its sum saturated.
 #[test]
-fn a_counter_keeps_its_time_to_live_when_that_is_asked_for() {
+fn f47_a_counter_keeps_its_time_to_live_and_refuses_an_overflow() {
     let sandbox = Sandbox::new();
-    sandbox.done(&["put", "hits", "1", "--ttl", "1h"]);
+    assert_eq!(sandbox.done(&["incr", "hits", "--ttl", "1h"]).text(), "1\n");
     let expires = || sandbox.done(&["info", "hits", "--json"]).json().remove(0)["expires_ns"].clone();
     let deadline = expires();
-    assert_eq!(sandbox.done(&["incr", "hits", "--keep-ttl"]).text(), "2\n");
+    assert!(!deadline.is_null());
+    assert_eq!(sandbox.done(&["incr", "hits", "--ttl", "2h"]).text(), "2\n");
+    sandbox.done(&["put", "hits", "10", "--keep-ttl"]);
+    assert_eq!(sandbox.done(&["incr", "hits"]).text(), "11\n");
+    assert_ne!(sandbox.run(&["incr", "hits", &i64::MAX.to_string()]).code, 0);
     assert_eq!(expires(), deadline);
-    assert_eq!(sandbox.done(&["incr", "new", "--keep-ttl"]).text(), "1\n");
-    assert_eq!(sandbox.done(&["incr", "hits"]).text(), "3\n");
+    sandbox.done(&["put", "hits", "0"]);
     assert!(expires().is_null());
 }

@@ -16,15 +16,25 @@ const WRITE_BYTES_MAX: usize = 64 << 10;
 
 /// The length of a command, if it may join a bundle.
 pub(crate) fn bundled_bytes(command: &wire::Command) -> Option<usize> {
-    use operation::Kind::{Delete, DeleteHashed, DeleteWithHashed, Increment, Put, PutHashed, Tail, Within};
-    let Some(Kind::Write(write) | Kind::ExtendedWrite(write) | Kind::MergingWrite(write)) = &command.kind
+    use operation::Kind::{
+        CheckedIncrement, Delete, DeleteHashed, DeleteWithHashed, Increment, Put, PutHashed, Tail, Within,
+    };
+    let Some(
+        Kind::Write(write)
+        | Kind::ExtendedWrite(write)
+        | Kind::MergingWrite(write)
+        | Kind::Level5Write(write),
+    ) = &command.kind
     else {
         return None;
     };
     let is_short = |operation: &wire::Operation| match &operation.kind {
         Some(Put(_)) => long_put(operation).is_none(),
         Some(PutHashed(put)) => put.staged.is_none(),
-        Some(Delete(_) | DeleteHashed(_) | DeleteWithHashed(_) | Increment(_) | Tail(_) | Within(_)) => true,
+        Some(
+            Delete(_) | DeleteHashed(_) | DeleteWithHashed(_) | Increment(_) | CheckedIncrement(_) | Tail(_)
+            | Within(_),
+        ) => true,
         _ => false,
     };
     let fits = command.request.is_some()

@@ -47,6 +47,7 @@ fn expiries(write: &mut Write) -> impl Iterator<Item = &mut When> {
             Some(Kind::Put(put)) => &mut put.expiry,
             Some(Kind::PutStaged(put)) => &mut put.expiry,
             Some(Kind::SetExpiry(set)) => &mut set.expiry,
+            Some(Kind::CheckedIncrement(increment)) => &mut increment.expiry,
             _ => return None,
         };
         expiry.as_mut()?.when.as_mut()

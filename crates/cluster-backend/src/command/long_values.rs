@@ -23,7 +23,8 @@ pub(crate) fn long_puts(command: &wire::Command) -> impl Iterator<Item = &wire::
             command::Kind::Write(write)
             | command::Kind::LargeWrite(write)
             | command::Kind::ExtendedWrite(write)
-            | command::Kind::MergingWrite(write),
+            | command::Kind::MergingWrite(write)
+            | command::Kind::Level5Write(write),
         ) => &write.operations[..],
         _ => &[],
     };

@@ -164,7 +164,10 @@ fn add_operation(
         }
         Kind::Delete(delete) => batch.delete(&delete.key),
         Kind::DeleteRange(range) => batch.delete_range(range_of(range.bounds.as_ref())?),
-        Kind::Increment(increment) => batch.increment(&increment.key, increment.delta),
+        Kind::Increment(increment) => batch.saturating_increment(&increment.key, increment.delta),
+        Kind::CheckedIncrement(increment) => {
+            batch.increment_expiring(&increment.key, increment.delta, expiry_of(increment.expiry.as_ref())?)
+        }
         Kind::SetExpiry(set) => batch.set_expiry(&set.key, expiry_of(set.expiry.as_ref())?),
         Kind::Rename(rename) => batch.rename(&rename.from, &rename.to),
         Kind::Within(namespace) => return select_namespace(batch, namespace, find_keyspace),
@@ -197,6 +200,7 @@ fn expiry_of(expiry: Option<&wire::Expiry>) -> Result<Expiry> {
         // The leader has replaced durations by deadlines, except in a write that was uploaded in parts. These
         // durations count from the time of the log entry, which is the same on every node.
         When::AfterNs(after) => Expiry::After(Duration::from_nanos(*after)),
+        When::Keep(_) => Expiry::Keep,
     })
 }
 

@@ -97,7 +97,7 @@ impl fmt::Display for Command {
                 | Kind::LargeWrite(write)
                 | Kind::ExtendedWrite(write)
                 | Kind::MergingWrite(write)
-                | Kind::PackWrite(write),
+                | Kind::Level5Write(write),
             ) => {
                 write!(f, "write of {} operations", write.operations.len())
             }

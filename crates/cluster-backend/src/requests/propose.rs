@@ -12,7 +12,7 @@
 //!
 //! | kind | for a write that |
 //! | --- | --- |
-//! | `PackWrite` | is a step of a pack |
+//! | `Level5Write` | is a step of a pack, or keeps a deadline |
 //! | `MergingWrite` | asks to merge hashes, so that a key and its hash name the same entry |
 //! | `ExtendedWrite` | has an operation or a condition of level 1 |
 //! | `LargeWrite` | may delete more keys by ranges than the replicas allow in a plain `Write` |
@@ -26,7 +26,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_protocol::PACK_LEVEL;
+use pentad_protocol::LEVEL_5;
 use pentad_protocol::wire::{self, command, command_result, operation, reply, stage::Step};
 use prost::Message as _;
 use tokio::sync::oneshot;
@@ -165,8 +165,8 @@ fn finalize_write(group: &Group, kind: &mut command::Kind, level: u32, time_ns: 
     fix_times(write, time_ns);
 
     // The kind tells the replicas which rules apply to the write, and which level the cluster has used.
-    if level >= PACK_LEVEL {
-        *kind = command::Kind::PackWrite(std::mem::take(write));
+    if level >= LEVEL_5 {
+        *kind = command::Kind::Level5Write(std::mem::take(write));
     } else if write.merges_hashes {
         *kind = command::Kind::MergingWrite(std::mem::take(write));
     } else if level > 0 {
@@ -219,7 +219,7 @@ fn needs_space(kind: &command::Kind) -> bool {
         | command::Kind::LargeWrite(write)
         | command::Kind::ExtendedWrite(write)
         | command::Kind::MergingWrite(write)
-        | command::Kind::PackWrite(write) => !write.operations.iter().all(stores_nothing),
+        | command::Kind::Level5Write(write) => !write.operations.iter().all(stores_nothing),
         command::Kind::Clock(_) | command::Kind::PruneBatches(_) | command::Kind::Commands(_) => false,
     }
 }
@@ -230,7 +230,7 @@ fn bytes_of(kind: &command::Kind) -> usize {
         | command::Kind::LargeWrite(write)
         | command::Kind::ExtendedWrite(write)
         | command::Kind::MergingWrite(write)
-        | command::Kind::PackWrite(write) => write.encoded_len(),
+        | command::Kind::Level5Write(write) => write.encoded_len(),
         command::Kind::Clock(_) | command::Kind::PruneBatches(_) | command::Kind::Commands(_) => 0,
     }
 }

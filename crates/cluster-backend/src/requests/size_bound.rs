@@ -371,7 +371,8 @@ fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
                 (None, entry_size(HASH_BYTES, length))
             }
             // A counter counts as a value of one byte, because a counter that exists hardly grows.
-            Kind::Increment(increment) => (Some(&increment.key), entry_size(increment.key.len(), 1)),
+            Kind::Increment(wire::Increment { key, .. })
+            | Kind::CheckedIncrement(wire::CheckedIncrement { key, .. }) => (Some(key), entry_size(key.len(), 1)),
             Kind::Rename(rename) => (None, rename.to.len().saturating_sub(rename.from.len()) as u64),
             Kind::Delete(delete) | Kind::DeleteWithHashed(delete) => (Some(&delete.key), 0),
             Kind::DeleteHashed(_)

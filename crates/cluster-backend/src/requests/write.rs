@@ -268,7 +268,7 @@ impl Change {
             | command::Kind::LargeWrite(write)
             | command::Kind::ExtendedWrite(write)
             | command::Kind::MergingWrite(write)
-            | command::Kind::PackWrite(write) => write,
+            | command::Kind::Level5Write(write) => write,
             // No client sends these commands, so no node forwards them.
             command::Kind::Clock(_) | command::Kind::Commands(_) => wire::Write::default(),
         };

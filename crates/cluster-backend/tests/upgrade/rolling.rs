@@ -187,8 +187,13 @@ fn every_acknowledged_write_survives_a_rolling_upgrade() {
         });
         under_load(&mut loads, "it leads", || {
             lead(number);
-            // Bursts make the leader send bundles.
-            (0..10).for_each(|_| runtime.block_on(burst(&keyspace)));
+            // Beside an old node, these increments run as transactions.
+            runtime.block_on(burst(&keyspace));
+            // Puts at once make the leader send bundles.
+            for _ in 0..10 {
+                let puts = (0..100).map(|_| commit(&keyspace, |batch| batch.put("bundled", "")));
+                runtime.block_on(futures_util::future::try_join_all(puts)).unwrap();
+            }
         });
     }
     until("writes share entries", || are_bundled(0).then_some(()));

@@ -287,7 +287,8 @@ impl Transaction {
         self.put_expiring(key, value, Expiry::Never)
     }
 
-    /// Stores `value` under `key` until `expiry`. A time to live begins at the commit.
+    /// Stores `value` under `key` until `expiry`. A time to live begins at the commit. [`Expiry::Keep`] reads
+    /// the deadline, so the commit depends on the key.
     pub fn put_expiring<'v>(
         &mut self,
         key: impl AsRef<[u8]>,
@@ -302,7 +303,11 @@ impl Transaction {
             PayloadSource::Bytes(bytes) => Value::of(bytes),
             _ => Value::Held(payload.into_owned()),
         };
-        self.scope().write(key.as_ref(), Write::Put(value, expiry.into()), value_bytes);
+        let expiry = match expiry.into() {
+            Expiry::Keep => self.scope().expiry(key.as_ref()),
+            expiry => expiry,
+        };
+        self.scope().write(key.as_ref(), Write::Put(value, expiry), value_bytes);
         self
     }
 

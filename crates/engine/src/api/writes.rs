@@ -270,8 +270,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// As [`Store::commit`], and [`ErrorKind::WrongType`] when the value is not
-    /// a number.
+    /// As [`Store::commit`], [`ErrorKind::WrongType`] when the value is not a number, and
+    /// [`ErrorKind::InvalidInput`] when the sum overflows.
     pub fn increment(&self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
         let outcome = self.commit_with(|batch| {
             batch.increment(key, delta);

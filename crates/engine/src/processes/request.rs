@@ -13,24 +13,25 @@
 //!
 //! Each end of a connection buffers its reads and writes.
 //!
-//! The greeting and its answer are the same in all versions of the protocol. The member sends its version,
-//! and the leader answers with its own. Each end refuses an older peer.
+//! [`versions`] has the greeting, and the rules for a peer with another version of the protocol.
 //!
 //! Invariant: the leader executes a request only after it has received all of it.
 
+mod versions;
+
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::net::Shutdown;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_core::reports::CompactReport;
 use pentad_core::turns::{Claim, Cut, KeySet, Lease, Ticket};
 
+pub(super) use self::versions::send_greeting;
 use super::follower::Follower;
 use super::watchdog::Watchdog;
-use crate::env::{Peer, Stream, Uninherited, uninterrupted};
-use crate::error::{Error, ErrorKind, Result};
+use crate::env::{Stream, Uninherited, uninterrupted};
+use crate::error::Result;
 use crate::maintenance::compaction::GarbageLimit;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::Sequence;
@@ -42,10 +43,6 @@ use crate::write::job::{Job, JobResult};
 use crate::write::settings::{decode_retention, encode_retention};
 use crate::write::wire::{Decode, Encode, malformed};
 
-/// The version of the protocol. Pentad has spoken it since 0.1.2.
-const VERSION: u64 = 5;
-/// Only a refusal uses this, to name the release of the other end.
-const VERSION_OF_0_1_1: u64 = 4;
 /// The most jobs in a request, and so the most receipts of a slot.
 pub(super) const JOBS_MAX: usize = 1024;
 
@@ -228,9 +225,14 @@ pub(super) fn send_jobs(
     jobs: &[Job],
     durability: Durability,
 ) -> io::Result<Vec<Option<JobResult>>> {
-    let Connection { input, output } = connection;
+    // The leader gets a sync in place of a job that it does not know. So the other jobs keep the positions
+    // that name their receipts, and the member notices when that leader has ended.
+    let refusal = connection.refusal_of_jobs(jobs, is_repeated)?;
+    let refusal_of = |job: &Job| refusal.as_ref().filter(|_| versions::is_new(job));
+    let Connection { input, output, .. } = connection;
     output.number(request_tag::JOBS)?.array(&id.to_le_bytes())?.flag(is_repeated)?;
     output.list(jobs, |output, job| match job {
+        _ if refusal_of(job).is_some() => output.number(job_tag::SYNC),
         Job::Commit(batch) => {
             // `receive_commit` reads these fields, and explains them.
             let admission = &batch.admission;
@@ -248,7 +250,11 @@ pub(super) fn send_jobs(
     })?;
     output.flush()?;
 
-    jobs.iter().map(|_| input.option(|input| input.result(Decode::outcome))).collect()
+    let result_of = |job| {
+        let result = input.option(|input| input.result(Decode::outcome))?;
+        Ok(refusal_of(job).cloned().map(Err).or(result))
+    };
+    jobs.iter().map(result_of).collect()
 }
 
 /// Waits in the leader's queue of turns, and returns the id of the turn. `None` if the leader refuses the
@@ -258,7 +264,7 @@ pub(super) fn send_claim(
     claim: &Claim,
     purpose: Purpose,
 ) -> io::Result<Option<u64>> {
-    let Connection { input, output } = connection;
+    let Connection { input, output, .. } = connection;
     let namespaces = Vec::from_iter(claim.namespaces());
     output.number(request_tag::CLAIM)?.list(&namespaces, |output, (name, spans)| {
         output.blob(name.as_bytes())?.list(spans, |output, span| {
@@ -295,7 +301,7 @@ pub(super) fn send_command(
     connection: &mut Connection,
     command: &Command,
 ) -> io::Result<Result<CompactReport>> {
-    let Connection { input, output } = connection;
+    let Connection { input, output, .. } = connection;
     match command {
         Command::CreateNamespace(name) => {
             output.number(request_tag::CREATE_NAMESPACE)?.blob(name.as_bytes())?
@@ -339,10 +345,6 @@ fn fields_of(report: &mut CompactReport) -> [&mut u64; 7] {
         damaged_segments,
         held_back_segments,
     ]
-}
-
-pub(super) fn send_greeting(output: &mut impl Write, slot: Option<u64>) -> io::Result<()> {
-    output.number(VERSION)?.option(slot, Encode::number)?.flush()
 }
 
 /// One direction of a connection. At a member's end, the stream has a timeout, so that a watchdog can check
@@ -400,6 +402,8 @@ impl Write for Socket {
 pub(super) struct Connection {
     input: BufReader<Socket>,
     output: BufWriter<Socket>,
+    /// The version of the protocol that the greeting has settled.
+    version: u64,
 }
 
 impl Connection {
@@ -409,60 +413,16 @@ impl Connection {
         follower: Option<(Arc<Follower>, Option<u64>)>,
     ) -> Self {
         let socket = Socket { stream, follower, awaits_turn: false };
-        Self { input: BufReader::new(socket.clone()), output: BufWriter::new(socket) }
-    }
-
-    /// Sends the greeting, and waits until the leader is ready. The outer error is that of the connection.
-    /// The inner error refuses a leader with another version of the protocol.
-    pub(super) fn greet(
-        stream: Uninherited<Stream>,
-        inode: Option<u64>,
-        slot: Option<u64>,
-        follower: &Arc<Follower>,
-    ) -> io::Result<Result<Self>> {
-        let mut connection = Self::new(Arc::new(stream), Some((Arc::clone(follower), inode)));
-        send_greeting(&mut connection.output, slot)?;
-        Ok(match connection.input.number()? {
-            VERSION => Ok(connection),
-            older @ ..VERSION => Err(connection.refusal_of(older, &follower.dir)?),
-            newer => {
-                let text = format!(
-                    "the leader of the store uses protocol {newer}, and this program protocol {VERSION}"
-                );
-                Err(Error::new(ErrorKind::Locked, text))
-            }
-        })
-    }
-
-    /// Reads the greeting, and returns the member's slot. The outer error is that of the connection. The inner
-    /// error refuses an older member of the store in `dir`.
-    pub(super) fn receive_greeting(&mut self, dir: &Path) -> io::Result<Result<Option<u64>>> {
-        let version = self.input.number()?;
-        let slot = self.input.option(Decode::number)?;
-        Ok(if version < VERSION { Err(self.refusal_of(version, dir)?) } else { Ok(slot) })
-    }
-
-    /// The error that refuses the other end, which speaks the older `version` of the protocol.
-    fn refusal_of(&self, version: u64, dir: &Path) -> io::Result<Error> {
-        let peer = Peer::of(self.input.get_ref().stream.get()?);
-        let release = if version == VERSION_OF_0_1_1 { "0.1.1" } else { "from before 0.1.1" };
-        let text = format!(
-            "{peer} runs Pentad {release} (protocol {version}), and cannot share {} with this version; stop that \
-             process, or upgrade it to 0.1.3 or later",
-            dir.display()
-        );
-        Ok(Error::new(ErrorKind::Locked, text))
+        Self {
+            input: BufReader::new(socket.clone()),
+            output: BufWriter::new(socket),
+            version: versions::VERSION,
+        }
     }
 
     /// Waits for the first byte of a request, or for the end of the connection.
     pub(super) fn wait_for_request(&mut self) -> io::Result<()> {
         uninterrupted(|| self.input.fill_buf().map(drop))
-    }
-
-    /// A newer member decides whether it can use this version. An older member gives up, and names both
-    /// versions in its error.
-    pub(super) fn answer_greeting(&mut self) -> io::Result<()> {
-        self.output.number(VERSION)?.flush()
     }
 
     /// Sends the result of each job, or `None` for a job that a turn has held back.

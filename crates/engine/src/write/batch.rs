@@ -53,6 +53,8 @@ pub enum Expiry {
     After(Duration),
     /// At this store time. [`Store::to_store_time`](crate::Store::to_store_time) converts a time of day.
     At(Timestamp),
+    /// When the entry that the write replaces would have expired. A new key never expires.
+    Keep,
 }
 
 impl From<Duration> for Expiry {
@@ -280,11 +282,29 @@ impl Batch {
         self
     }
 
-    /// Adds `delta` to the decimal number at `key` and clears its deadline. A missing key counts as 0; the
-    /// sum saturates at the ends of `i64` and is returned in [`Outcome::counter`]. The commit fails with
-    /// [`ErrorKind::WrongType`](crate::ErrorKind::WrongType) if the value is not a number.
+    /// Adds `delta` to the decimal number at `key` and keeps its deadline. A missing key counts as 0.
+    /// [`Outcome::counter`] has the sum. The commit fails with
+    /// [`ErrorKind::WrongType`](crate::ErrorKind::WrongType) if the value is not a number, and with
+    /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) if the sum is no `i64`.
     pub fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> &mut Self {
-        self.contents.increment(key.as_ref(), delta);
+        self.increment_expiring(key, delta, Expiry::Never)
+    }
+
+    /// Like [`Batch::increment`]. If the key is missing, the new counter gets `expiry`.
+    pub fn increment_expiring(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        delta: i64,
+        expiry: impl Into<Expiry>,
+    ) -> &mut Self {
+        self.contents.increment(key.as_ref(), delta, expiry.into());
+        self
+    }
+
+    /// For `KvBackend` and the Raft log: an increment that clears the deadline, and whose sum saturates.
+    #[doc(hidden)]
+    pub fn saturating_increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> &mut Self {
+        self.contents.saturating_increment(key.as_ref(), delta);
         self
     }
 

@@ -86,8 +86,10 @@ impl Committer {
     pub(crate) fn prefetch(&self, job: &Job) {
         let Some(batch) = job.batch() else { return };
         let Some(first) = batch.contents.operations.first() else { return };
-        if let Operation::Put { key, .. } | Operation::Delete { key } | Operation::Increment { key, .. } =
-            first
+        if let Operation::Put { key, .. }
+        | Operation::Delete { key }
+        | Operation::Increment { key, .. }
+        | Operation::SaturatingIncrement { key, .. } = first
         {
             let hash = batch.keyspace.hash(batch.contents.bytes(*key));
             self.state.index.expect_write(hash);

@@ -9,7 +9,7 @@
 //!
 //! A batch sees the published state and the earlier changes of its group, which the overlay holds.
 //! [`current_state`] reads both, at the store time of the group unless the commit brings its own.
-//! [`keyspaces`], [`ranges`], [`hashes`] and [`streams`] have the operations on those.
+//! [`keyspaces`], [`ranges`], [`hashes`], [`streams`] and [`counters`] have the operations on those.
 //!
 //! A batch can end without a change in three ways. It is *not applied* if a condition does not hold. It
 //! *fails* with an error. Or it is *deferred*: it fails and sets `shortfall`, so that the leader makes room
@@ -18,6 +18,7 @@
 //!
 //! Invariant: later batches see none of the operations of a batch that fails or is not applied.
 
+mod counters;
 pub(crate) mod current_state;
 mod hashes;
 mod keyspaces;
@@ -43,7 +44,6 @@ use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::index::{IndexKey, View};
 use crate::likely::likely_ok;
-use crate::log::frame_entry::PayloadBytes;
 use crate::log::writer::LogContext;
 use crate::numbers::{Sequence, Timestamp};
 use crate::state::store_state::StoreState;
@@ -372,7 +372,8 @@ impl<'g> Evaluation<'g> {
             Operation::Put { key, value, expiry } => {
                 let key = bytes(*key);
                 let value = self.value(plan, contents, value)?;
-                let deadline = self.deadline(*expiry);
+                let kept = if matches!(expiry, Expiry::Keep) { self.deadline_of(key)? } else { None };
+                let deadline = self.deadline(*expiry, kept);
                 self.add(plan, self.item(key, value, deadline));
                 self.remove_merged(plan, key);
             }
@@ -394,7 +395,12 @@ impl<'g> Evaluation<'g> {
             }
             Operation::DeleteHash { hash } => self.delete_all(plan, *hash),
             Operation::Rename { from, to } => self.rename(plan, bytes(*from), bytes(*to))?,
-            Operation::Increment { key, delta } => self.increment(plan, bytes(*key), *delta)?,
+            Operation::Increment { key, delta, expiry } => {
+                self.increment(plan, bytes(*key), *delta, *expiry)?
+            }
+            Operation::SaturatingIncrement { key, delta } => {
+                self.saturating_increment(plan, bytes(*key), *delta)?
+            }
             Operation::DeleteRange { lower, upper } => {
                 self.delete_range(plan, (lower.map(bytes), upper.map(bytes)))?;
             }
@@ -437,22 +443,9 @@ impl<'g> Evaluation<'g> {
         let Some(found) = self.find_key(key) else { return Ok(()) };
         let value = self.value_to_move(key, &found.at)?;
         let value = self.moved_value(plan, value)?;
-        let deadline = self.deadline(expiry);
+        let deadline = self.deadline(expiry, found.deadline);
         self.add(plan, self.item(key, value, deadline));
         plan.renewed += 1;
-        Ok(())
-    }
-
-    fn increment(&mut self, plan: &mut Plan<'g>, key: &'g [u8], delta: i64) -> Result<()> {
-        let current = match self.find_key(key) {
-            None => 0,
-            // The outer error comes from the read, and the inner one from the parse.
-            Some(found) => self.with_bytes(key, &found, |bytes: &[u8]| parse_counter(key, bytes))??,
-        };
-        let counter = current.saturating_add(delta);
-        let value = ItemValue::Owned(PayloadBytes::Owned(counter.to_string().into()));
-        self.add(plan, self.item(key, value, None));
-        plan.counter = Some(counter);
         Ok(())
     }
 
@@ -507,10 +500,12 @@ impl<'g> Evaluation<'g> {
         }
     }
 
+    /// The deadline of an entry that replaces one with the deadline `replaced`.
     #[inline]
-    fn deadline(&self, expiry: Expiry) -> Option<Timestamp> {
+    fn deadline(&self, expiry: Expiry, replaced: Option<Timestamp>) -> Option<Timestamp> {
         match expiry {
             Expiry::Never => None,
+            Expiry::Keep => replaced,
             Expiry::At(deadline) => Some(deadline),
             Expiry::After(duration) => {
                 let ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
@@ -523,16 +518,9 @@ impl<'g> Evaluation<'g> {
 /// Whether all operations of the batch are puts that read nothing. It may have conditions.
 fn has_only_blind_puts(batch: &Batch) -> bool {
     let is_blind = |operation: &Operation| matches!(operation, Operation::Put { .. } | Operation::Enter(_));
-    !batch.previous && batch.contents.operations.iter().all(is_blind)
-}
-
-/// Parses the value of `key` as a decimal number, for [`Batch::increment`].
-fn parse_counter(key: &[u8], bytes: &[u8]) -> Result<i64> {
-    let number: Option<i64> = std::str::from_utf8(bytes).ok().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| {
-        let text = format!("invalid number: the value of {} is {}", escape_key(key), escape_key(bytes));
-        Error::new(ErrorKind::WrongType, text)
-    })
+    !batch.previous
+        && !batch.contents.summary.keeps_deadlines
+        && batch.contents.operations.iter().all(is_blind)
 }
 
 #[cfg(test)]

@@ -177,6 +177,7 @@ fn add_keys(keys: &mut KeySet, state: &StoreState, batch: &Batch) {
             | Operation::Delete { key }
             | Operation::DeleteAny { key }
             | Operation::Increment { key, .. }
+            | Operation::SaturatingIncrement { key, .. }
             | Operation::SetExpiry { key, .. } => keys.add_key(&namespace, bytes(key)),
             Operation::Rename { from, to } => {
                 keys.add_key(&namespace, bytes(from));

@@ -95,7 +95,9 @@ impl KvBackend for Interfaces {
     }
 
     async fn increment(&self, key: &str, delta: i64) -> Result<i64, KvError> {
-        let counter = self.commit_kv(key, &[], |batch| batch.increment(key, delta)).await?.counter;
+        let step_of = |key| crate::Step::SaturatingIncrement { key, delta };
+        let counter =
+            self.commit_kv(key, &[], |batch| batch.push_keyed(key.as_bytes(), step_of)).await?.counter;
         counter.ok_or_else(|| {
             KvError::Storage(format!("the increment of {key:?} was acknowledged without a result"))
         })

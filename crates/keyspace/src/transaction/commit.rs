@@ -247,8 +247,12 @@ impl Transaction {
             is_lock(turn) || (!self.catalog_steps.is_empty() && self.is_resumable())
         };
         // A part with an upload needs a batch too. A store that several processes share may have to pass the
-        // upload to another process, which cannot validate a draft.
-        let is_direct = |part: &Part| !part.has_streams && keyspace.can_validate(&part.name, &*part.view);
+        // upload to another process, which cannot validate a draft. Kept deadlines are read for a batch only.
+        let is_direct = |part: &Part| {
+            !part.has_streams
+                && part.kept_deadlines.is_empty()
+                && keyspace.can_validate(&part.name, &*part.view)
+        };
         // Only a batch is cut around the tables that exist at the commit.
         let must_spare_tables = self.has_plain_deletes && self.parts.iter().any(Part::may_have_tables);
         if needs_batch || must_spare_tables || !self.parts.iter().all(is_direct) {
@@ -303,10 +307,11 @@ impl Transaction {
         let text = "another commit changed data that the transaction read; nothing was written, run it again";
         let error = match outcome {
             Ok(outcome) if outcome.applied => {
-                for draft in self.parts.iter_mut().map(Part::draft).filter(|draft| !draft.writes.is_empty()) {
-                    drop(draft.take_writes());
-                }
                 for part in &mut self.parts {
+                    if !part.draft().writes.is_empty() {
+                        drop(part.draft().take_writes());
+                        part.kept_deadlines.clear();
+                    }
                     part.tables.get_mut().unwrap_or_else(PoisonError::into_inner).clear_deletes();
                 }
                 self.has_plain_deletes = false;

@@ -20,7 +20,7 @@
 //! A renewal has no effect on a key that has expired, so a fence is not enough for it. The commit turns the renewal
 //! into a put of the old value, or keeps a condition.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 
@@ -66,6 +66,9 @@ pub(super) struct Part {
     pub(super) tables: Mutex<PartTables>,
     /// Whether the transaction has written a typed table in this namespace.
     pub(super) has_used_tables: bool,
+    /// The keys whose puts keep a stored deadline. A put cannot wait for a read, so the draft has
+    /// `Expiry::Keep`, and the commit reads the deadline. Each key has the renewal that its put has replaced.
+    pub(super) kept_deadlines: BTreeMap<Bytes, Option<Expiry>>,
 }
 
 /// The value of `key`, if a write of the transaction decides it:
@@ -94,6 +97,7 @@ impl Part {
             has_streams: false,
             tables: Mutex::default(),
             has_used_tables: false,
+            kept_deadlines: BTreeMap::new(),
         }
     }
 
@@ -126,6 +130,25 @@ impl Part {
             self.add_read(key, info);
         }
         Ok(())
+    }
+
+    /// The expiry for a put that keeps the deadline of `key`. It stays `Expiry::Keep` if it depends on the view.
+    #[cold]
+    pub(super) fn keep_deadline(&mut self, key: &[u8]) -> Expiry {
+        let renewal = match self.draft().writes.get(key) {
+            Some(Write::Put(_, expiry)) => return expiry,
+            Some(Write::Delete) => return Expiry::Never,
+            Some(Write::SetExpiry(expiry)) => Some(expiry),
+            None => None,
+        };
+        self.kept_deadlines.insert(Bytes::copy_from_slice(key), renewal);
+        Expiry::Keep
+    }
+
+    /// The expiry that an `Expiry::Keep` of the draft stands for. `infos` must have `key`.
+    pub(super) fn kept_expiry(&self, key: &[u8]) -> Expiry {
+        let Some(stored) = self.infos()[key] else { return Expiry::Never };
+        self.kept_deadlines[key].unwrap_or(stored.deadline.into())
     }
 
     /// Reads the stored values of `keys`, and makes the commit depend on them.
@@ -224,6 +247,14 @@ impl Part {
     /// Adds the conditions and then the writes to `batch`. `lock` has the keys that the transaction has
     /// locked, if any.
     pub(super) async fn add_steps(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<()> {
+        // The store cannot keep these deadlines itself: under a lock, a key that was read may have expired by
+        // the commit, and its put would then never expire.
+        let unread = Vec::from_iter(
+            self.kept_deadlines.keys().filter(|key| !self.infos().contains_key(*key)).cloned(),
+        );
+        if !unread.is_empty() {
+            self.read_infos(unread).await?;
+        }
         if lock.is_some_and(Claim::is_exclusive) {
             // The lock covers every renewed key, whether the transaction has read it or not.
             self.replace_renewals().await?;
@@ -246,18 +277,21 @@ impl Part {
     }
 
     /// Adds the range deletes, and then the last write of each key.
-    fn add_writes(&mut self, batch: &mut Batch) {
+    fn add_writes(&self, batch: &mut Batch) {
         let uncut_deletes = self.lock_tables().uncut_deletes().map(<[_]>::to_vec);
-        let writes = &mut self.draft().writes;
+        let writes = &mut self.lock().writes;
         for range in
             uncut_deletes.unwrap_or_else(|| writes.deleted_ranges().into_iter().map(KeyRange::of).collect())
         {
             batch.delete_range(range);
         }
         for (key, write) in writes.last_writes().iter() {
+            let resolved = |expiry| if expiry == Expiry::Keep { self.kept_expiry(key) } else { expiry };
             match write {
-                Write::Put(Value::Borrowed(value), expiry) => batch.put_expiring(key, value, expiry),
-                Write::Put(Value::Held(value), expiry) => batch.put_content(key, value, expiry),
+                Write::Put(Value::Borrowed(value), expiry) => {
+                    batch.put_expiring(key, value, resolved(expiry))
+                }
+                Write::Put(Value::Held(value), expiry) => batch.put_content(key, value, resolved(expiry)),
                 Write::SetExpiry(expiry) => batch.set_expiry(key, expiry),
                 Write::Delete => batch.delete(key),
             };

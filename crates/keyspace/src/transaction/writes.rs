@@ -4,31 +4,37 @@
 //! lock of an exclusive transaction (`touch`).
 
 use bytes::Bytes;
+use pentad_core::counters;
 use pentad_core::draft::{Value, Write};
 
 use super::{Stage, Transaction};
 use crate::batch::{Content, Durability, Expiry};
-use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::error::{Error, ErrorKind, Result};
 use crate::limits::check_write;
 use crate::range::KeyRange;
 use crate::tables::is_plain;
 
 impl Transaction {
-    /// Like [`Batch::increment`](crate::Batch::increment), as a get and a put. Returns the sum.
+    /// Like [`Batch::increment_expiring`](crate::Batch::increment_expiring), as a get and a put. Returns the
+    /// sum.
     ///
     /// # Errors
     ///
-    /// As [`Transaction::get`]. [`ErrorKind::WrongType`] if the value is no number.
-    pub async fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
+    /// As [`Transaction::get`]. [`ErrorKind::WrongType`] if the value is no number, and
+    /// [`ErrorKind::InvalidInput`] if the sum overflows. After these two, the transaction has no new write.
+    pub async fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64, expiry: Expiry) -> Result<i64> {
         let key = key.as_ref();
-        let value = self.get(key).await?.unwrap_or(Bytes::from_static(b"0"));
-        let parsed = str::from_utf8(&value).ok().and_then(|digits| digits.parse::<i64>().ok());
-        let Some(number) = parsed else {
-            let text = format!("invalid number: the value of {} is {}", escape_key(key), escape_key(&value));
-            return Err(Error::new(ErrorKind::WrongType, text));
+        let (number, expiry) = match self.get(key).await? {
+            Some(value) => {
+                let number =
+                    counters::parse(key, &value).map_err(|error| Error::wrap(ErrorKind::WrongType, error))?;
+                (number, self.expiry(key).await?)
+            }
+            None => (0, expiry),
         };
-        let sum = number.saturating_add(delta);
-        self.put_copy(key, sum.to_string().as_bytes(), Expiry::Never);
+        let sum =
+            counters::add(key, number, delta).map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?;
+        self.put_copy(key, sum.to_string().as_bytes(), expiry);
         Ok(sum)
     }
 
@@ -38,7 +44,8 @@ impl Transaction {
         self.write(key, Write::Put(Value::Borrowed(value), expiry), value.len())
     }
 
-    /// Stores `value` under `key` at the commit. A time to live begins then.
+    /// Stores `value` under `key` at the commit. A time to live begins then. With [`Expiry::Keep`] the commit
+    /// depends on the key, as after a read.
     ///
     /// After a write whose key or value is too long for any store, all reads and the commit fail with
     /// [`ErrorKind::InvalidInput`].
@@ -66,6 +73,9 @@ impl Transaction {
 
     /// Changes the deadline of `key` at the commit, if the key exists.
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
+        if expiry == Expiry::Keep {
+            return self;
+        }
         // The new write replaces the transaction's earlier write of the key, so it must keep the effect of
         // that write: a put is repeated with the new expiry, and a delete stays a delete.
         let write = match self.part_mut().draft().writes.get(key.as_ref()) {
@@ -120,6 +130,10 @@ impl Transaction {
             return self;
         }
         self.touch();
+        let write = match write {
+            Write::Put(value, Expiry::Keep) => Write::Put(value, self.part_mut().keep_deadline(key)),
+            write => write,
+        };
         self.part_mut().draft().write(key, write);
         self
     }

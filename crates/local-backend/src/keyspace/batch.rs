@@ -88,7 +88,10 @@ pub(super) fn add_steps(
             Step::DeleteWithHashed { key } => engine_batch.delete_with_hashed(key),
             Step::DeleteHashed { hash } => engine_batch.delete_hashed(hash),
             Step::DeleteRange { range } => engine_batch.delete_range(range),
-            Step::Increment { key, delta } => engine_batch.increment(key, delta),
+            Step::Increment { key, delta, expiry } => {
+                engine_batch.increment_expiring(key, delta, expiry_of(expiry))
+            }
+            Step::SaturatingIncrement { key, delta } => engine_batch.saturating_increment(key, delta),
             Step::SetExpiry { key, expiry } => engine_batch.set_expiry(key, expiry_of(expiry)),
             Step::Rename { from, to } => engine_batch.rename(from, to),
             Step::DropNamespace(name) => engine_batch.drop_namespace(&name),
@@ -165,6 +168,7 @@ pub(super) fn durability_of(durability: Durability) -> Option<engine::Durability
 pub(super) fn expiry_of(store: &Store, expiry: Expiry) -> engine::Expiry {
     match expiry {
         Expiry::Never => engine::Expiry::Never,
+        Expiry::Keep => engine::Expiry::Keep,
         Expiry::After(time) => engine::Expiry::After(time),
         Expiry::At(deadline) => engine::Expiry::At(store.to_store_time(Timestamp(deadline))),
     }

@@ -20,7 +20,9 @@ pub(super) fn stored_by(step: &Step) -> Option<(&[u8], Option<&Content>)> {
     match step {
         Step::Put { key, value, .. } => Some((key, Some(value))),
         Step::PutHashed { value, .. } => Some((&[], Some(value))),
-        Step::Rename { to: key, .. } | Step::Increment { key, .. } => Some((key, None)),
+        Step::Rename { to: key, .. }
+        | Step::Increment { key, .. }
+        | Step::SaturatingIncrement { key, .. } => Some((key, None)),
         Step::InNamespace(_)
         | Step::When { .. }
         | Step::WhenRange { .. }

@@ -39,6 +39,7 @@ impl InFlight {
                 | Step::Delete { key }
                 | Step::DeleteWithHashed { key }
                 | Step::Increment { key, .. }
+                | Step::SaturatingIncrement { key, .. }
                 | Step::SetExpiry { key, .. } => {
                     hashes.insert(key_hash(key));
                 }

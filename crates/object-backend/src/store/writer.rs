@@ -30,6 +30,7 @@
 //! together.
 
 mod conditions;
+mod counters;
 mod hashes;
 mod indexes;
 mod key_filter;
@@ -263,7 +264,7 @@ impl<'t> Writer<'t> {
                 let entry_key = commit.entry_key(key);
                 let old = self.entry(&entry_key).await?;
                 let (value, checksum) = self.store_value(value, ENTRY_AND_LOG).await?;
-                let deadline_ns = self.deadline(*expiry);
+                let deadline_ns = self.deadline(*expiry, old.as_ref());
                 self.insert(commit, &entry_key, old, value, checksum, deadline_ns).await
             }
             Step::PutHashed { hash, value } => self.put_hashed(commit, *hash, value).await,
@@ -286,16 +287,19 @@ impl<'t> Writer<'t> {
             }
             Step::DeleteRange { range } => self.delete_range(commit, range).await,
             Step::Rename { from, to } => self.rename(commit, from, to).await,
-            Step::Increment { key, delta } => self.increment(commit, key, *delta).await,
+            Step::Increment { key, delta, expiry } => self.increment(commit, key, *delta, *expiry).await,
+            Step::SaturatingIncrement { key, delta } => self.saturating_increment(commit, key, *delta).await,
             Step::SetExpiry { key, expiry } => self.set_expiry(commit, key, *expiry).await,
             Step::DropNamespace(name) => self.drop_namespace(commit, name).await,
         }
     }
 
-    /// The deadline of `expiry` in nanoseconds since 1970, or [`NEVER`].
-    fn deadline(&self, expiry: Expiry) -> u64 {
+    /// The deadline of `expiry` in nanoseconds since 1970, or [`NEVER`]. `old` is the replaced entry, live or
+    /// expired.
+    fn deadline(&self, expiry: Expiry, old: Option<&Entry>) -> u64 {
         match expiry {
             Expiry::Never => NEVER,
+            Expiry::Keep => old.filter(|old| old.is_live(self.now_ns)).map_or(NEVER, |old| old.deadline_ns),
             Expiry::After(time) => {
                 let time_ns = u64::try_from(time.as_nanos()).unwrap_or(NEVER);
                 self.now_ns.saturating_add(time_ns)
@@ -432,28 +436,12 @@ impl<'t> Writer<'t> {
         Ok(())
     }
 
-    /// Adds `delta` to the decimal number at `key`, and clears its deadline. A missing key counts as 0.
-    async fn increment(&mut self, commit: &mut Commit, key: &Bytes, delta: i64) -> Result<()> {
-        let entry_key = commit.entry_key(key);
-        let old = self.entry(&entry_key).await?;
-        let number = match &old {
-            Some(old) if old.is_live(self.now_ns) => parse_counter(key, &old.value)?,
-            _ => 0,
-        };
-        let sum = number.saturating_add(delta);
-        let digits = Bytes::from(sum.to_string());
-        let checksum = crc32fast::hash(&digits);
-        let value = Stored::Inline(digits);
-        commit.outcome.counter = Some(sum);
-        self.insert(commit, &entry_key, old, value, checksum, NEVER).await
-    }
-
     /// Writes the live entry of `key` again, with the same value and a new deadline.
     async fn set_expiry(&mut self, commit: &mut Commit, key: &Bytes, expiry: Expiry) -> Result<()> {
         let entry_key = commit.entry_key(key);
         let Some(entry) = self.live_entry(&entry_key).await? else { return Ok(()) };
         let value = entry.value.clone();
-        let deadline_ns = self.deadline(expiry);
+        let deadline_ns = self.deadline(expiry, Some(&entry));
         // The new references come first. Otherwise the removal of the old entry could free a long value.
         self.add_references(&value, ENTRY_AND_LOG).await?;
         commit.outcome.renewed += 1;
@@ -490,20 +478,4 @@ impl<'t> Writer<'t> {
 /// The key of the row with the part `number` of the commit `sequence` in the batch log.
 fn log_row(sequence: u64, number: u32) -> Vec<u8> {
     layout::row(layout::LOG, &[&sequence.to_be_bytes(), &number.to_be_bytes()])
-}
-
-/// Parses the value of `key` as a decimal number, for an increment.
-fn parse_counter(key: &[u8], value: &Stored) -> Result<i64> {
-    let shown = match value {
-        Stored::Inline(bytes) => {
-            let text = str::from_utf8(bytes).ok();
-            if let Some(number) = text.and_then(|text| text.parse().ok()) {
-                return Ok(number);
-            }
-            escape_key(bytes)
-        }
-        Stored::Long(long) => format!("a value of {} bytes", long.length),
-    };
-    let text = format!("invalid number: the value of {} is {shown}; nothing was written", escape_key(key));
-    Err(Error::new(ErrorKind::WrongType, text))
 }

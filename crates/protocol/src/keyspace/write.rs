@@ -11,8 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pentad_keyspace::older_servers::commit_in_transaction;
 use pentad_keyspace::turns::turn_of_thread;
-use pentad_keyspace::{Batch, Content, Expect, Expiry, Keyspace, Outcome, Result, Step};
+use pentad_keyspace::{Batch, Content, ErrorKind, Expect, Expiry, Keyspace, Outcome, Result, Step};
 
 pub use super::upload::upload;
 use super::upload::{Lease, Value};
@@ -23,6 +24,20 @@ use crate::wire::{self, Write, WriteRequest, WriteResult, condition, expiry::Whe
 
 /// [`Keyspace::commit`] of `keyspace`.
 pub async fn commit(transport: &impl Transport, keyspace: &dyn Keyspace, batch: Batch) -> Result<Outcome> {
+    let has_increment = batch.steps.iter().any(|step| matches!(step, Step::Increment { .. }));
+    // A node of 0.1.3 refuses increments, and the batch then needs a second attempt.
+    let copy = has_increment.then(|| Box::new(batch.clone()));
+    match (send(transport, keyspace, batch).await, copy) {
+        (Err(error), Some(batch))
+            if error.kind() == ErrorKind::Unsupported && !error.is_outcome_unknown() =>
+        {
+            Box::pin(commit_in_transaction(keyspace, *batch, error)).await
+        }
+        (result, _) => result,
+    }
+}
+
+async fn send(transport: &impl Transport, keyspace: &dyn Keyspace, batch: Batch) -> Result<Outcome> {
     let is_ensured = batch.is_ensured;
     // A batch that names no turn commits under the turn that this thread holds, if any.
     let turn = batch.turn.or_else(turn_of_thread);
@@ -134,7 +149,10 @@ impl Conversion<'_> {
             Step::DeleteRange { range } => {
                 Kind::DeleteRange(wire::DeleteRange { bounds: Some(range.into()) })
             }
-            Step::Increment { key, delta } => Kind::Increment(wire::Increment { key, delta }),
+            Step::Increment { key, delta, expiry } => {
+                Kind::CheckedIncrement(wire::CheckedIncrement { key, delta, expiry: expiry_of(expiry) })
+            }
+            Step::SaturatingIncrement { key, delta } => Kind::Increment(wire::Increment { key, delta }),
             Step::SetExpiry { key, expiry } => {
                 Kind::SetExpiry(wire::SetExpiry { key, expiry: expiry_of(expiry) })
             }
@@ -222,6 +240,7 @@ fn expiry_of(expiry: Expiry) -> Option<wire::Expiry> {
         Expiry::Never => return None,
         Expiry::After(time) => When::AfterNs(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)),
         Expiry::At(deadline) => When::AtNs(deadline),
+        Expiry::Keep => When::Keep(wire::Nothing {}),
     };
     Some(wire::Expiry { when: Some(when) })
 }

@@ -2,4 +2,5 @@
 
 mod description;
 mod encodings;
+mod levels;
 mod unknown;

@@ -122,7 +122,8 @@ pub(super) async fn clear(database: &mut Database, arguments: &[Bytes]) -> Outco
 /// The deadline of `expiry` in nanoseconds since 1970; `None` if there is none.
 fn deadline_ns(expiry: Expiry, now_ns: u64) -> Option<u64> {
     match expiry {
-        Expiry::Never => None,
+        // An entry of a transaction never has `Keep`.
+        Expiry::Never | Expiry::Keep => None,
         Expiry::After(time) => {
             let time_ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
             Some(now_ns.saturating_add(time_ns))

@@ -111,7 +111,10 @@ impl Plan {
             Kind::DeleteWithHashed(wire::Delete { key }) => Step::DeleteWithHashed { key },
             Kind::DeleteHashed(hash) => Step::DeleteHashed { hash },
             Kind::DeleteRange(delete) => Step::DeleteRange { range: range_of(delete.bounds.as_ref())? },
-            Kind::Increment(wire::Increment { key, delta }) => Step::Increment { key, delta },
+            Kind::Increment(wire::Increment { key, delta }) => Step::SaturatingIncrement { key, delta },
+            Kind::CheckedIncrement(wire::CheckedIncrement { key, delta, expiry }) => {
+                Step::Increment { key, delta, expiry: expiry_of(expiry) }
+            }
             Kind::SetExpiry(wire::SetExpiry { key, expiry }) => {
                 Step::SetExpiry { key, expiry: expiry_of(expiry) }
             }
@@ -157,5 +160,6 @@ fn expiry_of(expiry: Option<wire::Expiry>) -> Expiry {
         None => Expiry::Never,
         Some(When::AfterNs(time)) => Expiry::After(Duration::from_nanos(time)),
         Some(When::AtNs(deadline)) => Expiry::At(deadline),
+        Some(When::Keep(_)) => Expiry::Keep,
     }
 }

@@ -38,6 +38,7 @@ fn check_operation(kind: &Kind, write: &wire::Write) -> Result<()> {
     match kind {
         Kind::Put(wire::Put { expiry, .. })
         | Kind::PutStaged(wire::PutStaged { expiry, .. })
+        | Kind::CheckedIncrement(wire::CheckedIncrement { expiry, .. })
         | Kind::SetExpiry(wire::SetExpiry { expiry, .. }) => {
             if expiry.is_some_and(|expiry| expiry.when.is_none()) { Err(unknown("expiry")) } else { Ok(()) }
         }

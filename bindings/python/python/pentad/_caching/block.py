@@ -76,7 +76,7 @@ class Block:
         return self.entries().get(name)
 
     def deadline(self, name: bytes) -> datetime | None:
-        return self.entries()._deadline(name)
+        return self.entries().deadline(name)
 
     def _get_decoded(
         self, name: bytes, default: object, loads: Callable[[Any], object] | None, rebuild: Callable[[Any], object]

@@ -1,13 +1,12 @@
 //! `increment` of typed tables.
 
 use std::thread;
-use std::time::Duration;
 
 use pentad_any::keyspace::wait;
-use pentad_any::{Codec, ErrorKind, TableDefinition};
+use pentad_any::{Codec, ErrorKind, Expiry, TableDefinition};
 
 use super::kind;
-use crate::state::Case;
+use crate::state::{Case, DEADLINE};
 
 const JSON: TableDefinition<(&str, u8), i64> = TableDefinition::new("t/json");
 const POSTCARD: TableDefinition<(&str, u8), i64> =
@@ -25,10 +24,9 @@ pub(super) fn an_increment_writes_what_a_get_reads(case: &Case) {
         let other_keys = store.table(definition.with_keys::<bool>());
         assert_eq!(kind(other_keys.increment(true, 1)), Some(ErrorKind::WrongType));
 
-        table.put_expiring(("a", 1), 5, Duration::from_secs(3600)).unwrap();
+        table.put(("a", 1), 5).unwrap();
         assert_eq!(store.table(definition).within("a").increment(1, -7).unwrap(), -2);
         assert_eq!(table.get(("a", 1)).unwrap(), Some(-2));
-        assert_eq!(table.entry_info(("a", 1)).unwrap().unwrap().expires_at(), None);
 
         let mut transaction = store.transaction().unwrap();
         assert_eq!(transaction.table(definition).increment(("a", 1), 10).unwrap(), 8);
@@ -37,6 +35,21 @@ pub(super) fn an_increment_writes_what_a_get_reads(case: &Case) {
         transaction.commit().unwrap();
         assert_eq!(table.get(("a", 1)).unwrap(), Some(18));
     }
+}
+
+/// An increment removed the deadline of its row.
+pub(super) fn a_row_keeps_its_deadline(case: &Case) {
+    let store = case.fresh("expiring rows").into_store();
+    let table = store.table(JSON);
+    let key = ("hits", 1);
+    assert_eq!(table.increment_expiring(key, 1, Expiry::At(DEADLINE)).unwrap(), 1);
+    assert_eq!(table.increment_expiring(key, 1, Expiry::At(DEADLINE + 1)).unwrap(), 2);
+    table.put_expiring(key, 10, Expiry::Keep).unwrap();
+    assert_eq!(table.increment(key, 1).unwrap(), 11);
+
+    let info = table.entry_info(key).unwrap().unwrap();
+    assert_eq!(info.deadline, Some(DEADLINE));
+    assert_eq!(store.transaction().unwrap().table(JSON).expires_at(key).unwrap(), info.expires_at());
 }
 
 pub(super) fn a_refused_increment_changes_nothing(case: &Case) {

@@ -58,7 +58,12 @@ pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
         if let Some(expect) = condition {
             batch.when(&key, expect);
         }
-        batch.put_content(&key, value, arguments.ttl.map_or(Expiry::Never, Expiry::After));
+        let expiry = match arguments.ttl {
+            Some(time) => Expiry::After(time),
+            None if arguments.keep_ttl => Expiry::Keep,
+            None => Expiry::Never,
+        };
+        batch.put_content(&key, value, expiry);
         let outcome = place.commit_blocking(batch)?;
         if !outcome.applied {
             let text =

@@ -40,8 +40,12 @@ fn knows_level(member: &MemberState, recorded: KnownLevel, level: u32) -> bool {
 }
 
 impl Group {
-    /// Refuses a command of `level`, unless this node leads and every member knows that level.
+    /// Refuses a command of `level`, unless every member knows that level. Only the leader learns their levels.
     pub(crate) async fn require_level(&self, level: u32) -> Result<()> {
+        // `admit_level` has kept older nodes out since the first use. So a silent new member is no obstacle.
+        if used_level(&self.replica.store())? >= u64::from(level) {
+            return Ok(());
+        }
         let recorded = known_level(&self.replica.store())?;
         // A new leader has no reports yet. Wait until it knows enough for an answer.
         let is_decided = |state: &State| {

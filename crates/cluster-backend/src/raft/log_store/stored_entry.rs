@@ -96,6 +96,7 @@ fn encode_in_parts(command: &wire::Command, bytes: &mut BytesMut) {
         Some(Kind::LargeWrite(write)) => (Kind::LargeWrite, write),
         Some(Kind::ExtendedWrite(write)) => (Kind::ExtendedWrite, write),
         Some(Kind::MergingWrite(write)) => (Kind::MergingWrite, write),
+        Some(Kind::Level5Write(write)) => (Kind::Level5Write, write),
         _ => unreachable!("only writes have values"),
     };
     let operations = std::mem::take(&mut write.operations);

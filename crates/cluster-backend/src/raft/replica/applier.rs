@@ -275,7 +275,8 @@ fn is_quick(entry: &Entry) -> bool {
         Some(
             command::Kind::Write(write)
             | command::Kind::ExtendedWrite(write)
-            | command::Kind::MergingWrite(write),
+            | command::Kind::MergingWrite(write)
+            | command::Kind::Level5Write(write),
         ) => {
             let may_take_long = |kind: &operation::Kind| {
                 matches!(kind, DeleteRange(_) | DropNamespace(_) | PutStaged(_) | Stage(_) | StagedWrite(_))

@@ -201,8 +201,12 @@ impl Machine {
         let mut clients = BTreeMap::<_, Client>::new();
         let unknown = || io::Error::new(io::ErrorKind::InvalidData, "a bundle holds an unknown command");
         for command in commands {
-            let Some(Kind::Write(write) | Kind::ExtendedWrite(write) | Kind::MergingWrite(write)) =
-                &command.kind
+            let Some(
+                Kind::Write(write)
+                | Kind::ExtendedWrite(write)
+                | Kind::MergingWrite(write)
+                | Kind::Level5Write(write),
+            ) = &command.kind
             else {
                 return Err(unknown());
             };

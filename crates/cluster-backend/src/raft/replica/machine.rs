@@ -201,7 +201,7 @@ impl Machine {
                 | Kind::LargeWrite(write)
                 | Kind::ExtendedWrite(write)
                 | Kind::MergingWrite(write)
-                | Kind::PackWrite(write),
+                | Kind::Level5Write(write),
             ) => self.apply_write(entry, command, request, write),
             Some(Kind::Clock(_)) => {
                 // A clock command advances the time of the store, and may record the level that the members
@@ -503,7 +503,7 @@ impl Tail {
 /// The level of a write; 0 for every other command.
 pub(super) fn level_of(command: &wire::Command) -> u64 {
     match command.kind {
-        Some(Kind::PackWrite(_)) => pentad_protocol::PACK_LEVEL.into(),
+        Some(Kind::Level5Write(_)) => pentad_protocol::LEVEL_5.into(),
         Some(Kind::MergingWrite(_)) => MERGING_WRITE_LEVEL,
         Some(Kind::ExtendedWrite(_)) => EXTENDED_WRITE_LEVEL,
         _ => 0,

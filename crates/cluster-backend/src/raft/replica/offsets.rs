@@ -75,7 +75,7 @@ fn written_bytes(kind: &Kind) -> Option<u64> {
             Some(HASH_BYTES + value_bytes)
         }
         // These count no bytes, but they write an entry, so their commit needs a stored offset.
-        Kind::Increment(_) | Kind::SetExpiry(_) | Kind::Rename(_) => Some(0),
+        Kind::Increment(_) | Kind::CheckedIncrement(_) | Kind::SetExpiry(_) | Kind::Rename(_) => Some(0),
         Kind::Delete(_)
         | Kind::DeleteWithHashed(_)
         | Kind::DeleteHashed(_)

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use pentad_engine::Store;
-use pentad_protocol::wire::{Write, operation::Kind};
+use pentad_protocol::wire::{CheckedIncrement, Increment, Write, operation::Kind};
 use pentad_server::reads::ANSWER_BYTES_MAX;
 
 use crate::error::{Error, ErrorKind};
@@ -69,8 +69,10 @@ fn previous_bytes(store: &Store, write: &Write) -> pentad_engine::Result<u64> {
                 lengths.insert(&delete.key, 0);
             }
             // Increments and renames return no previous value, but a later operation may return their value.
-            Some(Kind::Increment(increment)) => {
-                lengths.insert(&increment.key, COUNTER_BYTES);
+            Some(
+                Kind::Increment(Increment { key, .. }) | Kind::CheckedIncrement(CheckedIncrement { key, .. }),
+            ) => {
+                lengths.insert(key, COUNTER_BYTES);
             }
             Some(Kind::Rename(rename)) => {
                 let moved = present_length(&rename.from, lengths, keyspace.as_ref())?;

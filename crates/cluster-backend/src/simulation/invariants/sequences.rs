@@ -34,7 +34,7 @@ fn check_command(ledger: &mut Ledger, entry: &Entry, command: &Command, result: 
         command::Kind::Write(write)
         | command::Kind::ExtendedWrite(write)
         | command::Kind::MergingWrite(write)
-        | command::Kind::PackWrite(write),
+        | command::Kind::Level5Write(write),
     ) = &command.kind
     else {
         return;

@@ -54,6 +54,19 @@ impl Scope {
         Ok(stored.map(Bytes::from))
     }
 
+    /// The expiry that `key` has for the transaction. A failed read only makes the commit fail.
+    pub(super) fn expiry(&mut self, key: &[u8]) -> Expiry {
+        match self.draft.writes.get(key) {
+            Some(Write::Put(_, expiry) | Write::SetExpiry(expiry)) => return expiry,
+            Some(Write::Delete) => return Expiry::Never,
+            None => self.draft.reads.add_key(key),
+        }
+        match self.failure.check(self.snapshot.deadline(key)) {
+            Ok(Some(deadline)) => Expiry::At(deadline),
+            Ok(None) | Err(_) => Expiry::Never,
+        }
+    }
+
     /// Does the work of `get` for each key, with one read of the snapshot for all unwritten keys.
     pub(super) fn get_many<K: AsRef<[u8]>>(&mut self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
         // For each key, the result of reading the transaction's own write, if it has one.

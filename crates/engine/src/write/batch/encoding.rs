@@ -39,11 +39,12 @@ mod operation_tag {
     pub(super) const DELETE_ANY: u64 = 3;
     pub(super) const DELETE_HASH: u64 = 4;
     pub(super) const RENAME: u64 = 5;
-    pub(super) const INCREMENT: u64 = 6;
+    pub(super) const SATURATING_INCREMENT: u64 = 6;
     pub(super) const DELETE_RANGE: u64 = 7;
     pub(super) const SET_EXPIRY: u64 = 8;
     pub(super) const ENTER: u64 = 9;
     pub(super) const DROP_NAMESPACE: u64 = 10;
+    pub(super) const INCREMENT: u64 = 11;
 }
 
 impl Batch {
@@ -224,9 +225,14 @@ fn put_operation<'o, W: Write>(
         Operation::Rename { from, to } => {
             output.number(operation_tag::RENAME)?.blob(bytes(from))?.blob(bytes(to))
         }
-        Operation::Increment { key, delta } => {
-            output.number(operation_tag::INCREMENT)?.blob(bytes(key))?.number(delta.cast_unsigned())
+        Operation::Increment { key, delta, expiry } => {
+            output.number(operation_tag::INCREMENT)?.blob(bytes(key))?.number(delta.cast_unsigned())?;
+            put_expiry(output, *expiry)
         }
+        Operation::SaturatingIncrement { key, delta } => output
+            .number(operation_tag::SATURATING_INCREMENT)?
+            .blob(bytes(key))?
+            .number(delta.cast_unsigned()),
         Operation::DeleteRange { lower, upper } => {
             output.number(operation_tag::DELETE_RANGE)?;
             put_bounds(output, [lower, upper].map(|bound| bound.as_ref().map(bytes)))
@@ -252,7 +258,12 @@ fn take_operation(input: &mut impl Read, batch: &mut Batch, values: &mut ValueRe
         operation_tag::DELETE_ANY => batch.delete_with_hashed(input.blob()?),
         operation_tag::DELETE_HASH => batch.delete_hashed(input.number()?),
         operation_tag::RENAME => batch.rename(input.blob()?, input.blob()?),
-        operation_tag::INCREMENT => batch.increment(input.blob()?, input.number()?.cast_signed()),
+        operation_tag::INCREMENT => {
+            batch.increment_expiring(input.blob()?, input.number()?.cast_signed(), take_expiry(input)?)
+        }
+        operation_tag::SATURATING_INCREMENT => {
+            batch.saturating_increment(input.blob()?, input.number()?.cast_signed())
+        }
         operation_tag::DELETE_RANGE => batch.delete_range((take_bound(input)?, take_bound(input)?)),
         operation_tag::SET_EXPIRY => batch.set_expiry(input.blob()?, take_expiry(input)?),
         operation_tag::ENTER => {
@@ -331,6 +342,7 @@ fn put_expiry<W: Write>(output: &mut W, expiry: Expiry) -> io::Result<&mut W> {
         Expiry::Never => output.number(0),
         Expiry::After(time) => output.numbers(&[1, u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)]),
         Expiry::At(deadline) => output.numbers(&[2, deadline.0]),
+        Expiry::Keep => output.number(3),
     }
 }
 
@@ -339,6 +351,7 @@ fn take_expiry(input: &mut impl Read) -> io::Result<Expiry> {
         0 => Ok(Expiry::Never),
         1 => Ok(Expiry::After(Duration::from_nanos(input.number()?))),
         2 => Ok(Expiry::At(Timestamp(input.number()?))),
+        3 => Ok(Expiry::Keep),
         _ => Err(malformed()),
     }
 }

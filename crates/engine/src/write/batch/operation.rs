@@ -19,6 +19,7 @@
 
 mod loads;
 mod omission;
+mod summary;
 
 use std::fmt;
 use std::ops::Bound;
@@ -28,6 +29,7 @@ use bytes::Bytes;
 use pentad_core::limits::clip_key;
 
 use self::omission::is_short_row;
+use self::summary::Summary;
 use super::buffer_pool::{self, POOLED_BYTES_MIN};
 use super::condition::{Condition, IfUnmet};
 use super::payload::{Payload, PayloadSource};
@@ -113,7 +115,14 @@ pub(crate) enum Operation {
         from: Span,
         to: Span,
     },
+    /// Keeps the deadline. Only a new counter gets `expiry`.
     Increment {
+        key: Span,
+        delta: i64,
+        expiry: Expiry,
+    },
+    /// Clears the deadline.
+    SaturatingIncrement {
         key: Span,
         delta: i64,
     },
@@ -192,42 +201,6 @@ pub(crate) struct Contents {
     pub(crate) summary: Summary,
     /// The store's limit on the length of a value, if the batch is filled for a known store.
     pub(crate) value_bytes_max: Option<u64>,
-}
-
-/// Facts about the whole batch. They are kept up to date, so that nobody has to iterate over the operations.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Summary {
-    /// Bytes of the keys and values of the operations. A stream counts only if it waits in memory.
-    pub(crate) bytes: u64,
-    /// Bytes of the keys in conditions, and of the values to compare with.
-    pub(crate) condition_bytes: u64,
-    /// The longest key of an operation, in bytes.
-    pub(crate) longest_key: usize,
-    /// The longest value that is not a stream, in bytes.
-    pub(crate) longest_value: u64,
-    /// How many operations only switch the keyspace.
-    pub(crate) keyspace_switches: usize,
-    /// How many puts under a key are plain: their value is `Content::Copied` or `Content::Bytes`. A batch of
-    /// plain puts alone can take the fast path of the evaluation.
-    plain_puts: usize,
-    /// How many operations put a value under a hash.
-    pub(crate) hash_puts: usize,
-    plain_hash_puts: usize,
-    pub(crate) deletes: usize,
-    /// Whether the user has named a system entry with a reserved key, which begins with `pentad/`.
-    pub(crate) is_reserved: bool,
-    /// Whether a value is a stream with a file of its own.
-    pub(crate) has_stream_file: bool,
-    /// Whether a stream was written without the lock of the store, so that the process with the lock must
-    /// copy it.
-    pub(super) has_spool: bool,
-    /// Whether an operation or a condition covers a range of keys or a whole namespace.
-    pub(crate) has_ranges: bool,
-    /// Whether a value is a `StoredValue::Shared`, to which the commit may link instead of copying it.
-    pub(crate) has_shared: bool,
-    /// Whether an operation or condition reads the current state of the store. A delete does, because only a
-    /// live key gets a tombstone.
-    pub(crate) reads_state: bool,
 }
 
 impl Contents {
@@ -344,7 +317,10 @@ impl Contents {
     pub(super) fn put_buffered(&mut self, key: Span, value: Span, expiry: Expiry) {
         self.count_key(key.length);
         self.count_value(value.length);
-        self.summary.plain_puts += 1;
+        match expiry {
+            Expiry::Keep => self.note_kept_deadline(),
+            _ => self.summary.plain_puts += 1,
+        }
         // This builds the operation right in the vector. `push` would build it on the stack, and the
         // processor would stall on the copy from there.
         let put = || Operation::Put { key, value: Content::Copied(value), expiry };
@@ -362,7 +338,11 @@ impl Contents {
     #[inline]
     fn put_counted(&mut self, key: Span, value: Payload<'_>, expiry: Expiry) {
         let value = self.store_value(value);
-        self.summary.plain_puts += usize::from(!matches!(value, Content::Stored(_)));
+        match (&value, expiry) {
+            (_, Expiry::Keep) => self.note_kept_deadline(),
+            (Content::Stored(_), _) => {}
+            _ => self.summary.plain_puts += 1,
+        }
         self.operations.push(Operation::Put { key, value, expiry });
     }
 
@@ -407,10 +387,16 @@ impl Contents {
         self.operations.push(Operation::Rename { from, to });
     }
 
-    pub(super) fn increment(&mut self, key: &[u8], delta: i64) {
+    pub(super) fn increment(&mut self, key: &[u8], delta: i64, expiry: Expiry) {
+        let key = self.copy_key(key);
+        self.note_kept_deadline();
+        self.operations.push(Operation::Increment { key, delta, expiry });
+    }
+
+    pub(super) fn saturating_increment(&mut self, key: &[u8], delta: i64) {
         let key = self.copy_key(key);
         self.summary.reads_state = true;
-        self.operations.push(Operation::Increment { key, delta });
+        self.operations.push(Operation::SaturatingIncrement { key, delta });
     }
 
     pub(super) fn delete_range(&mut self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) {
@@ -423,13 +409,17 @@ impl Contents {
 
     pub(super) fn set_expiry(&mut self, key: &[u8], expiry: Expiry) {
         let key = self.copy_key(key);
-        self.summary.reads_state = true;
-        self.operations.push(Operation::SetExpiry { key, expiry });
+        self.push_set_expiry(key, expiry);
     }
 
     pub(super) fn set_expiry_buffered(&mut self, key: Span, expiry: Expiry) {
         self.count_key(key.length);
+        self.push_set_expiry(key, expiry);
+    }
+
+    fn push_set_expiry(&mut self, key: Span, expiry: Expiry) {
         self.summary.reads_state = true;
+        self.summary.keeps_deadlines |= expiry == Expiry::Keep;
         self.operations.push(Operation::SetExpiry { key, expiry });
     }
 
@@ -496,6 +486,11 @@ impl Contents {
     /// The number of operations, including those on system entries.
     pub(crate) fn entries(&self) -> usize {
         self.operations.len() - self.summary.keyspace_switches + self.system.len()
+    }
+
+    fn note_kept_deadline(&mut self) {
+        self.summary.keeps_deadlines = true;
+        self.summary.reads_state = true;
     }
 
     fn note_delete(&mut self) {

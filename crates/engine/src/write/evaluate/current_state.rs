@@ -80,13 +80,7 @@ impl<'g> Evaluation<'g> {
         // This is `find_key`, unless the batch merges hashes. Then a newer entry under the hash of the key
         // alone takes the place of the key's entry.
         let found = self.find_merged(key);
-        // An unreadable entry may be a tombstone or belong to another key, so it cannot decide the condition.
-        // Reading the entry returns the error that describes the damage.
-        if let Some(LiveEntry { at: EntryLocation::Index(version, space), .. }) = &found
-            && !version.is_readable()
-        {
-            self.stored_payload(key, version, *space)?;
-        }
+        self.check_readable(key, found.as_ref())?;
         Ok(match (expect, found) {
             (Expect::Absent, found) => found.is_none(),
             (_, None) => false,
@@ -94,6 +88,26 @@ impl<'g> Evaluation<'g> {
             (Expect::Unmodified(sequence), Some(found)) => self.sequence_of(key, &found)? == *sequence,
             (Expect::Value(expected), Some(found)) => self.value_is(key, &found, expected)?,
         })
+    }
+
+    /// The deadline of `key`; `None` if it has none, or is absent.
+    pub(super) fn deadline_of(&self, key: &[u8]) -> Result<Option<Timestamp>> {
+        let found = self.find_key(key);
+        self.check_readable(key, found.as_ref())?;
+        Ok(found.and_then(|found| found.deadline))
+    }
+
+    /// Fails for an unreadable entry. It may be a tombstone or belong to another key, so it says nothing about
+    /// `key`.
+    #[inline]
+    fn check_readable(&self, key: &[u8], found: Option<&LiveEntry<'g>>) -> Result<()> {
+        if let Some(LiveEntry { at: EntryLocation::Index(version, space), .. }) = found
+            && !version.is_readable()
+        {
+            // Reading the entry returns the error that describes the damage.
+            self.stored_payload(key, version, *space)?;
+        }
+        Ok(())
     }
 
     /// Prefetches the entries that the next operations look up, so that their cache misses overlap.

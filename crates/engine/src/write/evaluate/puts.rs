@@ -67,7 +67,7 @@ impl<'g> Evaluation<'g> {
             };
             let key = contents.bytes(*key);
             let hash = self.keyspace.hash(key);
-            let deadline = self.deadline(*expiry);
+            let deadline = self.deadline(*expiry, None);
             let item_with = |key| Item { key, hash, value: ItemValue::Borrowed(value), deadline };
             if self.keyspace.is_own() {
                 plan.take_with(|| item_with(ItemKey::Key(key)), alignment);

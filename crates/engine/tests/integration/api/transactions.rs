@@ -251,7 +251,25 @@ fn counters_add_up() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(&dir);
     assert_eq!((store.increment("n", 5).unwrap(), store.increment("n", -7).unwrap()), (5, -2));
-    assert_eq!(store.increment("n", i64::MIN).unwrap(), i64::MIN, "saturates");
+    assert_eq!(store.increment("n", i64::MIN).unwrap_err().kind(), ErrorKind::InvalidInput);
+}
+
+/// An increment removed the deadline, and no put could keep it.
+#[test]
+fn f47_increments_and_puts_keep_deadlines() {
+    let store = Store::in_memory().unwrap();
+    let deadline = |key| store.entry_info(key).unwrap().unwrap().deadline;
+    store.put_expiring("n", "1", Duration::from_secs(3600)).unwrap();
+    let first = deadline("n");
+    assert!(first.is_some());
+    store.increment("n", 1).unwrap();
+    store.put_expiring("n", "5", Expiry::Keep).unwrap();
+
+    let mut transaction = store.transaction().unwrap();
+    transaction.put_expiring("n", "6", Expiry::Keep).put_expiring("n", "7", Expiry::Keep);
+    transaction.put_expiring("new", "", Expiry::Keep);
+    transaction.commit().unwrap();
+    assert_eq!(["n", "new"].map(deadline), [first, None]);
 }
 
 /// A commit holds at most 1,048,576 operations, and deleting a range with more keys was refused.

@@ -171,9 +171,10 @@ impl Applied {
                         .and_then(|text| text.parse::<i64>().ok())
                         .ok_or(ErrorKind::WrongType)?,
                 };
-                let after = before.saturating_add(*delta);
+                let after = before.checked_add(*delta).ok_or(ErrorKind::InvalidInput)?;
+                let deadline = self.state.get(key, now).and_then(|entry| entry.deadline);
                 self.counter = Some(after);
-                self.put(key, after.to_string().into_bytes().into(), None, now, stamp);
+                self.put(key, after.to_string().into_bytes().into(), deadline, now, stamp);
             }
         }
         Ok(())

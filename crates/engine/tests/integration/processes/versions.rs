@@ -7,11 +7,11 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use pentad_engine::env::Environment;
-use pentad_engine::{ErrorKind, Options};
+use pentad_engine::{ErrorKind, Expiry, Options};
 use pentad_testkit::PATIENCE;
 
-/// The protocol of Pentad 0.1.3.
-const PROTOCOL: u8 = 5;
+const PROTOCOL: u8 = 6;
+const PROTOCOL_OF_0_1_3: u8 = 5;
 /// Older protocols, and the words with which a refusal names them.
 const OLDER: [(u8, &str); 2] =
     [(4, "Pentad 0.1.1 (protocol 4)"), (1, "Pentad from before 0.1.1 (protocol 1)")];
@@ -48,7 +48,7 @@ fn a_leader_refuses_an_older_member_and_warns_with_its_version() {
     let _leader = options.shared(true).open(dir.path()).unwrap();
     for (version, name) in OLDER {
         let (mut stream, answer) = greet(dir.path(), version);
-        assert_eq!(answer, PROTOCOL, "an older member gives up when it reads a newer version");
+        assert_eq!(answer, PROTOCOL_OF_0_1_3, "an older member gives up when it reads a newer version");
         assert_eq!(stream.read(&mut [0]).unwrap(), 0, "the leader ends the connection");
         let warning = warnings.try_recv().unwrap();
         assert!(warning.contains(name) && warning.contains(REMEDY), "{warning}");
@@ -61,9 +61,9 @@ fn a_leader_serves_members_of_0_1_3_and_newer_ones() {
     const CHECKPOINT: u8 = 5;
     let dir = tempfile::tempdir().unwrap();
     let _leader = Options::new().shared(true).open(dir.path()).unwrap();
-    for version in [PROTOCOL, PROTOCOL + 1] {
+    for version in [PROTOCOL_OF_0_1_3, PROTOCOL, PROTOCOL + 1] {
         let (mut stream, answer) = greet(dir.path(), version);
-        assert_eq!(answer, PROTOCOL);
+        assert_eq!(answer, version.min(PROTOCOL));
         stream.write_all(&[CHECKPOINT]).unwrap();
         let mut is_done = [0];
         stream.read_exact(&mut is_done).unwrap();
@@ -106,4 +106,44 @@ fn a_member_refuses_an_older_leader_and_names_its_version() {
     // The same handle writes again once the leader has a version that it knows.
     std::fs::rename(&moved_socket, &socket).unwrap();
     member.put("key", "new").unwrap();
+}
+
+/// A leader of 0.1.3 knows only the increment that removes the deadline, and ends the connection at any other.
+#[test]
+fn f47_a_member_sends_a_leader_of_0_1_3_no_write_that_keeps_a_deadline() {
+    let dir = tempfile::tempdir().unwrap();
+    let environment = Environment { background: false, ..Environment::real() };
+    let options = Options::new().environment(environment).shared(true);
+    let _leader = options.open(dir.path()).unwrap();
+    let member = options.open(dir.path()).unwrap();
+    // The test greets the real leader in the name of an older member, and then passes all bytes on.
+    let (mut to_leader, answer) = greet(dir.path(), PROTOCOL_OF_0_1_3);
+    let socket = dir.path().join("socket");
+    std::fs::remove_file(&socket).unwrap();
+    let listener = UnixListener::bind(&socket).unwrap();
+
+    std::thread::scope(|scope| {
+        let relay = scope.spawn(move || {
+            let (mut to_member, _) = listener.accept().unwrap();
+            to_member.read_exact(&mut [0; 3]).unwrap();
+            to_member.write_all(&[answer]).unwrap();
+            let (mut from_leader, mut back) =
+                (to_leader.try_clone().unwrap(), to_member.try_clone().unwrap());
+            scope.spawn(move || std::io::copy(&mut from_leader, &mut back).unwrap());
+            std::io::copy(&mut to_member, &mut to_leader).unwrap();
+            to_leader.shutdown(std::net::Shutdown::Write).unwrap();
+        });
+        let put = member.put("n", "1");
+        let refusals = [member.increment("n", 1).err(), member.put_expiring("n", "5", Expiry::Keep).err()];
+        let value = member.get("n").unwrap().map(|value| value.to_vec());
+        member.close().unwrap();
+        relay.join().unwrap();
+
+        put.unwrap();
+        assert_eq!(value.unwrap(), b"1");
+        for error in refusals.map(Option::unwrap) {
+            assert_eq!(error.kind(), ErrorKind::Unsupported);
+            assert!(error.to_string().contains("runs Pentad 0.1.3"), "{error}");
+        }
+    });
 }

@@ -51,6 +51,7 @@ impl Writer<'_> {
             | Step::DeleteHashed { .. }
             | Step::DeleteRange { .. }
             | Step::Increment { .. }
+            | Step::SaturatingIncrement { .. }
             | Step::SetExpiry { .. }
             | Step::Rename { .. }
             | Step::DropNamespace(_) => Ok(true),

@@ -36,6 +36,7 @@ fn named_entry(step: &Step, space: Space) -> Option<EntryKey> {
         | Step::Delete { key }
         | Step::DeleteWithHashed { key }
         | Step::Increment { key, .. }
+        | Step::SaturatingIncrement { key, .. }
         | Step::SetExpiry { key, .. }
         | Step::Rename { from: key, .. } => Some(EntryKey::Key(space, key.clone())),
         Step::PutHashed { hash, .. } => Some(EntryKey::Hash(space, *hash)),

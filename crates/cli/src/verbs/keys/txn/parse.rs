@@ -32,7 +32,7 @@ pub(super) fn add_step(batch: &mut Batch, line: &[u8]) -> Result<(), String> {
     } else if let Some(prefix) = fields.take_bytes("delete_prefix")? {
         batch.delete_prefix(prefix);
     } else if let Some(key) = fields.take_bytes("increment")? {
-        batch.increment(key, fields.take_increment()?);
+        batch.increment_expiring(key, fields.take_increment()?, fields.take_ttl()?);
     } else if let Some(from) = fields.take_bytes("rename")? {
         batch.rename(from, fields.take_required_bytes("to")?);
     } else if let Some(key) = fields.take_bytes("expire")? {
@@ -107,6 +107,7 @@ impl Fields {
     fn take_ttl(&mut self) -> Result<Expiry, String> {
         match self.object.remove("ttl") {
             None | Some(Value::Null) => Ok(Expiry::Never),
+            Some(Value::String(text)) if text == "keep" => Ok(Expiry::Keep),
             Some(Value::String(text)) => match humantime::parse_duration(&text) {
                 Ok(time) => Ok(Expiry::After(time)),
                 Err(error) => Err(format!("\"ttl\": {error}; write 90s, 15m, 1h 30m, 7d")),
@@ -118,6 +119,8 @@ impl Fields {
 
 #[cfg(test)]
 mod tests {
+    use pentad_keyspace::{Expiry, Step};
+
     use super::super::read::{Limits, batch_of};
     use crate::formats::RowError;
 
@@ -138,6 +141,17 @@ mod tests {
         // The steps are two conditions and six operations, and `len` counts only the operations.
         assert_eq!(batch.steps.len(), 8);
         assert_eq!(batch.len(), 6);
+    }
+
+    #[test]
+    fn a_put_can_keep_its_deadline_and_an_increment_can_give_one() {
+        let text = br#"
+            {"put": "a", "value": "1", "ttl": "keep"}
+            {"increment": "n", "ttl": "1h"}
+        "#;
+        let steps = batch_of(&text[..], Limits::COMMIT).unwrap().steps;
+        assert!(matches!(steps[0], Step::Put { expiry: Expiry::Keep, .. }), "{steps:?}");
+        assert!(matches!(steps[1], Step::Increment { expiry: Expiry::After(_), .. }), "{steps:?}");
     }
 
     #[test]

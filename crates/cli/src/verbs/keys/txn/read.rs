@@ -74,6 +74,7 @@ fn bytes_of(step: &Step) -> Result<usize, String> {
         | Step::Delete { key }
         | Step::DeleteWithHashed { key }
         | Step::Increment { key, .. }
+        | Step::SaturatingIncrement { key, .. }
         | Step::SetExpiry { key, .. } => key.len(),
         Step::Rename { from, to } => from.len() + to.len(),
         Step::DeleteRange { range } => match &range.start {

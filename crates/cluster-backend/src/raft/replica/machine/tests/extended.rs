@@ -45,7 +45,7 @@ fn pack(id: u8, offset: u64, values: &[&'static str]) -> (Kind, u64) {
     let pack = wire::Pack { values: values.iter().map(|value| (*value).into()).collect() };
     let step = Some(Step::Pack(pack.encode_to_vec().into()));
     let stage = Op::Stage(wire::Stage { upload: vec![id; 16].into(), offset, step });
-    (Kind::PackWrite(plain(vec![stage])), pack.encoded_len() as u64)
+    (Kind::Level5Write(plain(vec![stage])), pack.encoded_len() as u64)
 }
 
 /// A series of commands that use uploads. A command that must be refused comes with a phrase of its error.

@@ -1,0 +1,39 @@
+//! `Summary`: the counts and flags that each append to a batch updates.
+
+/// Facts about the whole batch. They are kept up to date, so that nobody has to iterate over the operations.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Summary {
+    /// Bytes of the keys and values of the operations. A stream counts only if it waits in memory.
+    pub(crate) bytes: u64,
+    /// Bytes of the keys in conditions, and of the values to compare with.
+    pub(crate) condition_bytes: u64,
+    /// The longest key of an operation, in bytes.
+    pub(crate) longest_key: usize,
+    /// The longest value that is not a stream, in bytes.
+    pub(crate) longest_value: u64,
+    /// How many operations only switch the keyspace.
+    pub(crate) keyspace_switches: usize,
+    /// How many puts under a key are plain: their value is `Content::Copied` or `Content::Bytes`, and they
+    /// keep no deadline. A batch of plain puts alone can take the fast path of the evaluation.
+    pub(super) plain_puts: usize,
+    /// How many operations put a value under a hash.
+    pub(crate) hash_puts: usize,
+    pub(super) plain_hash_puts: usize,
+    pub(crate) deletes: usize,
+    /// Whether the user has named a system entry with a reserved key, which begins with `pentad/`.
+    pub(crate) is_reserved: bool,
+    /// Whether a value is a stream with a file of its own.
+    pub(crate) has_stream_file: bool,
+    /// Whether a stream was written without the lock of the store, so that the process with the lock must
+    /// copy it.
+    pub(in crate::write::batch) has_spool: bool,
+    /// Whether an operation or a condition covers a range of keys or a whole namespace.
+    pub(crate) has_ranges: bool,
+    /// Whether a value is a `StoredValue::Shared`, to which the commit may link instead of copying it.
+    pub(crate) has_shared: bool,
+    /// Whether an operation or condition reads the current state of the store. A delete does, because only a
+    /// live key gets a tombstone.
+    pub(crate) reads_state: bool,
+    /// Whether an operation keeps the deadline of its key.
+    pub(crate) keeps_deadlines: bool,
+}
