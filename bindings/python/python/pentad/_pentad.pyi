@@ -79,6 +79,7 @@ def open(  # noqa: A001
     deadline: float | None = None,
     count_overhead: bool = False,
     encryption_key_file: _Path | None = None,
+    take_over: bool = False,
 ) -> Store: ...
 def in_memory() -> Store: ...
 def connect(

@@ -13,7 +13,7 @@ turns \\xNN and \\\\ off everywhere.
 
 --store pentad://HOST:PORT,HOST:PORT is a cluster, the same as --endpoints HOST:PORT,HOST:PORT.
 --store s3://BUCKET/PREFIX (also gs://, az://) is a store on object storage, in a build with the feature s3, gcs or
-azure. Credentials come from the environment. A verb that writes fences off any other writer of this store.
+azure. Credentials come from the environment. A verb that writes fails beside a running writer of this store.
 
 BYTES is a number, or a size with a unit: kB, MB, GB and TB are powers of 1,000, and KiB, MiB, GiB and TiB of 1,024.
 
@@ -116,7 +116,7 @@ named keep their files. --prune discards the commits on all members. This needs 
 the address of its node. With --json each node has an object of its own, with its address in \"node\". Ctrl-C stops the
 work on the node.
 
-In a bucket the command fences off the writer, and deletes unused objects at once. A reading verb beside it can fail.
+In a bucket the command becomes the writer, and deletes unused objects at once. A reading verb beside it can fail.
 
 With --json, one object: {\"segments_before\", \"segments_after\", \"bytes_before\", \"bytes_after\", \"entries\",
 \"damaged_segments\", \"held_back_segments\", \"pruned_commits\"}.";
