@@ -104,6 +104,9 @@ pub use watch::{AsyncWatch, Watch};
 #[cfg(feature = "cluster")]
 pub use pentad_client::{self as client, Client, ClientBuilder, Security};
 #[cfg(feature = "tables")]
+#[doc(hidden)]
+pub use pentad_core::tables::FloatKeys;
+#[cfg(feature = "tables")]
 pub use pentad_core::{
     table_key,
     tables::{Codec, KeyType, TableDefinition, TableKey},

@@ -5,6 +5,7 @@
 
 mod codec;
 mod definition;
+mod float_keys;
 mod json;
 mod key;
 mod key_text;
@@ -15,6 +16,8 @@ mod value;
 
 pub use codec::Codec;
 pub use definition::TableDefinition;
+#[doc(hidden)]
+pub use float_keys::FloatKeys;
 pub use key::{INNER_PART, LAST_PART, TableKey};
 pub use key_type::KeyType;
 pub use value::{OwnedValueSuchAsString, TableValue};

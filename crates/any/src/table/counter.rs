@@ -63,17 +63,18 @@ impl TableCounter for u128 {
 }
 
 impl<K: TableKey, V: TableCounter> Layout<K, V> {
-    /// Adds `delta` to the row with the stored key `key`. Only a new row gets `expiry`. After an error, the
+    /// Adds `delta` to the row of `literal_key`. Only a new row gets `expiry`. After an error, the
     /// transaction has no new write.
     async fn increment(
         &self,
         transaction: &mut AsyncTransaction,
-        key: &[u8],
+        literal_key: &[u8],
         delta: i64,
         expiry: Expiry,
     ) -> Result<V> {
         // Refuse a table that has another key type.
         passed(transaction.check_read(&self.table)).await?;
+        let key = &self.key_of_row(transaction, literal_key.to_vec()).await?;
         let found = transaction.get(key).await;
         let (number, expiry) = match self.read_found(key, found)? {
             Some(number) => (number, transaction.core.expiry(key).await?),
@@ -131,7 +132,7 @@ impl<K: TableKey, V: TableCounter> Table<&Store, K, V> {
 
     /// Like [`Self::increment`]. If the row is missing, the new row gets `expiry` in the same commit.
     pub fn increment_expiring(&self, key: K::Given<'_>, delta: i64, expiry: impl Into<Expiry>) -> Result<V> {
-        let key = self.layout.key(&key);
+        let key = self.layout.literal_key(&key);
         let expiry = expiry.into();
         self.place.transact(|transaction| {
             pentad_keyspace::wait(self.layout.increment(transaction.inner(), &key, delta, expiry))
@@ -162,7 +163,7 @@ impl<K: TableKey, V: TableCounter> Table<&AsyncStore, K, V> {
         delta: i64,
         expiry: impl Into<Expiry>,
     ) -> Result<V> {
-        let key = self.layout.key(&key);
+        let key = self.layout.literal_key(&key);
         let expiry = expiry.into();
         self.place
             .transact(async |transaction| self.layout.increment(transaction, &key, delta, expiry).await)
@@ -193,7 +194,7 @@ with_blocking!(
             delta: i64,
             expiry: impl Into<Expiry>,
         ) -> Result<V> {
-            let key = self.layout.key(&key);
+            let key = self.layout.literal_key(&key);
             self.layout.increment(self.place, &key, delta, expiry.into()).await
         }
     }

@@ -84,7 +84,7 @@ impl<K: TableKey, V: TableValue> TableCursor<K, V> {
     ///
     /// To find the last row at or before a key, call `prev` on a new `cursor(..=key)`.
     pub fn seek(&mut self, key: K::Given<'_>) {
-        self.rows.seek(self.layout.key(&key));
+        self.rows.seek(self.layout.lower_bound(&key));
     }
 }
 
@@ -105,7 +105,7 @@ impl<K: TableKey, V: TableValue> AsyncTableCursor<K, V> {
 
     /// Moves to just before `key`, which need not exist. It reads nothing; see [`TableCursor::seek`].
     pub fn seek(&mut self, key: K::Given<'_>) {
-        self.rows.seek(self.layout.key(&key));
+        self.rows.seek(self.layout.lower_bound(&key));
     }
 }
 

@@ -15,6 +15,9 @@
 //!
 //! The name of a method tells its direction. `key`, `transient_key`, `row` and `with_row` encode, and the
 //! methods that begin with `read_` decode. `key` allocates, while the other three use spare buffers.
+//!
+//! A stored key has 0.0 for each -0.0. Versions before 0.2.0 kept the sign, so a key with -0.0 may also have an *old row*
+//! (`FloatKeys`). A read prefers that row, and a put or a delete removes it.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
@@ -31,7 +34,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::key_types::UNKNOWN;
-use crate::AsyncRange;
+use crate::{AsyncRange, AsyncTransaction};
 
 /// A thread keeps no spare buffer with a greater capacity.
 const SPARE_BYTES_MAX: usize = 4096;
@@ -89,6 +92,10 @@ fn keep_spare(spare: &'static LocalKey<Cell<Vec<u8>>>, buffer: Vec<u8>) {
     }
 }
 
+fn key_range((start, end): (Bound<Vec<u8>>, Bound<Vec<u8>>)) -> KeyRange {
+    KeyRange { start: start.map(Bytes::from), end: end.map(Bytes::from) }
+}
+
 /// The table `name`, with keys of any type: its type is `UNKNOWN`, which passes every check.
 pub(super) fn table_named(name: &str) -> Result<TableId> {
     if name.is_empty() || name.contains('\0') {
@@ -113,8 +120,8 @@ impl<K, V> Layout<K, V> {
         Layout { values: values.with_keys().within(table.key_type), table, fixed_parts }
     }
 
-    /// The common prefix of all keys.
-    pub(super) fn start(&self) -> Vec<u8> {
+    /// The common prefix of all keys, in which a -0.0 still has its sign.
+    fn literal_start(&self) -> Vec<u8> {
         let mut start = self.table.start();
         start.extend_from_slice(&self.fixed_parts);
         start
@@ -128,11 +135,47 @@ impl<K: TableKey, V> Layout<K, V> {
         Self { table, fixed_parts: Vec::new(), values: definition }
     }
 
+    /// The common prefix of all keys.
+    pub(super) fn start(&self) -> Vec<u8> {
+        self.values.floats().unified(self.literal_start())
+    }
+
     /// The stored form of `key`: the name of the table, a zero, the fixed parts, and the encoded key.
     pub(super) fn key(&self, key: &K::Given<'_>) -> Vec<u8> {
-        let mut bytes = self.start();
+        self.values.floats().unified(self.literal_key(key))
+    }
+
+    /// Like [`Self::key`], but a -0.0 keeps its sign.
+    pub(super) fn literal_key(&self, key: &K::Given<'_>) -> Vec<u8> {
+        let mut bytes = self.literal_start();
         K::write(key, LAST_PART, &mut bytes);
         bytes
+    }
+
+    /// The stored key of an old row; `None` unless `key` has a -0.0.
+    #[inline]
+    pub(super) fn old_key(&self, key: &K::Given<'_>) -> Option<Vec<u8>> {
+        self.values.floats().old_key(|| self.literal_key(key))
+    }
+
+    /// The stored key of the old row, if `transaction` sees one, or else the usual key.
+    pub(super) async fn key_of_row(
+        &self,
+        transaction: &mut AsyncTransaction,
+        literal_key: Vec<u8>,
+    ) -> Result<Vec<u8>> {
+        let floats = self.values.floats();
+        if let Some(old_key) = floats.old_key(|| literal_key.clone())
+            && transaction.contains_key(&old_key).await?
+        {
+            return Ok(old_key);
+        }
+        Ok(floats.unified(literal_key))
+    }
+
+    /// The least stored key that stands for `key`.
+    pub(super) fn lower_bound(&self, key: &K::Given<'_>) -> Vec<u8> {
+        self.values.floats().lower_bound(self.literal_key(key))
     }
 
     /// The stored form of `key`, in the spare buffer of this thread.
@@ -146,25 +189,36 @@ impl<K: TableKey, V> Layout<K, V> {
             bytes.extend_from_slice(&self.fixed_parts);
         }
         K::write(key, LAST_PART, &mut bytes);
-        TransientKey(bytes)
+        TransientKey(self.values.floats().unified(bytes))
     }
 
     /// The common prefix of the stored keys that begin with `key_start`: the first part of a tuple, or the
     /// beginning of a text.
     pub(super) fn prefix(&self, key_start: &K::Head<'_>) -> Vec<u8> {
-        let mut bytes = self.start();
+        self.values.floats().unified(self.literal_prefix(key_start))
+    }
+
+    fn literal_prefix(&self, key_start: &K::Head<'_>) -> Vec<u8> {
+        let mut bytes = self.literal_start();
         K::write_head(key_start, &mut bytes);
         bytes
     }
 
+    /// The range of the stored keys that begin with `key_start`.
+    pub(super) fn prefix_range(&self, key_start: &K::Head<'_>) -> KeyRange {
+        key_range(self.values.floats().prefix(self.literal_prefix(key_start)))
+    }
+
     /// The range of stored keys for `bounds`. An unbounded side ends at the edge of the table.
     pub(super) fn range<'k>(&self, bounds: &impl RangeBounds<K::Given<'k>>) -> KeyRange {
-        let all = KeyRange::prefix(self.start());
-        let encode = |bound: Bound<&K::Given<'k>>, table_edge| match bound {
-            Bound::Unbounded => table_edge,
-            bound => bound.map(|key| self.key(key).into()),
-        };
-        KeyRange { start: encode(bounds.start_bound(), all.start), end: encode(bounds.end_bound(), all.end) }
+        let floats = self.values.floats();
+        let encode = |bound: Bound<&K::Given<'k>>| bound.map(|key| self.literal_key(key));
+        key_range(match floats.range((encode(bounds.start_bound()), encode(bounds.end_bound()))) {
+            (Bound::Unbounded, Bound::Unbounded) => floats.prefix(self.literal_start()),
+            (Bound::Unbounded, end) => (Bound::Included(self.start()), end),
+            (start, Bound::Unbounded) => (start, floats.prefix(self.literal_start()).1),
+            bounds => bounds,
+        })
     }
 
     /// The table and the key type that the commit checks for a delete of `bounds`. A delete of all rows does not

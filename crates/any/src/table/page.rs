@@ -99,7 +99,7 @@ macro_rules! pages {
                     prefix: K::Head<'_>,
                     request: PageRequest,
                 ) -> Result<TablePage<K::Read, V>> {
-                    self.read_page(KeyRange::prefix(self.layout.prefix(&prefix)), request).await
+                    self.read_page(self.layout.prefix_range(&prefix), request).await
                 }
 
                 /// The row with the lowest key.
@@ -116,8 +116,13 @@ macro_rules! pages {
 
                 /// The version, the stored length and the deadline of a row.
                 pub async fn entry_info(&self, key: K::Given<'_>) -> Result<Option<Info>> {
-                    let key = self.layout.key(&key);
+                    let (old_key, key) = (self.layout.old_key(&key), self.layout.key(&key));
                     passed(self.place.check_read(&self.layout.table)).await?;
+                    if let Some(old_key) = old_key
+                        && let Some(info) = self.place.entry_info(old_key).await?
+                    {
+                        return Ok(Some(info));
+                    }
                     self.place.entry_info(key).await
                 }
             }

@@ -164,8 +164,13 @@ macro_rules! reads {
             impl<K: TableKey, V: TableValue> Table<$asynchronous, K, V> {
                 /// Whether `key` has a row. Its value is not read.
                 pub async fn contains_key(&$($mut)? self, key: K::Given<'_>) -> Result<bool> {
-                    let key = self.layout.key(&key);
+                    let (old_key, key) = (self.layout.old_key(&key), self.layout.key(&key));
                     passed(self.place.check_read(&self.layout.table)).await?;
+                    if let Some(old_key) = old_key
+                        && self.place.contains_key(old_key).await?
+                    {
+                        return Ok(true);
+                    }
                     self.place.contains_key(key).await
                 }
 
@@ -179,9 +184,17 @@ macro_rules! reads {
 
                 /// The values of `keys`, in their order.
                 pub async fn get_many(&$($mut)? self, keys: &[K::Given<'_>]) -> Result<Vec<Option<V>>> {
-                    let keys = Vec::from_iter(keys.iter().map(|key| self.layout.key(key)));
+                    // The keys of old rows follow the others, so that one read has both.
+                    let (old_positions, old_keys): (Vec<_>, Vec<_>) = (keys.iter().enumerate())
+                        .filter_map(|(position, key)| Some((position, self.layout.old_key(key)?)))
+                        .unzip();
+                    let count = keys.len();
+                    let keys = Vec::from_iter(keys.iter().map(|key| self.layout.key(key)).chain(old_keys));
                     passed(self.place.check_read(&self.layout.table)).await?;
-                    let values = self.place.get_many(&keys).await?;
+                    let mut values = self.place.get_many(&keys).await?;
+                    for (position, old_value) in old_positions.into_iter().zip(values.split_off(count)) {
+                        values[position] = old_value.or(values[position].take());
+                    }
                     let values_with_keys = values.into_iter().zip(&keys);
                     values_with_keys.map(|(value, key)| self.layout.read_optional(key, value)).collect()
                 }
@@ -194,11 +207,22 @@ macro_rules! reads {
             ///
             /// Dropping the future has no effect.
             pub async fn get(&$($mut)? self, key: K::Given<'_>) -> Result<Option<V>> {
+                if let Some(old_key) = self.layout.old_key(&key)
+                    && let Some(value) = Box::pin(self.get_old_row(old_key)).await?
+                {
+                    return Ok(Some(value));
+                }
                 // `key.0` is the stored key, in a buffer that the thread reuses.
                 let key = self.layout.transient_key(&key);
                 passed(self.place.check_read(&self.layout.table)).await?;
                 let stored_value = self.place.get(&key.0).await;
                 self.layout.read_found(&key.0, stored_value)
+            }
+
+            async fn get_old_row(&$($mut)? self, old_key: Vec<u8>) -> Result<Option<V>> {
+                passed(self.place.check_read(&self.layout.table)).await?;
+                let stored_value = self.place.get(&old_key).await;
+                self.layout.read_found(&old_key, stored_value)
             }
 
             /// All rows, in the order of their keys.
@@ -213,7 +237,7 @@ macro_rules! reads {
 
             /// The rows whose keys begin with `prefix`: the first part of a tuple, or the beginning of a text.
             pub fn prefix(&$($mut)? self, prefix: K::Head<'_>) -> TableRange<K, V> {
-                self.rows(KeyRange::prefix(self.layout.prefix(&prefix)))
+                self.rows(self.layout.prefix_range(&prefix))
             }
 
             /// The rows in `range`, a range of stored keys.
@@ -241,6 +265,11 @@ macro_rules! reads {
             /// ```
             #[inline]
             pub fn get(&$($mut)? self, key: K::Given<'_>) -> Result<Option<V>> {
+                if let Some(old_key) = self.layout.old_key(&key)
+                    && let Some(value) = wait(self.inner().get_old_row(old_key))?
+                {
+                    return Ok(Some(value));
+                }
                 // The key is encoded before the check, for speed. The get hashes the key, and the processor
                 // stalls if it reads bytes that it has only just written in pieces.
                 let key = self.layout.transient_key(&key);
@@ -335,8 +364,9 @@ with_blocking!(
 
         /// When a row expires; see [`Transaction::expires_at`].
         pub async fn expires_at(&mut self, key: K::Given<'_>) -> Result<Option<std::time::SystemTime>> {
-            let key = self.layout.key(&key);
+            let literal_key = self.layout.literal_key(&key);
             passed(self.place.check_read(&self.layout.table)).await?;
+            let key = self.layout.key_of_row(self.place, literal_key).await?;
             self.place.expires_at(key).await
         }
 

@@ -14,7 +14,7 @@ use std::ops::{Deref, RangeBounds};
 
 use pentad_core::tables::TableKey;
 use pentad_keyspace::tables::WriteKind;
-use pentad_keyspace::{Batch, Error, ErrorKind, Expiry, KeyRange, Outcome, Result};
+use pentad_keyspace::{Batch, Error, ErrorKind, Expiry, Outcome, Result};
 use serde::Serialize;
 
 use super::Table;
@@ -30,8 +30,8 @@ with_blocking!(
         ///
         /// # Errors
         ///
-        /// - [`ErrorKind::InvalidInput`] if the key or the value is too long, or the codec refuses the
-        ///   value.
+        /// - [`ErrorKind::InvalidInput`] if the key or the value is too long, the key has a NaN, or the codec
+        ///   refuses the value.
         /// - [`ErrorKind::WrongType`] if the table has another key type.
         /// - The other errors of [`Store::put`].
         #[blocking_example]
@@ -70,10 +70,11 @@ with_blocking!(
             expiry: impl Into<Expiry>,
         ) -> Result<Outcome> {
             let row = self.layout.row(&key, value.borrow())?;
+            let old_key = self.layout.old_key(&key);
             let expiry = expiry.into();
             // The row is encoded, so the call need not keep its arguments while it waits for the commit.
             drop((key, value));
-            self.put_row(row, expiry).await
+            self.put_row(row, old_key, expiry).await
         }
 
         /// Changes the deadline of a row, and returns whether the row exists.
@@ -119,16 +120,24 @@ with_blocking!(
 );
 
 impl<K, V> Table<&AsyncStore, K, V> {
-    /// Commits an encoded row: its stored key, and the bytes of its value.
-    async fn put_row(&self, (key, value): (TransientKey, Vec<u8>), expiry: Expiry) -> Result<Outcome> {
+    /// Commits an encoded row: its stored key, and the bytes of its value. Deletes the old row at `old_key`.
+    async fn put_row(
+        &self,
+        (key, value): (TransientKey, Vec<u8>),
+        old_key: Option<Vec<u8>>,
+        expiry: Expiry,
+    ) -> Result<Outcome> {
         let stored_key = &key.0;
-        if self.place.has_accepted_put(&self.layout.table) {
+        if old_key.is_none() && self.place.has_accepted_put(&self.layout.table) {
             // A recent check has accepted the key type, so a plain put will do.
             return self.place.put_expiring(stored_key, value, expiry).await;
         }
         // The commit of this batch checks the key type, and records it if necessary.
         let mut batch = Batch::new();
         batch.note_table_write(&self.layout.table, WriteKind::Put);
+        if let Some(old_key) = old_key {
+            batch.delete(old_key);
+        }
         batch.put_expiring(stored_key, value, expiry);
         // The future of a commit is large. The box keeps it out of the future that every plain put moves.
         Box::pin(self.place.commit(batch)).await
@@ -146,8 +155,9 @@ impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&
     /// Like `put`, with a borrowed value: a `&str` for a `String`, or a slice for a `Vec` or `Bytes`.
     pub async fn put_ref(&self, key: K::Given<'_>, value: &V::Target) -> Result<Outcome> {
         let row = self.layout.row(&key, &self.layout.owned_value(&key, value)?)?;
+        let old_key = self.layout.old_key(&key);
         drop(key);
-        self.put_row(row, Expiry::Never).await
+        self.put_row(row, old_key, Expiry::Never).await
     }
 }
 
@@ -201,12 +211,17 @@ macro_rules! buffered_writes {
                     self.place.put_expiring(stored_key, stored_value, expiry);
                     Ok(())
                 })?;
+                self.delete_old_row(&key);
                 Ok(self)
             }
 
             /// Changes the deadline of a row at the commit, if the row exists.
             pub fn set_expiry(&mut self, key: K::Given<'_>, expiry: impl Into<Expiry>) -> &mut Self {
                 self.place.note_table_write(&self.layout.table, WriteKind::NoPut);
+                let expiry: Expiry = expiry.into();
+                if let Some(old_key) = self.layout.old_key(&key) {
+                    self.place.set_expiry(old_key, expiry);
+                }
                 self.place.set_expiry(self.layout.key(&key), expiry);
                 self
             }
@@ -214,8 +229,15 @@ macro_rules! buffered_writes {
             /// Deletes a row at the commit, if it exists.
             pub fn delete(&mut self, key: K::Given<'_>) -> &mut Self {
                 self.place.note_table_write(&self.layout.table, WriteKind::NoPut);
+                self.delete_old_row(&key);
                 self.place.delete(self.layout.key(&key));
                 self
+            }
+
+            fn delete_old_row(&mut self, key: &K::Given<'_>) {
+                if let Some(old_key) = self.layout.old_key(key) {
+                    self.place.delete(old_key);
+                }
             }
 
             /// Deletes the rows that `bounds` have at the commit.
@@ -229,7 +251,7 @@ macro_rules! buffered_writes {
             /// Deletes the rows whose keys begin with `prefix` at the commit.
             pub fn delete_prefix(&mut self, prefix: K::Head<'_>) -> &mut Self {
                 self.place.note_table_write(&self.layout.table, WriteKind::NoPut);
-                self.place.delete_range(KeyRange::prefix(self.layout.prefix(&prefix)));
+                self.place.delete_range(self.layout.prefix_range(&prefix));
                 self
             }
         }

@@ -66,6 +66,7 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     tables::another_key_type_is_refused,
     tables::only_first_writers_of_one_key_type_pass,
     tables::an_error_shows_the_key_of_its_row,
+    tables::f47_equal_floats_are_one_key,
     tables::tables_are_listed_dropped_and_given_another_type,
     tables::a_loop_over_a_prefix_of_two_parts_writes_raw_values,
     table_counters::an_increment_writes_what_a_get_reads,

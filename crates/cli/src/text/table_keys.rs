@@ -11,7 +11,8 @@
 //!
 //! The encoding depends on `is_last`: text must mark its end, unless it is the last part of the key.
 //!
-//! Invariant: the text of a key parses to the same bytes. Only NaN loses its sign and payload.
+//! Invariant: the text of a key parses to the same bytes. Only NaN loses its payload. The bytes keep the
+//! sign of -0.0, which `FloatKeys` then removes.
 
 use std::fmt::{Debug, Write as _};
 use std::str::FromStr;
@@ -95,7 +96,12 @@ impl Part {
     /// Takes this part from the front of `bytes`, and returns its text; `None` if the bytes are no such part.
     fn show(self, bytes: &mut &[u8], is_last: bool) -> Option<String> {
         let text = match self {
-            Self::Plain { show, .. } => show(bytes)?,
+            Self::Plain { show, .. } => {
+                // Rust prints no sign for NaN, but parses one. Older versions have stored such keys.
+                let is_negative = bytes.first().is_some_and(|byte| *byte < 0x80);
+                let text = show(bytes)?;
+                if is_negative && text == "NaN" { "-NaN".to_owned() } else { text }
+            }
             Self::Char => escape(char::read(bytes, is_last)?.to_string().as_bytes()),
             Self::Text => escape(&<&[u8] as TableKey>::read(bytes, is_last)?),
             Self::Array(length) => {

@@ -54,6 +54,29 @@ fn tables_are_listed_and_read_by_the_parts_of_their_keys() {
     }
 }
 
+/// -0.0 and 0.0 were two rows, and a put took NaN.
+#[test]
+fn f47_equal_floats_are_one_key_and_old_rows_stay_reachable() {
+    let sandbox = Sandbox::new();
+    let run = |line: &str| sandbox.done(&Vec::from_iter(line.split(' '))).text().to_owned();
+    run("put --table t --key-type str,f32 a,-0.0 1");
+    assert_eq!(run("get --table t a,0") + &run("get --table t a,-0"), "11");
+    let refused = sandbox.run(&["put", "--table", "t", "a,NaN", "1"]);
+    assert!(refused.code == 2 && refused.errors.contains("NaN equals no key"), "{refused:?}");
+
+    // These are the rows that 0.1.3 stores for -0.0 and -NaN.
+    run(r"put t\x00b\x00\x01\x7f\xff\xff\xff 2");
+    run(r"put t\x00c\x00\x01\x00\x3f\xff\xff 3");
+    assert_eq!(run("get --table t b,-0.0"), "2");
+    run("put --table t b,-0.0 4");
+    assert_eq!(run("scan --table t --from b,-0.0 --to b,-0.0"), "b,-0.0\t4\n");
+    run("export --table t rows.tsv");
+    let exported = std::fs::read_to_string(sandbox.path("rows.tsv")).unwrap();
+    assert!(exported.ends_with("a,0.0\t1\nb,-0.0\t4\nc,-NaN\t3\n"), "{exported}");
+    run("del --table t a,-0.0 b,-0.0 c,-NaN");
+    assert_eq!(run("scan --count"), "0\n");
+}
+
 fn copy(sandbox: &Sandbox, option: &str) -> Ran {
     let mut copy = Command::new(env!("CARGO_BIN_EXE_pentad"));
     copy.current_dir(sandbox.path("")).args(["copy", "source", "store", option]).output().unwrap().into()

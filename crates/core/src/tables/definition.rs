@@ -19,6 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec::{Codec, RAW, decode, encode};
+use super::float_keys::FloatKeys;
 use super::key::{LAST_PART, PART_BYTES_MAX, TableKey};
 use super::key_text::describe_row;
 use super::output::too_long;
@@ -159,9 +160,27 @@ impl<K, V> TableDefinition<K, V> {
 impl<K: TableKey, V> TableDefinition<K, V> {
     /// The key of a row in the store.
     pub fn key(self, key: &K::Given<'_>) -> Vec<u8> {
+        self.floats().unified(self.literal_key(key))
+    }
+
+    fn literal_key(self, key: &K::Given<'_>) -> Vec<u8> {
         let mut bytes = self.start();
         K::write(key, LAST_PART, &mut bytes);
         bytes
+    }
+
+    /// For `pentad-engine`: the stored key that versions before 0.2.0 gave this row, if that is another one.
+    #[doc(hidden)]
+    #[inline]
+    pub fn old_key(self, key: &K::Given<'_>) -> Option<Vec<u8>> {
+        self.floats().old_key(|| self.literal_key(key))
+    }
+
+    /// For `pentad-any`: the floats in the stored keys.
+    #[doc(hidden)]
+    #[inline]
+    pub fn floats(self) -> FloatKeys<'static> {
+        self.key_type.map_or(const { FloatKeys::of(K::KEY_TYPE.name()) }, FloatKeys::of)
     }
 
     /// For `pentad-any`: names the row with the stored key `key` in a message.
@@ -177,16 +196,18 @@ impl<K: TableKey, V> TableDefinition<K, V> {
         // An unbounded side stops at the edge of the table, and not at the edge of the store.
         let encode_bound = |bound: Bound<&K::Given<'k>>, table_edge| match bound {
             Bound::Unbounded => table_edge,
-            bound => bound.map(|key| self.key(key)),
+            bound => bound.map(|key| self.literal_key(key)),
         };
-        (encode_bound(bounds.start_bound(), table_start), encode_bound(bounds.end_bound(), table_end))
+        let start = encode_bound(bounds.start_bound(), table_start);
+        let end = encode_bound(bounds.end_bound(), table_end);
+        self.floats().range((start, end))
     }
 
     /// The bounds of the rows whose keys begin with `prefix`.
     pub fn prefix(self, prefix: &K::Head<'_>) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
         let mut start = self.start();
         K::write_head(prefix, &mut start);
-        prefix_bounds(&start)
+        self.floats().prefix(start)
     }
 }
 
@@ -195,8 +216,8 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] if the key or the value is too long, or the value would not
-    /// read back as it is.
+    /// [`ErrorKind::InvalidInput`] if the key or the value is too long, the key has a NaN, or the value would
+    /// not read back as it is.
     pub fn row(self, key: &K::Given<'_>, value: &V) -> Result<(Vec<u8>, Vec<u8>)> {
         let key = self.key(key);
         let value = self.write_value(&key, value)?;
@@ -218,7 +239,7 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
         Err(Error::new(ErrorKind::InvalidInput, text))
     }
 
-    /// For `pentad-any`: encodes `value` for the stored key `key`. Also refuses a key that is too long.
+    /// For `pentad-any`: encodes `value` for the stored key `key`. Also refuses a key that is too long, or has a NaN.
     #[doc(hidden)]
     pub fn write_value(self, key: &[u8], value: &V) -> Result<Vec<u8>> {
         self.write_value_with(Vec::new(), key, value)
@@ -228,6 +249,9 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     #[doc(hidden)]
     pub fn write_value_with(self, mut buffer: Vec<u8>, key: &[u8], value: &V) -> Result<Vec<u8>> {
         self.check_length(key, KEY_BYTES_MAX)?;
+        if self.floats().has_nan(key) {
+            return Err(self.refused_nan(key));
+        }
         buffer.clear();
         if let Some(RawCodec { as_bytes, .. }) = self.raw {
             let bytes = as_bytes(value);
@@ -249,6 +273,14 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
             return Ok(());
         }
         Err(self.refused_value(key, &too_long(bytes, VALUE_BYTES_MAX)))
+    }
+
+    #[cold]
+    fn refused_nan(self, key: &[u8]) -> Error {
+        Error::new(
+            ErrorKind::InvalidInput,
+            format!("cannot put {}: {}", self.describe(key), FloatKeys::NAN_REFUSAL),
+        )
     }
 
     #[cold]

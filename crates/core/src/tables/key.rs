@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | unsigned integers, `char` | big-endian |
 //! | signed integers | big-endian, with the sign bit inverted |
-//! | floats | as the signed integer that sorts like `total_cmp` |
+//! | floats | as the signed integer that sorts like `total_cmp`; a table then makes 0.0 of -0.0 (`float_keys.rs`) |
 //! | `bool`, byte arrays, `Uuid` | their bytes |
 //! | text and bytes at the end of a key | their bytes |
 //! | text and bytes before another part | their bytes with `00 ff` for each NUL, then `00 01` |
@@ -28,7 +28,7 @@ pub const LAST_PART: bool = true;
 pub const INNER_PART: bool = false;
 
 /// A type that can be the key of a table: numbers, `bool`, `char`, text, bytes, byte arrays, and tuples of
-/// two to four of these. The feature `uuid` adds `Uuid`.
+/// two to four of these. The feature `uuid` adds `Uuid`. In a table, -0.0 is the key 0.0, and a put refuses NaN.
 ///
 /// [`table_key!`](crate::table_key) implements it for a type such as `struct OrderId(u64)`. In an
 /// implementation of your own, the encoded keys must sort like the keys.
@@ -114,7 +114,7 @@ macro_rules! table_key {
 const ESCAPED_NUL: [u8; 2] = [0, 0xff];
 /// Ends text or bytes that another part follows. It sorts before `ESCAPED_NUL` and before every other byte,
 /// so `"a"` comes before `"a\0"` and `"ab"`, whatever the next part is.
-const END: [u8; 2] = [0, 1];
+pub(super) const END: [u8; 2] = [0, 1];
 
 /// Longer text or bytes are cut here. The key is then still far too long for a store, and sorts as before
 /// among the stored keys. Up to this length, a refusal can name the exact length of the key.

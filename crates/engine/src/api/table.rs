@@ -2,7 +2,8 @@
 //!
 //! Each handle pairs a `TableDefinition` with a *target*, the object on which `table` was called. Every
 //! method works alike: the definition encodes the key and the value as bytes, the target does the read or the
-//! write, and the definition decodes the result. Opening a table touches no data.
+//! write, and the definition decodes the result. Opening a table touches no data. A key with -0.0 may also have an *old
+//! row*, which a get prefers and a write deletes (`FloatKeys`).
 //!
 //! | handle | target | reads | writes |
 //! | --- | --- | --- | --- |
@@ -125,6 +126,11 @@ macro_rules! reading {
             /// As [`Store::get`], and [`ErrorKind::WrongType`](crate::ErrorKind::WrongType) when the value
             /// cannot be decoded as this type.
             pub fn get(&self, key: K::Given<'_>) -> Result<Option<V>> {
+                if let Some(old_key) = self.definition.old_key(&key)
+                    && let Some(value) = self.target.get(&old_key)?
+                {
+                    return self.definition.read_value(&old_key, &value).map(Some);
+                }
                 let key = self.definition.key(&key);
                 let value = self.target.get(&key)?;
                 value.map(|value| self.definition.read_value(&key, &value)).transpose()
@@ -184,6 +190,11 @@ impl<K: TableKey, V: Serialize> Table<'_, K, V> {
         value: impl Borrow<V>,
         expiry: impl Into<Expiry>,
     ) -> Result<Outcome> {
+        if self.definition.old_key(&key).is_some() {
+            let mut batch = Batch::new();
+            batch.table(self.definition).put_expiring(key, value, expiry)?;
+            return self.target.commit(batch);
+        }
         let (key, value) = self.definition.row(&key, value.borrow())?;
         self.target.put_expiring(key, value, expiry)
     }
@@ -196,6 +207,11 @@ impl<K: TableKey, V> Table<'_, K, V> {
     ///
     /// As [`Store::commit`].
     pub fn delete(&self, key: K::Given<'_>) -> Result<Outcome> {
+        if self.definition.old_key(&key).is_some() {
+            let mut batch = Batch::new();
+            batch.table(self.definition).delete(key);
+            return self.target.commit(batch);
+        }
         self.target.delete(self.definition.key(&key))
     }
 }
@@ -207,9 +223,17 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
     ///
     /// As [`Table::get`].
     pub fn get(&mut self, key: K::Given<'_>) -> Result<Option<V>> {
-        let key = self.definition.key(&key);
+        let key = self.stored_key(&key)?;
         let value = self.target.get(&key)?;
         self.decode_value(&key, value)
+    }
+
+    /// The key of the old row with a -0.0 in its key, if there is one, or else the usual key.
+    fn stored_key(&mut self, key: &K::Given<'_>) -> Result<Vec<u8>> {
+        match self.definition.old_key(key) {
+            Some(old_key) if self.target.get(&old_key)?.is_some() => Ok(old_key),
+            _ => Ok(self.definition.key(key)),
+        }
     }
 
     /// The values of `keys`, in their order; see [`Transaction::get_many`].
@@ -218,7 +242,7 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
     ///
     /// As [`Table::get`].
     pub fn get_many(&mut self, keys: &[K::Given<'_>]) -> Result<Vec<Option<V>>> {
-        let keys: Vec<_> = keys.iter().map(|key| self.definition.key(key)).collect();
+        let keys = keys.iter().map(|key| self.stored_key(key)).collect::<Result<Vec<_>>>()?;
         let values = self.target.get_many(&keys)?;
         keys.iter().zip(values).map(|(key, value)| self.decode_value(key, value)).collect()
     }
@@ -325,8 +349,9 @@ macro_rules! writing {
                 value: impl Borrow<V>,
                 expiry: impl Into<Expiry>,
             ) -> Result<&mut Self> {
-                let (key, value) = self.definition.row(&key, value.borrow())?;
-                self.target.put_expiring(key, value, expiry);
+                let (stored_key, value) = self.definition.row(&key, value.borrow())?;
+                self.delete_old_row(&key);
+                self.target.put_expiring(stored_key, value, expiry);
                 Ok(self)
             }
         }
@@ -334,8 +359,15 @@ macro_rules! writing {
         impl<K: TableKey, V> $table<'_, K, V> {
             /// Deletes the row of `key`, if it exists, with the commit.
             pub fn delete(&mut self, key: K::Given<'_>) -> &mut Self {
+                self.delete_old_row(&key);
                 self.target.delete(self.definition.key(&key));
                 self
+            }
+
+            fn delete_old_row(&mut self, key: &K::Given<'_>) {
+                if let Some(old_key) = self.definition.old_key(key) {
+                    self.target.delete(old_key);
+                }
             }
 
             /// Deletes the rows with keys in `bounds` with the commit, without reading them.

@@ -117,3 +117,39 @@ pub(super) fn an_error_shows_the_key_of_its_row(case: &Case) {
         assert!(error.to_string().contains(r#"("zoë", 42) in the table "t/t""#), "{error}");
     }
 }
+
+/// The sum of no floats is -0.0, and its row lay below zero. NaN had one place at each end of the table.
+pub(super) fn f47_equal_floats_are_one_key(case: &Case) {
+    const SCORES: TableDefinition<(f64, &str), u8> = TableDefinition::new("t/scores");
+    let store = case.fresh("zeros").into_store();
+    let table = store.table(SCORES);
+    let keys = || format!("{:?}", Vec::from_iter(table.keys(..).map(Result::unwrap)));
+    table.put((-0.0, "a"), 1).unwrap();
+    assert_eq!(store.table(SCORES).within(-0.0).increment("a", 1).unwrap(), 2);
+    assert_eq!(table.get_many(&[(0.0, "a"), (-0.0, "a")]).unwrap(), [Some(2); 2]);
+    assert_eq!([table.count(..(0.0, "")).unwrap(), table.count(..=(-0.0, "a")).unwrap()], [0, 1]);
+    assert_eq!(kind(table.put((f64::NAN, "a"), 1)), Some(ErrorKind::InvalidInput));
+    assert_eq!(kind(store.table(SCORES).within(f64::NAN).increment("a", 1)), Some(ErrorKind::InvalidInput));
+    assert_eq!(keys(), r#"[(0.0, "a")]"#);
+    assert_eq!(table.delete((-0.0, "a")).unwrap().deleted, 1);
+
+    // These are the rows that 0.1.3 stores for -0.0 and NaN.
+    let (zero, nan) = (b"\x7f\xff\xff\xff\xff\xff\xff\xff", b"\xff\xf8\0\0\0\0\0\0");
+    for (float, name) in [(zero, "b"), (zero, "c"), (zero, "d"), (nan, "e")] {
+        store.put([&b"t/scores\0"[..], float, name.as_bytes()].concat(), "7").unwrap();
+    }
+    assert_eq!([table.get((-0.0, "b")).unwrap(), table.get((f64::NAN, "e")).unwrap()], [Some(7); 2]);
+    assert_eq!(wait(store.to_async().table(SCORES).get((-0.0, "b"))).unwrap(), Some(7));
+    assert_eq!(table.get_many(&[(1.0, "b"), (-0.0, "c")]).unwrap(), [None, Some(7)]);
+    assert!(table.contains_key((-0.0, "b")).unwrap() && table.entry_info((-0.0, "b")).unwrap().is_some());
+    assert!(table.set_expiry((-0.0, "b"), std::time::Duration::from_secs(3600)).unwrap());
+    assert_eq!(table.increment((-0.0, "d"), 1).unwrap(), 8);
+    table.put((-0.0, "b"), 9).unwrap();
+    assert_eq!(
+        table.delete((-0.0, "c")).unwrap().deleted + table.delete((f64::NAN, "e")).unwrap().deleted,
+        2
+    );
+    assert_eq!(keys(), r#"[(-0.0, "d"), (0.0, "b")]"#);
+    assert_eq!(store.table(SCORES).within(-0.0).count(..).unwrap(), 2);
+    assert_eq!(table.delete_prefix(-0.0).unwrap(), 2);
+}

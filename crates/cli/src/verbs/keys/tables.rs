@@ -9,8 +9,8 @@ mod rows;
 
 use std::ffi::OsStr;
 
-use pentad_any::{TableInfo, recorded_key_type, tables_in};
-use pentad_keyspace::{Bytes, KeyRange, Scan, wait};
+use pentad_any::{FloatKeys, TableInfo, recorded_key_type, tables_in};
+use pentad_keyspace::{Bytes, KeyRange, Lookup, Scan, wait};
 use serde_json::json;
 
 pub(crate) use self::rows::TableRows;
@@ -64,6 +64,8 @@ pub(crate) struct Table {
     key_type: Option<String>,
     /// Converts between the encoded key of a row and its text.
     format: KeyFormat,
+    /// For the look-up of old rows. It has a view only if the verb has one anyway.
+    place: Place,
 }
 
 impl Table {
@@ -79,7 +81,7 @@ impl Table {
             warn("the table has no recorded key type until a program writes it, so its keys are plain bytes");
         }
         let format = KeyFormat::new(key_type.as_deref().unwrap_or("bytes"));
-        Ok(Self { start, key_type, format })
+        Ok(Self { start, key_type, format, place: place.clone() })
     }
 
     /// The stored keys that begin with `prefix`, and lie between `from` and `to`, both included.
@@ -91,21 +93,49 @@ impl Table {
         from: Option<&OsStr>,
         to: Option<&OsStr>,
     ) -> Result<KeyRange> {
+        let floats = self.floats();
         let prefix = match prefix {
-            Some(text) => self.key("prefix", text, KeyParts::First)?,
-            None => self.start.clone(),
+            Some(text) => self.literal_key("prefix", text, KeyParts::First)?,
+            None => self.start.to_vec(),
         };
-        let from = from.map(|text| self.key("--from", text, KeyParts::First)).transpose()?;
-        let to = to.map(|text| self.key("--to", text, KeyParts::All)).transpose()?;
-        Ok(key_range(Some(prefix), from, to))
+        if from.is_none() && to.is_none() {
+            let (start, end) = floats.prefix(prefix);
+            return Ok(KeyRange { start: start.map(Bytes::from), end: end.map(Bytes::from) });
+        }
+        let from = from.map(|text| self.literal_key("--from", text, KeyParts::First)).transpose()?;
+        let to = to.map(|text| self.literal_key("--to", text, KeyParts::All)).transpose()?;
+        let from = from.map(|key| floats.lower_bound(key).into());
+        let to = to.map(|key| floats.unified(key).into());
+        Ok(key_range(Some(floats.unified(prefix).into()), from, to))
     }
 
     /// Converts the text in `argument` to a stored key. `what` names the argument in an error.
     pub(super) fn key(&self, what: &str, argument: &OsStr, required: KeyParts) -> Result<Bytes> {
+        Ok(self.key_of_row(self.literal_key(what, argument, required)?)?.into())
+    }
+
+    /// Like [`Self::key`], but a -0.0 keeps its sign.
+    fn literal_key(&self, what: &str, argument: &OsStr, required: KeyParts) -> Result<Vec<u8>> {
         let parsed = self.format.parse(argument.as_encoded_bytes(), required);
         let encoded_key =
             parsed.map_err(|problem| Failure::Usage(format!("{what} {argument:?}: {problem}")))?;
-        Ok([&self.start[..], &encoded_key].concat().into())
+        Ok([&self.start[..], &encoded_key].concat())
+    }
+
+    fn floats(&self) -> FloatKeys<'_> {
+        FloatKeys::of(self.key_type.as_deref().unwrap_or_default())
+    }
+
+    /// The stored key for a `literal` one. It has 0.0 for each -0.0, unless a version before 0.2.0 has stored the row with
+    /// its sign.
+    fn key_of_row(&self, literal: Vec<u8>) -> Result<Vec<u8>> {
+        if let Some(old_key) = self.floats().old_key(|| literal.clone()) {
+            let place = self.place.clone();
+            if wait(place.held()?.info(Lookup::Key(&old_key)))?.is_some() {
+                return Ok(old_key);
+            }
+        }
+        Ok(self.floats().unified(literal))
     }
 
     /// The text of a stored key. A key that does not fit the key type is shown whole, as escaped bytes.

@@ -87,3 +87,23 @@ fn fractions_come_back_exactly() {
     store.table(SHARES).put(1, &shares).unwrap();
     assert_eq!(store.table(SHARES).get(1).unwrap(), Some(shares));
 }
+
+/// -0.0 and 0.0 were two rows, and a put took NaN.
+#[test]
+fn f47_equal_floats_are_one_key_and_old_rows_stay_reachable() {
+    const SCORES: TableDefinition<f32, u8> = TableDefinition::new("scores");
+    const OLD_KEY: &[u8] = b"scores\0\x7f\xff\xff\xff";
+    let store = Store::in_memory().unwrap();
+    let table = store.table(SCORES);
+    store.put(OLD_KEY, "7").unwrap();
+    assert_eq!(table.get(-0.0).unwrap(), Some(7));
+    assert_eq!(store.transaction().unwrap().table(SCORES).get(-0.0).unwrap(), Some(7));
+    assert_eq!([table.range(..-0.0).count(), table.range(-0.0..=-0.0).count()], [0, 1]);
+    table.put(-0.0, 8).unwrap();
+    assert_eq!((table.get(0.0).unwrap(), table.iter().count()), (Some(8), 1));
+    table.put(f32::NAN, 9).unwrap_err();
+
+    store.put(OLD_KEY, "7").unwrap();
+    table.delete(-0.0).unwrap();
+    assert_eq!(table.iter().count(), 0);
+}

@@ -10,9 +10,10 @@
 //! - With `Codec::Json`, a value has its stored form, including any marker.
 //! - With `Codec::Raw`, a value is raw bytes. A write adds the marker, and an export removes it.
 //!
-//! Invariants: an exported row imports as the same bytes. A table that has rows keeps its key type.
+//! Invariants: an exported row imports as the same bytes, unless an older version has stored -0.0 or NaN in its key.
+//! A table that has rows keeps its key type.
 
-use pentad_any::recorded_key_type;
+use pentad_any::{FloatKeys, recorded_key_type};
 use pentad_keyspace::tables::{CATALOG, catalog_key, is_definition};
 use pentad_keyspace::{Batch, Blocking, Bytes, KeyRange, Lookup, Scan, escape_key, wait};
 use serde_json::value::RawValue;
@@ -48,6 +49,7 @@ impl TableRows {
         let Some(name) = &arguments.name else { return Ok(None) };
         // A place keeps its view until it is dropped. These reads use a clone, so that no view holds back
         // compaction during a long import.
+        let without_view = place.clone();
         let place = &place.clone();
         let start = key_prefix_of(name);
         let codec_of_rows = first_codec(place, &start)?;
@@ -58,7 +60,7 @@ impl TableRows {
                 Failure::Absent(text) => Failure::Absent(format!("{text}; --key-type creates it")),
                 failure => failure,
             })?;
-            return Ok(Some(Self { table, codec, is_new: false }));
+            return Ok(Some(Self { table: Table { place: without_view, ..table }, codec, is_new: false }));
         };
 
         let format = KeyFormat::new(key_type);
@@ -71,7 +73,7 @@ impl TableRows {
             // The table has no definition yet, or has no rows and may change its key type.
             _ => check_key_type(key_type, &format, &start)?,
         }
-        let table = Table { start, key_type: Some(key_type.clone()), format };
+        let table = Table { start, key_type: Some(key_type.clone()), format, place: without_view };
         Ok(Some(Self { table, codec, is_new: !has_rows }))
     }
 
@@ -91,9 +93,13 @@ impl TableRows {
 
     /// Converts the text of a key to a stored key.
     pub(crate) fn stored_key(&self, text: &[u8]) -> Result<Vec<u8>, String> {
-        let key =
-            self.table.format.parse_new(text).map_err(|why| format!("key {}: {why}", escape_key(text)))?;
-        Ok([&self.table.start[..], &key].concat())
+        let refused = |why: &str| format!("key {}: {why}", escape_key(text));
+        let key = self.table.format.parse_new(text).map_err(|why| refused(&why))?;
+        let literal = [&self.table.start[..], &key].concat();
+        if self.table.floats().has_nan(&literal) {
+            return Err(refused(FloatKeys::NAN_REFUSAL));
+        }
+        self.table.key_of_row(literal).map_err(|failure| refused(&failure.to_string()))
     }
 
     /// The marker to put before each value, if the values are raw bytes. Such values need no check, so the
