@@ -97,7 +97,7 @@ use crate::{
 ///   (`docs/guide/service.md`).
 /// - An event of a watch has a `sequence`, and `changes` with a `key` and a `value`. The value is `None`
 ///   after a delete or an expiry, and the event's field `is_expiry` tells them apart.
-/// - A `put` or an `increment` clears the deadline of its row. `increment` needs [integer
+/// - A `put` clears the deadline of its row, and an `increment` keeps it. `increment` needs [integer
 ///   values](TableCounter).
 /// - A row that does not decode is a `WrongType` error. Ranges and watches go on after it, and a page fails.
 /// - `batch.table` needs the trait `BatchTables`.

@@ -142,7 +142,7 @@ fn check_store(store: &Store, long: &Long) {
     refused(commit(&|batch| batch.when("k", Expect::Present).put("k", value)), VALUE_BYTES);
     refused(
         commit(&|batch| {
-            batch.push(Step::Increment { key: long.key.clone(), delta: 1, expiry: Expiry::Never })
+            batch.push(Step::Increment { key: long.key.clone(), delta: 1, expiry: pentad_any::Expiry::Never })
         }),
         KEY_BYTES,
     );
