@@ -14,8 +14,8 @@ Copies the store as of one commit, so stop its writers first: keys, values, dead
 all namespaces. --namespace copies one. Sequences, history, the write order and tokens are not copied. The source is not
 changed. At the end the command counts the entries of the target; if the count is wrong, the exit code is 3.
 
---at copies an older commit, also into the source itself. Unlike `undo`, that replaces later values. A namespace that
-was dropped since comes back only if --namespace names it.
+--at copies an older commit, also into the source itself. Unlike `undo`, that replaces later values. Namespaces that
+were dropped since come back too. A server cannot list them, so there --at needs --namespace or --no-namespaces.
   pentad copy orders orders --at 1041 --prefix user: --no-namespaces --force
 
 After a failure or Ctrl-C the target is incomplete. Repeat the command with --force. That deletes nothing, so begin with

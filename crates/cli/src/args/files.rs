@@ -186,7 +186,7 @@ Exports the keyspace of the store, or with --namespace NAME that namespace. A no
   pentad --store demo export rescued.jsonl --all-namespaces
   pentad --store copy import rescued.jsonl
 
---at exports an older commit. A namespace that was dropped since is exported only if --namespace names it:
+--at exports an older commit. With --all-namespaces it needs a directory, because a server lists no dropped namespace:
   pentad --store demo export lost.jsonl --at 1041 --prefix user:
 
 The formats are those of import, and import reads them back. A note says if the import needs an option for that, or if

@@ -15,11 +15,11 @@ use std::sync::{Arc, OnceLock};
 
 use pentad_client::Client;
 use pentad_client::wire::StatusResponse;
-use pentad_engine::Store;
+use pentad_engine::{Sequence, Store};
 use pentad_keyspace::tables::plain_view;
 use pentad_keyspace::{
-    At, Blocking, Bytes, Consistency, ErrorKind, Items, KeyRange, Keyspace, Lookup, Row, Scan, Status, View,
-    escape_key, wait,
+    At, Blocking, Bytes, Consistency, ErrorKind, Items, KeyRange, Keyspace, Lookup, Namespaces, Row, Scan,
+    Status, View, escape_key, wait,
 };
 
 use crate::error::{Failure, Result};
@@ -100,6 +100,32 @@ impl Place {
             At::Now(consistency) => consistency,
             At::Commit(_) => Consistency::Linearizable,
         }
+    }
+
+    /// The namespaces of the store. For an older commit, that includes those that had entries then, and were dropped
+    /// since. Only a directory can list those.
+    pub(crate) fn all_namespaces(&self) -> Result<Namespaces> {
+        let mut namespaces = wait(self.namespaces(self.consistency()))?;
+        let At::Commit(commit) = self.at else { return Ok(namespaces) };
+        let view = self.held()?;
+        let Some(store) = &self.store else {
+            return Err(Failure::Refused(format!(
+                "a server cannot list the namespaces that were dropped since commit {commit}; select one with \
+                 --namespace NAME, leave them all out, or name the server's directory in place of {}",
+                self.shown
+            )));
+        };
+        for name in store.namespaces_dropped_after(Sequence(commit))? {
+            // A view shows a namespace that was created later as empty.
+            if let Some(dropped) = wait(view.namespace(&name))?
+                && wait(dropped.len())? > 0
+            {
+                namespaces.names.push(name);
+            }
+        }
+        namespaces.names.sort();
+        namespaces.names.dedup();
+        Ok(namespaces)
     }
 
     /// The place of the existing namespace `name`. If this place has opened its view, the namespace gets a view

@@ -186,6 +186,15 @@ impl Namespaces {
         })
     }
 
+    /// All drops after `sequence`, oldest first. Each has its commit, and its name if that is still known.
+    pub(crate) fn all_drops_after(&self, sequence: Sequence) -> Vec<(Sequence, Option<String>)> {
+        let first_later = (Sequence(sequence.0.saturating_add(1)), Keyspace::OWN);
+        self.read(|state| {
+            let drops = state.dropped_names.range(first_later..);
+            drops.map(|(&(commit, _), name)| (commit, name.as_deref().map(str::to_owned))).collect()
+        })
+    }
+
     /// Whether a keyspace exists and accepts writes. Unlike `is_visible`, this asks about no view: it is
     /// false as soon as a drop is marked, even before that commit is published.
     pub(crate) fn exists(&self, keyspace: Keyspace) -> bool {

@@ -96,7 +96,7 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
             human::duration(begun.elapsed()),
             counted(copied.target_entries, "entry", "entries"),
         ))?;
-        output.line(not_copied_note(as_of, with_namespaces))?;
+        output.line(not_copied_note(as_of))?;
     }
     output.finish()?;
     if has_changed {
@@ -106,13 +106,11 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
 }
 
 /// Tells the user what a copy leaves behind.
-fn not_copied_note(as_of: AsOf, with_namespaces: bool) -> &'static str {
+fn not_copied_note(as_of: AsOf) -> &'static str {
     if as_of.at.is_none() {
         "sequences, history and tokens are not copied; the source is unchanged"
-    } else if with_namespaces {
-        "sequences, history and tokens are not copied; a namespace that was dropped since needs --namespace"
     } else {
-        "sequences and history are not copied"
+        "sequences, history and tokens are not copied"
     }
 }
 
@@ -293,11 +291,8 @@ pub(crate) fn leased_keys_of(from: &Place, view: &dyn View, limit: usize) -> Res
 /// The internal namespaces are left out: the tokens of one cluster must not open another cluster, a revoked
 /// lease must not return, and the key types of tables are copied separately. Fails if damage may hide a name.
 pub(crate) fn names_of(place: &Place, with_namespaces: bool) -> Result<Vec<String>> {
-    let Namespaces { mut names, fault } = if with_namespaces {
-        wait(place.namespaces(place.consistency()))?.of_users()
-    } else {
-        Namespaces::default()
-    };
+    let Namespaces { mut names, fault } =
+        if with_namespaces { place.all_namespaces()?.of_users() } else { Namespaces::default() };
     names.retain(|name| name != TOKENS && name != LEASES);
     match fault {
         Some(fault) => Err(Failure::Damage(fault)),

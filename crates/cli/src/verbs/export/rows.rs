@@ -100,7 +100,7 @@ fn open_target(place: &Place, path: &Path, force: bool) -> Result<Target> {
 impl Export<'_> {
     fn write_all(&mut self, place: &Place, all_namespaces: bool) -> Result<()> {
         let Namespaces { names, fault } =
-            if all_namespaces { wait(place.namespaces(place.consistency()))? } else { Namespaces::default() };
+            if all_namespaces { place.all_namespaces()? } else { Namespaces::default() };
         // A fault means that damage may hide some namespaces.
         if let Some(fault) = fault {
             self.exported.leave_out(Failure::Damage(fault), self.policy, self.progress)?;

@@ -43,10 +43,14 @@ fn undo_in(sandbox: &Sandbox, store: &str, mut restart: impl FnMut()) {
 
     let exported = verb(&format!("export - --format tsv --at {at} --prefix user:"));
     assert_eq!(exported.text(), "user:1\tada\n");
-    assert!(copy(&format!("--at {at} --prefix user:")).errors.contains("--force"));
+    assert!(copy(&format!("--at {at} --prefix user: --no-namespaces")).errors.contains("--force"));
     assert!(copy("--force").errors.contains("it is the source"));
     assert!(copy("--at 999999 --force").errors.contains("does not exist yet"));
-    done(copy(&format!("--at {at} --prefix user: --force")));
+    done(copy(&format!("--at {at} --prefix user: --no-namespaces --force")));
+    if store.starts_with("pentad://") {
+        let refused = copy(&format!("--at {at} --force"));
+        assert!(refused.code == 2 && refused.errors.contains("--namespace NAME"), "{refused:?}");
+    }
     done(copy(&format!("--at {at} --namespace orders")));
     done(copy(&format!("--at {at} --namespace again --force")));
     assert_eq!((deadline("user:1"), verb("get other").text()), (expires, "new"));
@@ -57,6 +61,25 @@ fn undo_in(sandbox: &Sandbox, store: &str, mut restart: impl FnMut()) {
 #[test]
 fn f37_an_older_prefix_and_namespace_return_into_a_directory() {
     undo_in(&Sandbox::new(), "store", || ());
+}
+
+/// The copy and the export left out a namespace that was dropped since, and succeeded.
+#[test]
+fn f47_an_older_commit_has_the_namespaces_that_were_dropped_since() {
+    let sandbox = Sandbox::new();
+    let verb = |line: &str| sandbox.done(&Vec::from_iter(line.split(' ')));
+    verb("put 17 tea --namespace orders");
+    let at = verb("stats --json").json()[0]["sequence"].clone();
+    for line in ["namespaces --drop orders", "put k v --namespace later", "namespaces --drop later"] {
+        verb(line);
+    }
+
+    let exported = verb(&format!("export - --format jsonl --all-namespaces --at {at}"));
+    assert_eq!(Vec::from_iter(exported.json().iter().map(|row| row["namespace"].clone())), ["orders"]);
+    let mut copy = sandbox.program(env!("CARGO_BIN_EXE_pentad"));
+    let copied = Ran::from(copy.args(["copy", "store", "store", "--at", &at.to_string()]).output().unwrap());
+    assert_eq!(copied.code, 0, "{}", copied.errors);
+    assert_eq!((verb("namespaces").text(), verb("get 17 --namespace orders").text()), ("orders\n", "tea"));
 }
 
 #[test]
