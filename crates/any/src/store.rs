@@ -106,7 +106,7 @@ pub struct Store(pub(crate) AsyncStore);
 /// | an older snapshot or range | Keeps the old keys. In a cluster it fails if its node is lost. |
 /// | `at` an older commit, in the new namespace | Fails. |
 /// | an open watch | Reports the commits before the drop, and fails. It can miss a drop while it moves between the servers of a bucket. |
-/// | a new watch from an older commit | Reports only the new namespace. Before you resume a watch, `at(resume_at - 1)` detects a drop. |
+/// | a new watch from an older commit | Fails, and names the commit of the drop. A bucket keeps no names of dropped namespaces, and reports only the new one. |
 /// | an old handle of a cluster | Follows the name to the new namespace. |
 /// | an old handle of a directory or a bucket | Fails. The engine's `Store` and `LocalBackend` find nothing, and refuse writes. |
 #[derive(Clone, Debug)]

@@ -89,6 +89,7 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     drops::f31_snapshots_outlive_their_namespace,
     drops::f31_a_watch_fails_with_its_namespace,
     drops::f31_an_old_handle_follows_the_name_or_fails,
+    drops::f47_a_watch_does_not_resume_across_a_drop,
 ];
 
 impl Case {

@@ -19,7 +19,7 @@ use pentad_engine::{Sequence, Store};
 use pentad_keyspace::tables::plain_view;
 use pentad_keyspace::{
     At, Blocking, Bytes, Consistency, ErrorKind, Items, KeyRange, Keyspace, Lookup, Namespaces, Row, Scan,
-    Status, View, escape_key, wait,
+    Status, View, WatchFilter, WatchRequest, escape_key, wait,
 };
 
 use crate::error::{Failure, Result};
@@ -182,6 +182,33 @@ impl Place {
         let view = wait(self.held()?.namespace(name))?;
         let view = view.ok_or_else(|| self.not_found("namespace", name.as_bytes()))?;
         Ok(Self { dropped_name: Some(name.to_owned()), view: view.into(), ..self.clone() })
+    }
+
+    /// The first commit since `from` at which a watch can begin. A watch fails unless it begins after the last drop
+    /// of a namespace with this name.
+    pub(crate) fn first_watchable(&self, filter: &WatchFilter, from: u64) -> Result<u64> {
+        let follows_drop = |commit| {
+            let request =
+                WatchRequest { filter: filter.clone(), from: Some(commit), ..WatchRequest::default() };
+            match wait(self.watch(request)) {
+                Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(false),
+                opened => opened.map(|_watch| true),
+            }
+        };
+        if self.name().is_empty() || follows_drop(from)? {
+            return Ok(from);
+        }
+        // Only the text of the error has the commit of the drop, so this is a binary search.
+        let (mut refused, mut accepted) = (from, self.extent()?.sequence + 1);
+        while refused + 1 < accepted {
+            let middle = refused.midpoint(accepted);
+            if follows_drop(middle)? {
+                accepted = middle;
+            } else {
+                refused = middle;
+            }
+        }
+        Ok(accepted)
     }
 
     /// The view that the verb reads. The first call opens the view, and later calls return it again.

@@ -54,3 +54,17 @@ pub(super) fn f31_an_old_handle_follows_the_name_or_fails(case: &Case) {
     .map(|answer| answer.map_err(|error| error.kind()));
     assert!(answers == [Ok(true); 5] || answers == [Err(ErrorKind::KeyNotFound); 5], "{answers:?}");
 }
+
+/// The watch reported only the new namespace, so its consumer kept the old keys.
+pub(super) fn f47_a_watch_does_not_resume_across_a_drop(case: &Case) {
+    let old = case.fresh("resumed");
+    let resume_at = old.put("t/old", "").unwrap().sequence.unwrap() + 1;
+    let new = recreate(case, "resumed");
+    if !new.capabilities().history {
+        return;
+    }
+    assert_eq!(kind(new.watch(case.filter(), resume_at)), Some(ErrorKind::KeyNotFound));
+    let mut watch = new.watch(case.filter(), new.entry_info("t/k").unwrap().unwrap().sequence).unwrap();
+    let event = watch.next_timeout(PATIENCE).unwrap();
+    assert!(matches!(event, Some(Event::Commit(commit)) if commit.changes[0].key == "t/k"));
+}

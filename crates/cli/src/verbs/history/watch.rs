@@ -34,7 +34,10 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
         if with_previous {
             place.needs(place.capabilities().history, "--previous")?;
         }
-        let from = arguments.from.or(place.extent()?.oldest_commit);
+        let from = match (arguments.from, place.extent()?.oldest_commit) {
+            (None, Some(oldest)) => Some(place.first_watchable(&filter, oldest)?),
+            (from, _) => from,
+        };
         let request = WatchRequest { filter, from, previous: with_previous, skip_lost: false };
         let mut events = wait(place.watch(request.clone()))?;
         if let WatchFilter::Prefix(prefix) = request.filter {

@@ -45,6 +45,8 @@ pub(super) fn each_commit(
         );
     }
     let filter = prefix.cloned().map_or(WatchFilter::All, WatchFilter::Prefix);
+    // The commits before that have no changes in this namespace.
+    let first = place.first_watchable(&filter, first)?;
     let request = WatchRequest { filter, from: Some(first), ..WatchRequest::default() };
     let mut watch = match place.files() {
         Some(files) => files.served_watch(request, KeyRange::ALL, LargeCommits::InParts)?,
