@@ -101,6 +101,7 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
     all_hosts.extend(LOOPBACK_HOSTS.map(str::to_owned));
     let clients_ca = load_issuer(CLIENTS_NAME, &ca_dir.join(CA_KEY))?;
     let nodes_ca = load_issuer(NODES_NAME, &ca_dir.join(NODE_CA_KEY))?;
+    check_node_directory(ca_dir, out)?;
     make_directory(out)?;
     for ca_file in [CA, NODE_CA] {
         add_trusted_cas(&ca_dir.join(ca_file), &out.join(ca_file))?;
@@ -136,6 +137,26 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
         ),
         &format!("copy {shown} to the node, and start it with --certs DIR; clients need only a copy of {CA}"),
     ])
+}
+
+/// Refuses a directory that would give a node the keys of a CA, or make it trust another cluster.
+fn check_node_directory(ca_dir: &Path, out: &Path) -> Result<()> {
+    let shown = shell_word(&out.display().to_string());
+    if out.join(CA_KEY).exists() || out.join(NODE_CA_KEY).exists() {
+        return Err(Failure::Refused(format!("{shown} holds the keys of a CA; name another directory")));
+    }
+    for ca_file in [CA, NODE_CA] {
+        let (new_text, old_text) = read_cas(&ca_dir.join(ca_file), &out.join(ca_file))?;
+        let old_cas = certificates_in(&old_text);
+        let is_trusted = certificates_in(&new_text).iter().any(|pem| contains_certificate(&old_cas, pem));
+        if !old_cas.is_empty() && !is_trusted {
+            return Err(Failure::Refused(format!(
+                "{shown} belongs to another cluster, because its {ca_file} lacks this CA; name another directory, \
+                 or to replace the CA, follow the steps in `pentad certs --help`"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Writes the files of the client `name` into `out`: the CA for clients, and a certificate with its key.
@@ -185,12 +206,7 @@ fn issue(
 /// Other CAs stay in `trusted`, with a warning. During a change of the CA, other nodes still present
 /// certificates of the old CA.
 fn add_trusted_cas(ca: &Path, trusted: &Path) -> Result<()> {
-    let new_text = read_short_text(ca).map_err(|error| Failure::io("read", ca, error))?;
-    let old_text = match read_short_text(trusted) {
-        Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-        Err(error) => return Err(Failure::io("read", trusted, error)),
-    };
+    let (new_text, old_text) = read_cas(ca, trusted)?;
     let new_cas = certificates_in(&new_text);
     let old_cas = certificates_in(&old_text);
     let added_cas: Vec<&str> =
@@ -204,8 +220,7 @@ fn add_trusted_cas(ca: &Path, trusted: &Path) -> Result<()> {
         let trusted = shell_word(&trusted.display().to_string());
         if !added_cas.is_empty() {
             warn(&format!(
-                "{trusted} lacked this CA; all nodes and clients must trust it before this node switches \
-                 to it"
+                "{trusted} lacked this CA; all nodes and clients must trust it before they switch to it"
             ));
         }
         warn(&format!(
@@ -213,6 +228,16 @@ fn add_trusted_cas(ca: &Path, trusted: &Path) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// The texts of the files `ca` and `trusted`. A missing `trusted` counts as empty.
+fn read_cas(ca: &Path, trusted: &Path) -> Result<(String, String)> {
+    let new_text = read_short_text(ca).map_err(|error| Failure::io("read", ca, error))?;
+    match read_short_text(trusted) {
+        Ok(old_text) => Ok((new_text, old_text)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok((new_text, String::new())),
+        Err(error) => Err(Failure::io("read", trusted, error)),
+    }
 }
 
 /// Whether `pem` is among the `certificates`, whatever white space separates its lines.

@@ -93,7 +93,7 @@ async fn grant_to_certificate(global: &Global, client: &Client, grant: Grant, na
 
 async fn create_and_print(global: &Global, client: &Client, grant: Grant) -> Result<()> {
     #[cfg(unix)]
-    protect_standard_output();
+    protect_standard_output()?;
     let token = client.tokens().create(grant).await?;
     let mut output = Output::new();
     if global.json {
@@ -153,29 +153,30 @@ async fn write_new_token(client: &Client, grant: Grant, file: &mut File, path: &
 
 /// Protects a token that the shell redirects with `> FILE`, because such a file is usually readable for all.
 ///
-/// If the file is still empty, this restricts it to its owner. Otherwise it only warns.
+/// If the file is still empty, this restricts it to its owner. Otherwise it refuses the file.
 #[cfg(unix)]
-fn protect_standard_output() {
+fn protect_standard_output() -> Result<()> {
     use std::os::fd::AsFd as _;
     use std::os::unix::fs::PermissionsExt as _;
 
     const OTHERS_MAY_READ: u32 = 0o004;
     const OWNER_BITS: u32 = 0o700;
 
-    let Ok(file) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return };
-    let Ok(metadata) = file.metadata() else { return };
+    let Ok(file) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return Ok(()) };
+    let Ok(metadata) = file.metadata() else { return Ok(()) };
     let mode = metadata.permissions().mode();
     if !metadata.is_file() || mode & OTHERS_MAY_READ == 0 {
-        return;
+        return Ok(());
     }
     if metadata.len() == 0 {
         let restricted = file.set_permissions(fs::Permissions::from_mode(mode & OWNER_BITS));
         if restricted.is_ok() {
             warn("standard output is a file that every user could read; now only its owner can");
-            return;
+            return Ok(());
         }
     }
-    warn("standard output is a file that every user can read; fix that with `chmod o-r`");
+    let text = "standard output is a file that every user can read; use --out FILE, or first run `chmod o-r`";
+    Err(Failure::Refused(text.to_owned()))
 }
 
 /// Prints the id and the grant of each token.

@@ -73,6 +73,22 @@ fn f28_three_nodes_change_their_ca_as_documented_and_none_is_cut_off() {
     refused(&get(&new.client()), "serves no client without a token");
 }
 
+/// The node got the keys of the CAs, or went on trusting the nodes of another cluster.
+#[test]
+fn f47_the_directory_of_a_ca_or_of_another_cluster_is_refused_for_a_node() {
+    let (certs, other) = (Certs::new(), Certs::new());
+    other.node("node", &["127.0.0.1"]);
+    let ca = certs.path("ca");
+    for (out, why) in
+        [(ca.clone(), "holds the keys of a CA"), (other.path("node"), "belongs to another cluster")]
+    {
+        let trusted = fs::read(out.join("node-ca.crt")).unwrap();
+        let line = ["node", "--ca", ca.to_str().unwrap(), "--out", out.to_str().unwrap(), "127.0.0.1"];
+        refused(&certs.make(&line), why);
+        assert_eq!(fs::read(out.join("node-ca.crt")).unwrap(), trusted);
+    }
+}
+
 /// Regression: a node whose certificate had expired answered `/readyz` with 200 and claimed to accept writes,
 /// while no client could connect.
 #[test]

@@ -94,4 +94,10 @@ fn only_its_owner_can_read_a_saved_token() {
     command.arg("--certs").arg(certs.path("node")).args(["--endpoints", &cluster.endpoints()]);
     done(&command.args(["token", "create", "--scope", "read"]).stdout(redirected).output().unwrap());
     assert_eq!(mode("redirected"), 0o600);
+
+    // Others may have opened a file that is not new.
+    let appended = File::options().append(true).open(certs.path("redirected")).unwrap();
+    appended.set_permissions(Permissions::from_mode(0o644)).unwrap();
+    refused(&command.stdout(appended).output().unwrap(), "use --out FILE");
+    assert_eq!(done(&cluster.pentad(&["token", "list"])).lines().count(), 1);
 }
