@@ -51,6 +51,8 @@ pub(crate) mod single;
 mod source;
 #[cfg(feature = "directory")]
 mod target;
+#[cfg(feature = "directory")]
+mod volume;
 
 use std::ffi::OsStr;
 #[cfg(any(feature = "cluster", feature = "object"))]

@@ -39,6 +39,7 @@ use super::options::Keep;
 use super::report::{damage_warning, describe};
 use super::source::{Loan, Source};
 use super::target::{self, ATTEMPTS_MAX, Purpose, Target};
+use super::volume::Volume;
 use crate::{BackupEvent, BackupInfo, BackupOptions};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
@@ -90,6 +91,8 @@ pub(super) struct Rounds {
     saved: Option<SavedRound>,
     /// The backup that the last durable round wrote. Unlike `saved`, it outlasts a failure.
     last_backup: Option<engine::BackupInfo>,
+    /// The file system that has the last durable round.
+    volume: Option<Volume>,
     /// Whether the rounds are also copying the full base of the next backup, a part in each round.
     is_preparing_base: bool,
     /// Whether the backup is cancelled, or is the task of another node.
@@ -132,6 +135,7 @@ impl Rounds {
             needs_reload: true,
             saved: None,
             last_backup: None,
+            volume: None,
             is_preparing_base: false,
             is_on_standby: false,
             last_cleanup: None,
@@ -275,6 +279,9 @@ impl Rounds {
 
     /// Takes the four steps of a round: reload, check, copy and clean up.
     fn round(&mut self, target: &mut dyn Target, kind: RoundKind) -> Result<()> {
+        if let Some(volume) = &self.volume {
+            volume.check_mounted()?;
+        }
         let is_check_due = self.is_check_due();
         let must_check = is_check_due || kind == RoundKind::Flush;
         if self.needs_reload || must_check {
@@ -400,6 +407,7 @@ impl Rounds {
         self.saved = Some(SavedRound { position, backup: report.backup, written_at: begun });
         self.rounds_since_cleanup += 1;
 
+        self.volume = Volume::of(&self.to);
         self.report_copied(&report, begun, interrupted);
         if let Some(earlier) = self.last_backup.replace(report.backup) {
             self.warn_if_gone(target, &earlier, &report.backup);
@@ -495,8 +503,7 @@ impl Rounds {
         let Some(infos) = target.backups().ok().and_then(|backups| backups.list().ok()) else { return };
         if !infos.iter().any(is_earlier) {
             let text = format!(
-                "the backup of the commits {} to {} is gone from {}, and a new one has begun; was it removed, or its \
-                 disk unmounted?",
+                "the backup of the commits {} to {} is gone from {}, and a new one has begun; was it removed?",
                 earlier.first_sequence.0,
                 earlier.sequence.0,
                 target.path().display()

@@ -134,6 +134,36 @@ fn f38_a_backup_warns_when_its_target_was_emptied() {
     });
 }
 
+/// The backup began again below the mount point, and reported no lag.
+#[cfg(target_os = "linux")]
+#[test]
+fn f47_a_backup_fails_while_its_disk_is_unmounted() {
+    Target::each(|target| {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = tempfile::tempdir_in("/dev/shm").unwrap();
+        // A link to another file system stands for the mount.
+        let mount_point = dir.path().join("mounted");
+        let mount = || std::os::unix::fs::symlink(disk.path(), &mount_point).unwrap();
+        let to = mount_point.join("backups");
+        mount();
+        let store = Store::in_memory().unwrap();
+        let backup = store.backup_continuously(&to, &target.on_demand()).unwrap();
+        backup.flush().unwrap();
+
+        fs::remove_file(&mount_point).unwrap();
+        fs::create_dir(&mount_point).unwrap();
+        store.put("key", "1").unwrap();
+        let error = backup.flush().unwrap_err();
+        assert!(error.to_string().contains("no longer mounted"), "{error}");
+
+        // This fails unless the directory is still empty.
+        fs::remove_dir(&mount_point).unwrap();
+        mount();
+        backup.stop().unwrap();
+        assert_eq!(target.newest_value(&to), "1");
+    });
+}
+
 /// A copy had taken the path of the open store. The backup followed that copy, and reported success.
 #[cfg(unix)]
 #[test]
