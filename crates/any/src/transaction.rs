@@ -76,7 +76,6 @@ use crate::{AsyncRange, AsyncStore, Range, Store};
 /// | a server grants `begin_write` no lock in time | `Unavailable` |
 /// | the server restarts | Reads and the commit may fail with `NotRetained`. |
 /// | `set_expiry` in `begin_write`, on a key that expires or is evicted meanwhile | A conflict if the value exceeds 1 MiB. A shorter one is put again, which `Outcome::renewed` does not count. |
-/// | a plain `commit` of `pentad-engine` without `shared` | An expiry is not a conflict, so two commits can both take an expiring row. Use `transact`. |
 /// | a `commit` of `pentad-keyspace` fails or is dropped | All later calls of that attempt fail. |
 #[derive(Debug)]
 pub struct Transaction {

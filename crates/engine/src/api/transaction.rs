@@ -19,7 +19,7 @@
 //! | a key that was read has expired | no conflict | conflict |
 //! | a key was added and deleted again | conflict | no conflict |
 //!
-//! Under `Store::transact`, an expiry can also be a conflict in an unshared store, if the transaction deletes
+//! An expiry is also a conflict in an unshared store if the transaction deletes
 //! the expired key. `commit.rs` has these rules.
 
 mod commit;

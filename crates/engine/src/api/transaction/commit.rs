@@ -17,7 +17,7 @@
 //! | a read key has expired, with conditions | conflict | conflict |
 //! | the same, with a `Validation` | no conflict | conflict |
 //!
-//! There is one exception: under `Store::transact`, a `Validation` comes with a check for *expired deletes*.
+//! There is one exception: a `Transaction` adds a check for *expired deletes* to its `Validation`.
 //! The commit is then a conflict if a key that it deletes has expired since the snapshot.
 //!
 //! After a conflict, `Store::transact` runs again in a turn. No turn can hold back an expiry, so after
@@ -33,7 +33,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_core::draft::{Dependency, HeldValue, Reads, Writes};
+use pentad_core::draft::{HeldValue, Reads, Writes};
 use pentad_core::turns::{Claim, Cut, FENCE, KeySet, RangeExtent, Span};
 
 use super::Transaction;
@@ -94,7 +94,8 @@ impl Transaction {
     /// # Errors
     ///
     /// As [`Store::commit`](crate::Store::commit). [`ErrorKind::Conflict`] when a key that was read has been
-    /// written since, or a key was added to a range that was read. Nothing was written then; run the
+    /// written since, a key was added to a range that was read, or a key that the transaction deletes has
+    /// expired. Nothing was written then; run the
     /// transaction again. If a read of the store has failed, the commit fails with that error, even without
     /// writes.
     pub fn commit(self) -> Result<Outcome> {
@@ -107,7 +108,7 @@ impl Transaction {
 
     /// Commits the transaction. `turn` has the id and the claim of its turn, if it runs in one.
     pub(super) fn commit_in(self, turn: Option<(u64, &Claim)>) -> Result<CommitAttempt> {
-        let Self { store, mut scopes, durability, is_outdated, dependency, .. } = self;
+        let Self { store, mut scopes, durability, is_outdated, .. } = self;
         if let Some(failure) = scopes.iter().find_map(|scope| scope.failure.get()) {
             return Err(failure.clone());
         }
@@ -130,7 +131,7 @@ impl Transaction {
                 let writes = scope.draft.take_writes();
                 begin_keyspace(&mut batch, &scope.snapshot, writes.deleted_ranges());
                 batch.contents.append_sorted(writes.into_log(), |expiry| expiry);
-                require_reads_unchanged(&mut batch, &store, scope, lock, dependency)?;
+                require_reads_unchanged(&mut batch, &store, scope, lock)?;
             }
         }
         // The commit consumes the batch, so the written keys must be listed before a conflict is known. A run
@@ -151,15 +152,13 @@ fn namespace_name(store: &Store, scope: &Scope) -> String {
 }
 
 /// Makes the batch depend on the reads of one scope. `lock` is the claim of the transaction's turn, if it is
-/// a lock. `dependency` serves only to tell the callers apart: `Store::transact` begins a transaction with
-/// `PartRead`, and `Store::transaction` with `WholeRange`.
+/// a lock.
 #[inline]
 fn require_reads_unchanged(
     batch: &mut Batch,
     store: &Store,
     scope: &Scope,
     lock: Option<&Claim>,
-    dependency: Dependency,
 ) -> Result<()> {
     let reads = &scope.draft.reads;
     // A claim lists its keys under the names of their namespaces.
@@ -174,9 +173,7 @@ fn require_reads_unchanged(
         batch.require_unchanged(Validation::new(&scope.snapshot, reads));
         // The check for expired deletes. The delete of a key that has expired meanwhile writes nothing, so
         // two transactions could both take the same row. `deletes_live_since` makes such a delete a conflict.
-        // Only `transact` asks for that, because it retries by itself.
-        let is_retried = dependency == Dependency::PartRead;
-        batch.deletes_live_since = is_retried.then_some(scope.snapshot.pinned.view);
+        batch.deletes_live_since = Some(scope.snapshot.pinned.view);
         batch.admission.are_reads_locked &=
             lock.is_some() && reads.spans(RangeExtent::PartRead).all(is_locked);
     }

@@ -435,3 +435,23 @@ fn a_condition_on_a_range_sees_the_earlier_commits_of_its_group() {
         assert_eq!(outcomes[1].as_ref().unwrap().applied, holds, "change {number}");
     }
 }
+
+/// The delete of an expired key writes nothing, so neither commit saw the other.
+#[test]
+fn f47_two_transactions_do_not_both_take_an_expiring_row() {
+    let dir = TempDir::new().unwrap();
+    let store = open(&dir);
+    store.put_expiring("job", "", Duration::from_secs(3600)).unwrap();
+    let takers = ["ada", "bob"].map(|name| {
+        let mut transaction = store.transaction().unwrap();
+        assert!(transaction.get("job").unwrap().is_some());
+        transaction.delete("job").put(name, "has the job");
+        transaction
+    });
+    let mut later = Batch::new();
+    later.always().at(pentad_engine::Timestamp(store.now().0 + 7200 * 1_000_000_000));
+    store.commit(later).unwrap();
+
+    let results = takers.map(|transaction| transaction.commit().map(drop).map_err(|error| error.kind()));
+    assert_eq!(results, [Err(ErrorKind::Conflict); 2]);
+}
