@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::TryStreamExt as _;
+use pentad_keyspace::files::check_no_damage;
 use pentad_keyspace::tables::DroppedDefinitions;
 use pentad_keyspace::turns::holding;
 use pentad_keyspace::{
@@ -499,7 +500,8 @@ impl Store {
             let store = self.handle.store()?.to_blocking();
             return self.handle.explain(py.detach(|| wait_on_thread(move || store.compact())));
         };
-        self.handle.explain(run_long(py, progress, |on_progress| store.compact_with(on_progress))).map(drop)
+        let report = self.handle.explain(run_long(py, progress, |on_progress| store.compact_with(on_progress)))?;
+        check_no_damage(report.damaged_segments).map_err(of_keyspace)
     }
 
     /// Reads everything and verifies the checksums. Returns one description for each damaged region; an empty

@@ -68,6 +68,11 @@ def test_an_iteration_yields_the_rows_before_a_damaged_one(tmp_path: Path) -> No
                 next(rows)
             with pytest.raises(pentad.DamagedError):
                 next(rows)
+        # The compaction skipped the damaged segment, and succeeded.
+        store["a"] = b"2"
+        store.prune()
+        with pytest.raises(pentad.DamagedError):
+            store.compact()
 
 
 def test_a_store_is_open_once(tmp_path: Path) -> None:

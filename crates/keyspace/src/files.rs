@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 pub use pentad_core::reports::{CompactReport, Damage, DiskSpace, SizeReport, VerifyReport};
 
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::keyspace::{Consistency, Keyspace};
 use crate::range::KeyRange;
 use crate::watch::{Watch, WatchRequest};
@@ -161,6 +161,17 @@ pub struct Report {
 /// The explanation for users if a compaction has held back segments although it found no damage.
 pub const HELD_FOR_BACKUP: &str = "a continuous backup keeps the log that it has not copied yet; try again after its \
     next round. Deleted entries stay in the files until then. A server keeps that log for an hour after a backup has stopped";
+
+/// Fails if a compaction has left out damaged segments.
+pub fn check_no_damage(damaged_segments: u64) -> Result<()> {
+    if damaged_segments == 0 {
+        return Ok(());
+    }
+    let text = format!(
+        "the compaction has left out damaged segments ({damaged_segments}); `verify` names the damage"
+    );
+    Err(Error::new(ErrorKind::Damaged, text))
+}
 
 /// The number of entries in the main keyspace and in all namespaces, except the internal catalog of tables.
 pub async fn all_entries(keyspace: &dyn Keyspace) -> Result<u64> {

@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 
 use pentad_keyspace::Consistency::Linearizable;
+use pentad_keyspace::files::check_no_damage;
 use pentad_keyspace::{Error, ErrorKind, Result, escape_key};
 
 use crate::backup::Origin;
@@ -128,17 +129,6 @@ fn warn_of_held_log(address: &str) {
     let reason = pentad_keyspace::files::HELD_FOR_BACKUP;
     let text = format!("the compaction of {address} is incomplete: {reason}");
     pentad_keyspace::warnings::warn(module_path!(), &text);
-}
-
-/// Fails if a compaction has left out damaged segments.
-fn check_no_damage(damaged_segments: u64) -> Result<()> {
-    if damaged_segments == 0 {
-        return Ok(());
-    }
-    let text = format!(
-        "the compaction has left out damaged segments ({damaged_segments}); `verify` names the damage"
-    );
-    Err(Error::new(ErrorKind::Damaged, text))
 }
 
 /// The error of a verification with `count` findings. The other arguments describe the first finding.

@@ -140,7 +140,8 @@ fn f37_a_follower_reports_a_failing_target_catches_up_and_removes_old_backups() 
     fs::write(&file, "").unwrap();
     swap();
     sandbox.done(&["put", "a", "2"]);
-    let compacted = sandbox.done(&["compact", "--prune"]);
+    let compacted = sandbox.run(&["compact", "--prune"]);
+    assert!(compacted.code == 3 && compacted.errors.contains("deleted values remain"), "{compacted:?}");
     assert!(compacted.text().contains("a continuous backup keeps the log"), "{}", compacted.all());
     until("the lag is reported", || follower.errors().contains("the backup ends with commit 1, and is "));
     // A failing backup once printed no JSON, and so looked like an idle store.

@@ -30,6 +30,10 @@ fn log_lists_commits_oldest_first() {
     assert!(columns.iter().all(|row| row[1].len() == 30 && row[1].ends_with('Z')), "{}", log.text());
     assert_eq!(sandbox.done(&["log", "--from", "3"]).text().lines().count(), 1);
     assert_eq!(sandbox.done(&["log", "--from", "4"]).text(), "");
+
+    sandbox.done(&["compact", "--prune"]);
+    let pruned = sandbox.run(&["log", "--from", "3"]);
+    assert!(pruned.code != 0 && pruned.errors.contains("commits before 4 are no longer"), "{pruned:?}");
 }
 
 #[test]

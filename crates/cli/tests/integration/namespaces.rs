@@ -59,7 +59,7 @@ fn f03_a_namespace_with_a_corrupt_registration_is_reported_and_repaired() {
     sandbox.done(&["--namespace", "lost", "put", "k", "in lost"]);
     damage_registration(&sandbox, "lost");
     let listed = sandbox.run(&["namespaces"]);
-    assert_eq!((listed.code, listed.text()), (0, "kept\n"));
+    assert_eq!((listed.code, listed.text()), (3, "kept\n"));
     assert!(listed.errors.contains("not all namespaces"), "{listed:?}");
     for refused in [&["--namespace", "lost", "get", "k"][..], &["--namespace", "new", "put", "k", "v"]] {
         let ran = sandbox.run(refused);

@@ -4,13 +4,13 @@
 //! changed nothing in the selected keyspace.
 
 use pentad_engine::Timestamp;
-use pentad_keyspace::{Blocking, Change, Commit, wait};
+use pentad_keyspace::{Blocking, Change, Commit, Error, ErrorKind, wait};
 use serde_json::{Map, Value, json};
 
 use crate::args::{Global, LogArgs};
 use crate::error::Result;
 use crate::place::session::{self, Access};
-use crate::terminal::output::{Output, warn};
+use crate::terminal::output::Output;
 use crate::text::escape::escape;
 use crate::text::human::counted;
 use crate::text::json::insert_bytes;
@@ -22,14 +22,17 @@ const KEYS_SHOWN: usize = 3;
 /// Lists the commits from `--from` on, or all retained commits.
 pub(crate) fn run(global: &Global, arguments: &LogArgs) -> Result<()> {
     session::open(global, Access::Read, |place| {
-        let Some(oldest) = place.extent()?.oldest_commit else {
-            // The store retains no commit.
-            return Ok(());
-        };
+        let extent = place.extent()?;
+        let oldest = extent.oldest_commit.unwrap_or(extent.sequence + 1);
         let from = arguments.from.unwrap_or(oldest);
         // No commit has the sequence 0, so `--from 0` asks for whatever is retained.
         if from < oldest && from > 0 {
-            warn(&format!("commits before {oldest} are no longer retained"));
+            let text =
+                format!("commits before {oldest} are no longer retained; omit --from to list the rest");
+            return Err(Error::new(ErrorKind::NotRetained, text).into());
+        }
+        if extent.oldest_commit.is_none() {
+            return Ok(());
         }
         let mut output = Output::new();
         for commit in Blocking(wait(place.commits(from.max(oldest)))?) {

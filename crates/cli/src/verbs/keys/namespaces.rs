@@ -6,9 +6,9 @@ use serde_json::json;
 
 use super::range_delete::Undo;
 use crate::args::{Global, NamespacesArgs};
-use crate::error::Result;
+use crate::error::{Failure, Result};
 use crate::place::session::{self, Access};
-use crate::terminal::output::{Output, warn};
+use crate::terminal::output::Output;
 use crate::text::escape::escape;
 
 /// Lists the names, or drops one.
@@ -23,9 +23,6 @@ fn list(global: &Global) -> Result<()> {
     let Namespaces { names, fault } = session::open(global, Access::Read, |place| {
         Ok(wait(place.namespaces(place.consistency()))?.of_users())
     })?;
-    if let Some(fault) = fault {
-        warn(&fault);
-    }
     let mut output = Output::new();
     if global.json {
         output.json(&json!({ "namespaces": names }))?;
@@ -35,7 +32,8 @@ fn list(global: &Global) -> Result<()> {
             output.line(&shown)?;
         }
     }
-    output.finish()
+    output.finish()?;
+    fault.map_or(Ok(()), |fault| Err(Failure::Damage(fault)))
 }
 
 fn drop(global: &Global, name: &str) -> Result<()> {

@@ -26,7 +26,7 @@ use crate::terminal::progress::Progress;
 use crate::text::human;
 
 /// Compacts the store, or the store of each named node, and prints the result. Fails if damage prevented some
-/// of the work.
+/// of the work, or with `--prune` a backup.
 pub(crate) fn run(global: &Global, arguments: &CompactArgs) -> Result<()> {
     if let Some(endpoints) = global.endpoints() {
         return compact_nodes(global, &Nodes::connect(global, endpoints)?, arguments.prune);
@@ -59,6 +59,7 @@ fn compact_directory(global: &Global, prune: bool) -> Result<()> {
     if report.damaged_segments > 0 {
         return Err(not_compacted(path, report.damaged_segments, report.held_back_segments));
     }
+    check_erased(prune, &report)?;
     printed
 }
 
@@ -89,13 +90,23 @@ fn compact_nodes(global: &Global, nodes: &Nodes<'_>, prune: bool) -> Result<()> 
             warn_of_raft_log(nodes, address)?;
         }
         match report.damaged_segments {
-            0 => printed,
+            0 => check_erased(prune, &report).and(printed),
             segments => Err(Failure::Damage(format!(
                 "{} not compacted because of damaged values; `pentad verify` lists them; {REPLACE_REPLICA}",
                 human::counted(segments, "segment", "segments")
             ))),
         }
     })
+}
+
+/// Fails if a backup has kept some of the pruned commits. A user may prune in order to erase deleted values.
+fn check_erased(prune: bool, report: &CompactReport) -> Result<()> {
+    if prune && is_held_for_backup(report) {
+        return Err(Failure::Incomplete(
+            "deleted values remain; repeat this command after the backup's next round".to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 /// Warns unless the Raft log of the node is empty. A user may prune in order to erase deleted values, and the
