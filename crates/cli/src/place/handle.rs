@@ -19,7 +19,7 @@ use pentad_engine::{Sequence, Store};
 use pentad_keyspace::tables::plain_view;
 use pentad_keyspace::{
     At, Blocking, Bytes, Consistency, ErrorKind, Items, KeyRange, Keyspace, Lookup, Namespaces, Row, Scan,
-    Status, View, WatchFilter, WatchRequest, escape_key, wait,
+    Status, Values, View, WatchFilter, WatchRequest, escape_key, wait,
 };
 
 use crate::error::{Failure, Result};
@@ -118,7 +118,7 @@ impl Place {
         for name in store.namespaces_dropped_after(Sequence(commit))? {
             // A view shows a namespace that was created later as empty.
             if let Some(dropped) = wait(view.namespace(&name))?
-                && wait(dropped.len())? > 0
+                && has_entries(&*dropped, KeyRange::ALL)?
             {
                 namespaces.names.push(name);
             }
@@ -265,4 +265,19 @@ impl Place {
         }
         Err(Failure::Usage(format!("{option} is not available for {}", self.shown)))
     }
+}
+
+/// Whether `view` has an entry in `range`.
+pub(crate) fn has_entries(view: &dyn View, range: KeyRange) -> Result<bool> {
+    let is_whole = range == KeyRange::ALL;
+    let first_row = Blocking(view.scan(Scan { limit: 1, ..Scan::keys(range) })).next().transpose()?;
+    if first_row.is_some() {
+        return Ok(true);
+    }
+    // A scan misses the entries that are stored by hash only. They have no key, so no prefix covers them.
+    if !is_whole {
+        return Ok(false);
+    }
+    let newest_entry = Blocking(view.newest_first(Values::None, 1)).next().transpose()?;
+    Ok(newest_entry.is_some())
 }

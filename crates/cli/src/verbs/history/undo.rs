@@ -33,9 +33,9 @@ use self::changes::each_commit;
 use self::restorer::{CHUNK_KEYS, Counts, Restorer, each_row};
 use crate::args::{Global, UndoArgs};
 use crate::error::{Failure, Result};
-use crate::place::Place;
 use crate::place::evictions::Evictions;
 use crate::place::session::{Access, Session};
+use crate::place::{Place, has_entries};
 use crate::terminal::interrupt;
 use crate::terminal::output::{Output, warn};
 use crate::terminal::progress::Progress;
@@ -233,24 +233,9 @@ impl Undo<'_> {
     /// empty. An earlier run of this undo creates such a namespace.
     fn view_with_entries(&self, root_view: &dyn View, name: &str) -> Result<Option<Arc<dyn View>>> {
         match wait(root_view.namespace(name))? {
-            Some(view) if self.has_entries(&*view)? => Ok(Some(view)),
+            Some(view) if has_entries(&*view, self.range())? => Ok(Some(view)),
             _ => Ok(None),
         }
-    }
-
-    /// Whether `view` has an entry in the range of the undo.
-    fn has_entries(&self, view: &dyn View) -> Result<bool> {
-        let first_row =
-            Blocking(view.scan(Scan { limit: 1, ..Scan::keys(self.range()) })).next().transpose()?;
-        if first_row.is_some() {
-            return Ok(true);
-        }
-        // A scan misses the entries that are stored by hash only. They have no key, so no prefix covers them.
-        if self.range() != KeyRange::ALL {
-            return Ok(false);
-        }
-        let newest_entry = Blocking(view.newest_first(Values::None, 1)).next().transpose()?;
-        Ok(newest_entry.is_some())
     }
 
     /// Whether the batch log lists a key that the commit has deleted in the namespace `name`.
