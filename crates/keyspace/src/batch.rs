@@ -278,8 +278,8 @@ pub struct Batch {
     /// The id of the [`Turn`](crate::Turn) that this commit ends. A turn makes other writes to its keys wait.
     pub turn: Option<u64>,
     /// The id under which a client may repeat this batch. A repeat gets the first outcome and changes
-    /// nothing. A directory remembers the id for ten minutes, and a [`SharedBucket`](crate::SharedBucket) for
-    /// an hour. Other backends ignore the id.
+    /// nothing. A directory remembers the id for ten minutes, and a bucket for an hour. A server or a
+    /// cluster refuses the batch, because its clients repeat their writes under ids of their own.
     ///
     /// A directory reads an id of 24 bytes as two parts: 16 bytes that name the client, and a rising
     /// big-endian number. It may forget such a request after about 500,000 newer ones; a repeat then fails
@@ -296,6 +296,16 @@ pub struct Batch {
 }
 
 impl Batch {
+    /// For servers and their clients: refuses a batch with a [`Batch::request`], whose repeat would apply twice.
+    #[doc(hidden)]
+    pub fn check_no_request(&self) -> Result<()> {
+        if self.request.is_none() {
+            return Ok(());
+        }
+        let text = "a server takes no request id from a batch; guard your own repeat with a condition";
+        Err(Error::new(ErrorKind::Unsupported, text))
+    }
+
     /// An empty batch.
     pub fn new() -> Self {
         Self::default()

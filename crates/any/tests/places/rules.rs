@@ -45,6 +45,7 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     commits::overlapping_ranges_of_a_batch_delete_each_key_once,
     commits::one_batch_spans_namespaces,
     commits::f47_namespaces_do_not_nest,
+    commits::f47_a_request_applies_once_or_is_refused,
     counters::an_increment_keeps_the_deadline,
     counters::an_increment_refuses_an_overflow,
     counters::any_put_can_keep_the_deadline,

@@ -24,6 +24,7 @@ use crate::wire::{self, Write, WriteRequest, WriteResult, condition, expiry::Whe
 
 /// [`Keyspace::commit`] of `keyspace`.
 pub async fn commit(transport: &impl Transport, keyspace: &dyn Keyspace, batch: Batch) -> Result<Outcome> {
+    batch.check_no_request()?;
     let has_increment = batch.steps.iter().any(|step| matches!(step, Step::Increment { .. }));
     // A node of 0.1.3 refuses increments, and the batch then needs a second attempt.
     let copy = has_increment.then(|| Box::new(batch.clone()));

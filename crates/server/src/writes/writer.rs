@@ -192,8 +192,6 @@ impl Writer {
             None => Some(self.admission.admit(&batch, None, patience).await?),
             Some(_) => None,
         };
-        // Nobody repeats the batch, so the store need not keep its outcome under a request id.
-        batch.request = None;
         batch.durability = Durability::Durable;
         let wants_tail = batch.tail;
         // A long batch would hold up the other tasks of this worker, so another thread takes them over.
@@ -335,6 +333,7 @@ impl LocalWriter for Writer {
     }
 
     async fn commit_batch(&self, batch: Batch) -> Result<(Outcome, u64)> {
+        batch.check_no_request()?;
         let deadline = Instant::now() + CALL_MAX;
         // The caller of an impatient batch wants the refusal of a long lock, and no wait.
         if batch.is_impatient {

@@ -173,3 +173,14 @@ pub(super) fn f47_namespaces_do_not_nest(case: &Case) {
     assert_eq!(kind(tenant.open_existing_namespace("other")), Some(ErrorKind::InvalidInput));
     assert!(case.owner.open_existing_namespace("orders").unwrap().is_none());
 }
+
+/// A server ignored the id, and applied the repeat too.
+pub(super) fn f47_a_request_applies_once_or_is_refused(case: &Case) {
+    let store = case.fresh("requests");
+    let mut batch = Batch::new();
+    batch.increment("t/n", 1).request = Some(Bytes::from("f47 request"));
+    let results = [batch.clone(), batch].map(|batch| kind(store.commit(batch)));
+    let counter = store.get("t/n").unwrap();
+    let is_refused = results == [Some(ErrorKind::Unsupported); 2] && counter.is_none();
+    assert!(is_refused || (results == [None; 2] && counter == Some("1".into())), "{results:?}, {counter:?}");
+}
