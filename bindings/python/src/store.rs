@@ -500,7 +500,8 @@ impl Store {
             let store = self.handle.store()?.to_blocking();
             return self.handle.explain(py.detach(|| wait_on_thread(move || store.compact())));
         };
-        let report = self.handle.explain(run_long(py, progress, |on_progress| store.compact_with(on_progress)))?;
+        let report =
+            self.handle.explain(run_long(py, progress, |on_progress| store.compact_with(on_progress)))?;
         check_no_damage(report.damaged_segments).map_err(of_keyspace)
     }
 
