@@ -45,7 +45,7 @@ pub(crate) struct ImportArgs {
     /// csv: the character between the fields, or the word tab [default: detected]
     #[arg(long, value_name = "CHAR", value_parser = parse_separator)]
     pub(crate) separator: Option<u8>,
-    /// Rows: the encoding of the input, such as windows-1252 [default: UTF-8, or UTF-16 if detected]
+    /// Rows: the encoding of the input, such as windows-1252 [default: UTF-8, or that of a byte-order mark]
     #[arg(long, value_name = "NAME", value_parser = decode::named)]
     pub(crate) encoding: Option<&'static encoding_rs::Encoding>,
     /// Rows: change no byte, and keep byte-order marks, carriage returns and empty rows
@@ -54,6 +54,18 @@ pub(crate) struct ImportArgs {
     /// tsv, csv: remove the apostrophes that `export --formulas-as-text` added
     #[arg(long)]
     pub(crate) formulas_as_text: bool,
+    /// Rows: allow repeated keys, and keep the last value of each
+    #[arg(long)]
+    pub(crate) keep_last: bool,
+    /// jsonl, json: store this text for a value that is null
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) null: Option<String>,
+    /// jsonl, json: make the exported tokens valid, also in a store that is not empty
+    #[arg(long)]
+    pub(crate) tokens: bool,
+    /// URL: only the main keyspace
+    #[arg(long)]
+    pub(crate) no_namespaces: bool,
     /// simd-r-drive: a file with a key on each line, to find the keys of hashes
     #[arg(long, value_name = "FILE")]
     pub(crate) keys: Option<PathBuf>,
@@ -74,9 +86,21 @@ pub(crate) struct ExportArgs {
     /// The format of the output [default: from the path]
     #[arg(long, value_enum)]
     pub(crate) format: Option<Format>,
-    /// jsonl, json: also write the entries of every namespace
+    /// jsonl, json: write every namespace, also with --prefix, --from-key or --to-key
     #[arg(long)]
     pub(crate) all_namespaces: bool,
+    /// Only the main keyspace
+    #[arg(long, conflicts_with = "all_namespaces")]
+    pub(crate) no_namespaces: bool,
+    /// Leave out the rows of typed tables
+    #[arg(long, conflicts_with = "table")]
+    pub(crate) skip_tables: bool,
+    /// Leave out the entries that have a deadline
+    #[arg(long)]
+    pub(crate) skip_expiring: bool,
+    /// Leave out the entries that are stored by hash only
+    #[arg(long)]
+    pub(crate) skip_hashed: bool,
     /// Write into a directory or store that is not empty, or over a file
     #[arg(long)]
     pub(crate) force: bool,
@@ -86,6 +110,12 @@ pub(crate) struct ExportArgs {
     /// lines, tsv, csv: write unprintable bytes as \xNN, a backslash as \\
     #[arg(long)]
     pub(crate) escaped: bool,
+    /// lines, tsv, csv: write all bytes as they are, also formulas; tsv then has no header
+    #[arg(long)]
+    pub(crate) exact: bool,
+    /// dir: also write the files that a stored .gitignore hides, and those in .git
+    #[arg(long)]
+    pub(crate) all: bool,
     /// csv: begin with the first entry, not with a header
     #[arg(long)]
     pub(crate) no_header: bool,
@@ -121,14 +151,14 @@ Formats. Without --format, the extension of PATH decides:
          Links, devices, pipes and sockets are skipped with a note. Empty directories leave no entry. If a file cannot
          be read, the import names it, continues, and ends with exit code 3.
   lines  .lines, .txt: one entry for each line. The key is the line number in 12 digits, from 000000000001 on.
-  tsv    .tsv: key, tab, value. The first tab ends the key, the end of the line ends the value.
-         Under a header, tsv is read like csv. A note says whether quotes were removed or kept as text.
-  csv    .csv: two columns, quoted as usual. A first row with the names `key` and `value`, in any letter case and order, is
-         the header. Further columns under a header are skipped with a note.
+  tsv    .tsv: a key, a tab and a value on each line. With --exact or --escaped, the first tab ends the key.
+  csv    .csv: two columns, quoted as usual, with commas, semicolons, tabs or bars between them.
   jsonl  .jsonl, .ndjson: one object for each line, with \"key\" and \"value\" as strings or numbers, or \"key_base64\" and
-         \"value_base64\" for other bytes, and optionally \"expires_ns\" (nanoseconds since 1970). Other fields are refused.
+         \"value_base64\" for other bytes, and optionally \"expires_ns\" (nanoseconds since 1970).
          A value that is an object or an array is stored as JSON. \"namespace\" names a namespace, which is created.
   json   .json: an array of such objects, or one object whose members are the keys and values.
+  consul, etcd
+         only with --format: the JSON of `consul kv export`, or of `etcdctl get --prefix '' --write-out json`.
   simd-r-drive
          only with --format: a container of simd-r-drive, of any version. It stores key hashes instead of keys, so
          `get` and `scan` do not find its entries. --keys FILE names keys, one on each line, with escapes as in `scan`. Their
@@ -141,32 +171,30 @@ Rows in gzip are unpacked, also from standard input; rows.csv.gz has the format 
 --table reads the rows of `export --table`. A new table needs --key-type:
   pentad --store demo import orders.jsonl --table orders --key-type str,u64
 
-Columns. --key and --value choose among the columns of tsv and csv, or the fields of jsonl and json; the others are skipped
-with a note. A name implies a header. Fields of tsv may then be quoted, as in csv. --row-as-json stores all columns as one JSON
-object, those of tsv and csv as strings. The output of pandas' to_csv and to_json is recognised.
+An import stores all data of its rows, or fails and names the option to use. A first row with the names `key` and
+`value` is a header. Titles above it, byte-order marks, the line ends of Windows and old Macs, `sep=` lines, empty rows,
+empty columns and the row numbers of pandas are skipped. These need an option:
+  other names in the first row      --header or --no-header
+  further columns or fields         --key and --value choose two; --row-as-json stores all as one JSON object
+  a repeated key                    --keep-last
+  a value that is null              --null TEXT
+  two separators that both fit      --separator
+  text that is not UTF-8            --encoding
+  quotes in tsv without a header    --exact keeps them; --format csv --separator tab removes them
+For example:
   pentad --store demo import people.csv --key email --value name
-  pentad --store demo import log.tsv --key 3 --value 1
   pentad --store demo import people.csv --key email --row-as-json
-Notes on standard error point out a possible header row, columns that may be swapped, and repeated keys.
-
-Quotes in tsv. Some programs quote fields, and others write quotes as text. Under a header or with chosen columns, quotes
-are removed if they enclose whole fields without tabs. Otherwise they are kept if all lines have the same number of tabs,
-or else removed if that gives all rows the same number of fields. Other input is refused, and so is a long or slow pipe
-that fails the first rule. --exact keeps all quotes, and --format csv --separator tab reads them as csv does.
-
-UTF-16, byte-order marks, line ends of Windows and old Macs, semicolons or tabs in csv, `sep=` lines, empty rows and
-empty columns are recognised. If a file is ambiguous, the error names the line and the option to use: --encoding for a
-code page, --separator for a separator. --exact changes no byte, for exports whose values end in a carriage return.
+  pentad --store demo import log.tsv --key 3 --value 1
   pentad --store demo import prices.csv --encoding windows-1252
-  pentad --store demo import copy.tsv --exact
 
 The output of `scan` is tsv with escapes, which --escaped reads:
   pentad --store demo scan > rows.tsv
   pentad --store copy import rows.tsv --escaped
 
-A URL as PATH is a cluster or a store on object storage. Its main keyspace is copied as of one commit; `pentad copy`
-also copies the namespaces:
+A URL as PATH is a cluster or a store on object storage. It is copied as of one commit, with its namespaces:
   pentad --store demo import s3://bucket/demo
+
+The tokens in an export become valid only in an empty store, or with --tokens.
 
 An existing key gets the new value. Keys that the input does not contain do not change.
 
@@ -181,37 +209,36 @@ With --json, standard output has one object for each line:
 
 /// The end of `pentad export --help`.
 pub(super) const EXPORT: &str = "\
-Exports the keyspace of the store, or with --namespace NAME that namespace. A note names the namespaces that are not exported.
---all-namespaces writes the keyspace of the store and every namespace as of one commit, and import creates them again:
-  pentad --store demo export rescued.jsonl --all-namespaces
-  pentad --store copy import rescued.jsonl
+Exports the store as of one commit. jsonl and json hold its namespaces, tables and deadlines, and import restores them:
+  pentad --store demo export all.jsonl
+  pentad --store copy import all.jsonl
 
---at exports an older commit. With --all-namespaces it needs a directory, because a server lists no dropped namespace:
+--namespace, --table, --prefix, --from-key and --to-key choose a part. --at exports an older commit. For the whole store it
+needs a directory, because a server lists no dropped namespace:
   pentad --store demo export lost.jsonl --at 1041 --prefix user:
 
-The formats are those of import, and import reads them back. A note says if the import needs an option for that, or if
-deadlines or entries without keys are lost. Without --format, the extension of PATH decides; a path without one becomes
-a directory. PATH - writes to standard output. A file such as rows.jsonl.gz is compressed with gzip. For other
-compressors, pipe the output into them.
+The formats are those of import. Without --format, the extension of PATH decides; a path without one becomes a directory.
+PATH - writes to standard output. A file such as rows.jsonl.gz is compressed with gzip. For other compressors, pipe the
+output into them. Only its owner can read a new file, and a replaced file keeps its mode.
+
+If the format cannot hold the store, the export writes nothing, and names the options that it needs:
+  namespaces, tables, deadlines         jsonl, or leave them out: --no-namespaces, --skip-tables, --skip-expiring
+  entries stored by hash only           --skip-hashed; `pentad copy` and `pentad backup` keep them
+  a cell such as =1+1 in tsv or csv     --formulas-as-text, or --exact if no spreadsheet opens the file
+  bytes that are not text               --escaped
+  a line break or tab in lines or tsv   --escaped
+  other keys than line numbers          --drop-keys, for lines
+  files that a .gitignore hides         --all, for dir
+Give import the same --escaped, --exact, --formulas-as-text, --no-header and --all. tsv and csv begin with the header
+`key`, `value`; tsv has none with --escaped or --exact. Keys with a lease of etcd are left out, as in `pentad copy`.
+
+dir cannot hold keys with empty, . or .. components, a leading /, or NUL, nor a key that would be both a file and a
+directory. The other formats refuse values over 256 MiB. Each file appears when it is complete.
 
 --table writes the rows of one typed table, with keys as in `scan --table`. A note gives the options for their import.
 
-A spreadsheet runs a cell of tsv or csv that begins with =, +, - or @ as a formula, unless it is a number. The export
-warns of such cells. --formulas-as-text puts an apostrophe before them, and the same option of import removes it.
-
-A URL as PATH is a cluster or a store on object storage. It receives the entries with their deadlines, as with `pentad
-copy`:
+A URL as PATH is a cluster or a store on object storage, which gets a copy:
   pentad --store demo export s3://bucket/demo
-
-If a format cannot hold an entry, the export stops and names the key:
-  dir    cannot hold keys with empty, . or .. components, a leading /, or NUL, nor a key that would be both a file and a
-         directory. All keys are checked before the first file is written. Each file appears when it is complete.
-  lines  holds only the keys 000000000001, 000000000002, …, and values without newlines. --drop-keys writes the values alone, in
-         key order.
-  tsv    cannot hold tabs and newlines in keys, and newlines in values. --escaped writes them as \\xNN.
-  csv    cannot hold bytes that are not UTF-8. --escaped writes them as \\xNN. The first row is the header `key,value`.
-  jsonl, json  hold everything, also namespaces and the time when an entry expires.
-All formats but dir refuse values over 256 MiB. A file appears when it is complete.
 
 With --json, standard output has one object at the end:
   {\"exported\": ENTRIES, \"bytes\", \"seconds\", \"sequence\", \"damaged\": SKIPPED ENTRIES, \"namespaces\": EXPORTED, \"path\"}";

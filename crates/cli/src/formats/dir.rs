@@ -4,7 +4,9 @@
 //! `paths.rs` decides which keys are valid paths, and `walk.rs` finds the files. `verbs/export/unpack.rs`
 //! writes them.
 
+mod ignores;
 pub(crate) mod paths;
 mod walk;
 
+pub(crate) use ignores::Ignores;
 pub(crate) use walk::{Tree, TreeEntry, open_file};

@@ -8,6 +8,8 @@ use std::path::Path;
 
 use clap::ValueEnum;
 
+use crate::error::{Failure, Result};
+
 /// A form of data outside the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
@@ -23,6 +25,10 @@ pub(crate) enum Format {
     Jsonl,
     /// An array of such objects; import also reads one object of keys and values
     Json,
+    /// The output of `consul kv export`; only import reads it
+    Consul,
+    /// The output of `etcdctl get --write-out json`; only import reads it
+    Etcd,
     /// A container of simd-r-drive; only import reads it
     #[value(name = "simd-r-drive")]
     SimdRDrive,
@@ -52,13 +58,45 @@ impl Format {
             Self::Csv => "csv",
             Self::Jsonl => "jsonl",
             Self::Json => "json",
+            Self::Consul => "consul",
+            Self::Etcd => "etcd",
             Self::SimdRDrive => "simd-r-drive",
         }
     }
 
-    /// Whether `--escaped` applies to the format.
-    pub(crate) fn can_be_escaped(self) -> bool {
-        matches!(self, Self::Lines | Self::Tsv | Self::Csv)
+    /// Whether a spreadsheet opens the format as a table.
+    pub(crate) fn is_table(self) -> bool {
+        matches!(self, Self::Tsv | Self::Csv)
+    }
+
+    /// Whether the rows are JSON objects. Only those hold namespaces, key types and deadlines.
+    pub(crate) fn is_json(self) -> bool {
+        matches!(self, Self::Jsonl | Self::Json | Self::Consul | Self::Etcd)
+    }
+
+    /// Refuses the first option that does not fit `format`, which is `None` for the URL of a store. Each rule has an
+    /// option, whether the user has given it, and its formats. `side` is "input" or "output".
+    pub(crate) fn check_options(
+        format: Option<Self>,
+        side: &str,
+        rules: &[(&str, bool, &[Self])],
+    ) -> Result<()> {
+        let fits = |formats: &[Self]| format.is_some_and(|format| formats.contains(&format));
+        let Some((option, _, formats)) =
+            rules.iter().find(|(_, is_given, formats)| *is_given && !fits(formats))
+        else {
+            return Ok(());
+        };
+        let Some(format) = format else {
+            return Err(Failure::Usage(format!(
+                "a URL names a store, so format options such as {option} do not apply"
+            )));
+        };
+        let mut names = Vec::from_iter(formats.iter().map(|format| format.name())).join(", ");
+        if let Some(comma) = names.rfind(',') {
+            names.replace_range(comma..=comma, " and");
+        }
+        Err(Failure::Usage(format!("{option} is for {names}, and the {side} is {}", format.name())))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds cells that a spreadsheet would run as formulas, and marks them as text with an apostrophe.
 //!
-//! A spreadsheet that opens an exported csv or tsv file runs a cell such as `=1+1`. `export` warns of such
+//! A spreadsheet that opens an exported csv or tsv file runs a cell such as `=1+1`, so `export` refuses such
 //! cells. With `--formulas-as-text` it marks them, and the same option of `import` removes the marks:
 //!
 //! ```text
@@ -9,71 +9,17 @@
 //! '=1+1     ''=1+1     without a second apostrophe, the import would remove the stored one
 //! 'tea      'tea       no formula, so neither side changes it
 //! ```
-//!
-//! A *field* is a whole key or value. A spreadsheet may split a field of tsv into several *cells*.
-//!
-//! Invariant: [`Formulas::unmark`] restores every field that [`Formulas::mark`] has changed.
 
 use std::borrow::Cow;
 
-use crate::formats::Format;
-
-/// The way in which a spreadsheet divides the fields of a format into cells.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Formulas {
-    /// The bytes that end a cell within a field. Another cell begins after each of them.
-    breaks: &'static [u8],
+/// Puts an apostrophe before a formula.
+pub(super) fn mark(cell: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
+    if needs_mark(&cell) { [b"'", &*cell].concat().into() } else { cell }
 }
 
-impl Formulas {
-    /// The rules for `format`, with or without `--escaped`; `None` for a format that spreadsheets do not open
-    /// as a table.
-    pub(crate) fn of(format: Format, escaped: bool) -> Option<Self> {
-        match format {
-            // Plain tsv writes the tabs and carriage returns of a field as they are.
-            Format::Tsv if !escaped => Some(Self { breaks: b"\t\r" }),
-            // Escapes or quotes keep each field in one cell.
-            Format::Tsv | Format::Csv => Some(Self { breaks: b"" }),
-            _ => None,
-        }
-    }
-
-    /// Whether a spreadsheet would run any cell of `field` as a formula.
-    pub(crate) fn are_in(self, field: &[u8]) -> bool {
-        self.cells(field).any(is_formula)
-    }
-
-    /// Puts an apostrophe before each formula.
-    pub(crate) fn mark(self, field: &[u8]) -> Cow<'_, [u8]> {
-        if !self.cells(field).any(needs_mark) {
-            return Cow::Borrowed(field);
-        }
-        let mut marked = Vec::with_capacity(field.len() + 1);
-        for cell in self.cells(field) {
-            if needs_mark(cell) {
-                marked.push(b'\'');
-            }
-            marked.extend_from_slice(cell);
-        }
-        Cow::Owned(marked)
-    }
-
-    /// Removes one apostrophe from each formula.
-    pub(crate) fn unmark(self, field: &[u8]) -> Vec<u8> {
-        let mut unmarked = Vec::with_capacity(field.len());
-        for cell in self.cells(field) {
-            match cell.strip_prefix(b"'") {
-                Some(original) if needs_mark(original) => unmarked.extend_from_slice(original),
-                _ => unmarked.extend_from_slice(cell),
-            }
-        }
-        unmarked
-    }
-
-    /// The cells of `field`. Each keeps the byte that ends it, so together they are the whole field.
-    fn cells(self, field: &[u8]) -> impl Iterator<Item = &[u8]> {
-        field.split_inclusive(move |byte| self.breaks.contains(byte))
-    }
+/// The inverse of [`mark`].
+pub(super) fn unmark(cell: &[u8]) -> &[u8] {
+    cell.strip_prefix(b"'").filter(|original| needs_mark(original)).unwrap_or(cell)
 }
 
 /// Whether `cell` is a formula after any number of apostrophes.
@@ -84,7 +30,7 @@ fn needs_mark(cell: &[u8]) -> bool {
 
 /// Whether a spreadsheet would run `cell`. A lone `=`, `@`, `+` or `-` is harmless, and so is a signed
 /// number.
-fn is_formula(cell: &[u8]) -> bool {
+pub(super) fn is_formula(cell: &[u8]) -> bool {
     // Spreadsheets skip leading spaces and quotes.
     let start = cell.iter().take_while(|byte| byte.is_ascii_whitespace() || **byte == b'"').count();
     match cell[start..].trim_ascii_end() {
@@ -112,27 +58,20 @@ mod tests {
 
     #[test]
     fn formulas_are_found_and_numbers_are_not() {
-        let [csv, tsv] = [Format::Csv, Format::Tsv].map(|format| Formulas::of(format, false).unwrap());
         for formula in ["=1+1", "+A1", "-2+3", "@SUM(A1)", " =1", "\t=1", "\"=1\"", "-inf"] {
-            assert!(csv.are_in(formula.as_bytes()) && tsv.are_in(formula.as_bytes()), "{formula}");
+            assert!(is_formula(formula.as_bytes()), "{formula}");
         }
         for text in ["", "-", "-5", "+3,50", "-1e-9", "a=b", "'=1", "a@b"] {
-            assert!(!csv.are_in(text.as_bytes()) && !tsv.are_in(text.as_bytes()), "{text}");
+            assert!(!is_formula(text.as_bytes()), "{text}");
         }
-
-        // A tab or a carriage return begins another cell in tsv, but not in csv.
-        assert_eq!(*tsv.mark(b"a\t=1\r@b"), *b"a\t'=1\r'@b");
-        assert_eq!(*csv.mark(b"a\t=1"), *b"a\t=1");
     }
 
     proptest! {
         #[test]
         fn a_marked_field_has_no_formula_and_comes_back(field in "['=+@\t\r \"a1-]{0,8}") {
-            for formulas in [Format::Csv, Format::Tsv].map(|format| Formulas::of(format, false).unwrap()) {
-                let marked = formulas.mark(field.as_bytes());
-                prop_assert!(!formulas.are_in(&marked));
-                prop_assert_eq!(formulas.unmark(&marked), field.as_bytes());
-            }
+            let marked = mark(field.as_bytes().into());
+            prop_assert!(!is_formula(&marked));
+            prop_assert_eq!(unmark(&marked), field.as_bytes());
         }
     }
 }

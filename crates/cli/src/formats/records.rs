@@ -1,5 +1,5 @@
 //! Splits an input into records of separated fields, some of them quoted. This is the syntax of RFC 4180, as
-//! spreadsheets write it. The reader of `csv` builds on it, and so does the search for a separator.
+//! spreadsheets write it. The reader of tables builds on it, and so does the search for a separator.
 //!
 //! A caller calls [`Records::advance`], and then looks at the fields of the current record. A record spans
 //! several lines if a quoted field contains line breaks.
@@ -107,7 +107,7 @@ impl<R: BufRead> Records<R> {
             keeps_returns: false,
             quote_advice: String::new(),
         };
-        Self { input, bytes_max: row_bytes_max(&Dialect::EXACT), parser }
+        Self { input, bytes_max: row_bytes_max(&Dialect::default()), parser }
     }
 
     /// Uses the limit of `dialect` for the length of a record.
@@ -185,7 +185,7 @@ impl<R: BufRead> Records<R> {
         Field { bytes: &bytes[start..end], quoted }
     }
 
-    pub(crate) fn fields(&self) -> impl Iterator<Item = Field<'_>> {
+    pub(crate) fn fields(&self) -> impl Iterator<Item = Field<'_>> + Clone {
         (0..self.width()).map(|index| self.field(index))
     }
 }

@@ -111,7 +111,7 @@ impl Place {
         let Some(store) = &self.store else {
             return Err(Failure::Refused(format!(
                 "a server cannot list the namespaces that were dropped since commit {commit}; select one with \
-                 --namespace NAME, leave them all out, or name the server's directory in place of {}",
+                 --namespace NAME, leave them all out with --no-namespaces, or name the server's directory in place of {}",
                 self.shown
             )));
         };

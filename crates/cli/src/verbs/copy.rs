@@ -10,6 +10,11 @@ mod key_types;
 mod run;
 mod sides;
 
-pub(crate) use entries::{content, copy_entries};
-pub(crate) use key_types::{copy_key_types, forget_empty_tables, record_table, tables_of};
-pub(crate) use run::{Copied, copy_store, leased_keys_of, names_of, run, warn_of_leased_keys};
+pub(crate) use entries::content;
+use entries::copy_entries;
+pub(crate) use key_types::{
+    Definition, copy_key_types, forget_empty_tables, record_definition, record_table, tables_of,
+};
+pub(crate) use run::{
+    Copied, copy_keyspaces, copy_store, leased_keys_of, names_of, run, warn_of_leased_keys,
+};

@@ -1,12 +1,14 @@
-//! `export`: writes one consistent view of a keyspace, or of all, to files, rows, or another store.
+//! `export`: writes one consistent view of a store to files, rows, or another store.
 //!
-//! `run.rs` selects the format and reports the result. `rows.rs` writes the formats of rows, and `unpack.rs`
-//! a directory. `caveats.rs` finds the entries that an import or a spreadsheet would change. `target.rs`
-//! creates the output file.
+//! `run.rs` selects the format and reports the result. `contents.rs` says which entries the export takes, and
+//! `survey.rs` refuses those that the format cannot hold. `rows.rs` writes the formats of rows into a `target.rs`, and
+//! `unpack.rs` a directory. Both create their files with `partial.rs`.
 
-mod caveats;
+mod contents;
+mod partial;
 mod rows;
 mod run;
+mod survey;
 mod target;
 mod unpack;
 

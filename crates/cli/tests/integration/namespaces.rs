@@ -27,16 +27,17 @@ fn namespaces_are_made_by_writing_listed_and_dropped() {
 }
 
 #[test]
-fn an_export_names_the_namespaces_that_it_leaves_out() {
+fn an_export_leaves_out_namespaces_only_on_request() {
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "k", "own"]);
     assert_eq!(sandbox.done(&["export", "own.tsv"]).errors, "");
     sandbox.done(&["--namespace", "orders", "put", "k", "an order"]);
-    let exported = sandbox.done(&["export", "own.tsv", "--force"]);
-    assert!(exported.errors.contains("1 namespace is not in this export: \"orders\""), "{}", exported.errors);
-    assert_eq!(sandbox.read("own.tsv"), b"k\town\n");
+    let refused = sandbox.run(&["export", "own.tsv", "--force"]);
+    assert!(refused.code == 2 && refused.errors.contains("the namespaces \"orders\""), "{refused:?}");
+    sandbox.done(&["export", "own.tsv", "--force", "--no-namespaces"]);
+    assert_eq!(sandbox.read("own.tsv"), b"key\tvalue\nk\town\n");
     assert_eq!(sandbox.done(&["--namespace", "orders", "export", "orders.tsv"]).errors, "");
-    assert_eq!(sandbox.read("orders.tsv"), b"k\tan order\n");
+    assert_eq!(sandbox.read("orders.tsv"), b"key\tvalue\nk\tan order\n");
 }
 
 /// Damages the value of the entry that registers a namespace.

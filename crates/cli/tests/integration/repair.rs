@@ -128,7 +128,7 @@ fn f03_a_damaged_store_is_read_with_a_warning_when_that_is_asked_for() {
     let warning = got.errors;
     for (arguments, output) in [
         (&["scan", "--damaged"][..], "a\t1\nkey-that-rots\tolder\nz\t26\n"),
-        (&["export", "--damaged", "--format", "tsv", "-"], "a\t1\nkey-that-rots\tolder\nz\t26\n"),
+        (&["export", "--damaged", "--format", "tsv", "-"], "key\tvalue\na\t1\nkey-that-rots\tolder\nz\t26\n"),
     ] {
         let ran = sandbox.run(arguments);
         assert_eq!((ran.code, ran.text(), &ran.errors), (0, output, &warning), "{arguments:?}");

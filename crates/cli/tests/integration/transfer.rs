@@ -9,6 +9,7 @@ mod exports;
 mod gzip;
 #[cfg(unix)]
 mod past;
+mod round_trips;
 mod rows;
 mod simd_r_drive;
 mod spreadsheets;

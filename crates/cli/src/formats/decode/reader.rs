@@ -158,7 +158,7 @@ mod tests {
         let clean = "tea,3\ncafé,鍵🦀\n";
         let utf16: Vec<u8> = clean.encode_utf16().flat_map(u16::to_le_bytes).collect();
         // UTF-16 without and with a byte-order mark, and UTF-8 with one.
-        assert_eq!(decode_all(&utf16, None).unwrap(), clean);
+        assert_eq!(decode_all(&utf16, Some("utf-16le")).unwrap(), clean);
         assert_eq!(decode_all(&[b"\xff\xfe", &*utf16].concat(), None).unwrap(), clean);
         assert_eq!(decode_all(&[b"\xef\xbb\xbf", clean.as_bytes()].concat(), None).unwrap(), clean);
         // The line ends of old Macs, and a code page.

@@ -2,8 +2,7 @@
 //!
 //! `Tree` wraps a walk of the crate `ignore`, which applies the `.gitignore` files. It classifies each thing
 //! that the walk finds as a `TreeEntry`, and the import opens the files among them with `open_file`. The walk
-//! does not report what it has ignored, so `count_ignored` and `hides_files` compare walks with different
-//! rules.
+//! does not report what it has ignored, so `count_ignored` compares walks with different rules.
 //!
 //! Invariant: links to files and directories are never followed. Only `.gitignore` files inside the tree
 //! count. The store is always left out. Everything that is neither a file nor a directory is reported, and so
@@ -66,15 +65,6 @@ impl Tree {
         let limit = usize::try_from(first_walk_count.saturating_add(IGNORED_MAX)).unwrap_or(usize::MAX);
         let file_count = files.take(limit).count() as u64;
         file_count.saturating_sub(first_walk_count)
-    }
-
-    /// Whether an import without `--all` would skip a file below `root`. An export warns of that.
-    pub(crate) fn hides_files(root: &Path) -> bool {
-        let count_files = |skip| {
-            let entries = walk_of(root, None, skip).build().flatten();
-            entries.filter(|entry| entry.file_type().is_some_and(|kind| kind.is_file())).count()
-        };
-        count_files(Skip::GitAndIgnored) < count_files(Skip::Nothing)
     }
 
     /// Converts an error of the walk. An error below the root is only reported, and any other is a failure.

@@ -27,6 +27,20 @@ use crate::terminal::output::warn;
 /// The warning if the catalog is out of reach.
 const WITHOUT_TYPES: &str = "the key types of any tables are left out";
 
+/// The key type of one table.
+#[derive(Debug, Hash, PartialEq, Eq)]
+pub(crate) struct Definition {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    pub(crate) key_type: String,
+}
+
+impl Definition {
+    fn of(namespace: &str, table: &TableInfo) -> Self {
+        Self { namespace: namespace.to_owned(), name: table.name.clone(), key_type: table.key_type.clone() }
+    }
+}
+
 /// Whether a limited token keeps the command from an internal namespace.
 fn is_withheld(error: &Error) -> bool {
     error.kind() == ErrorKind::PermissionDenied
@@ -62,7 +76,7 @@ pub(super) fn definitions(from: &Place, into: &Place, names: &[String]) -> Resul
     let mut batch = Batch::new();
     let mut add_tables = |source_namespace: &str, target_namespace: &str| -> Result<()> {
         for table in tables_of(from.held()?, source_namespace, &from.range)? {
-            add_definition(&mut batch, into, target_namespace, &table)?;
+            add_definition(&mut batch, into, &Definition::of(target_namespace, &table))?;
         }
         Ok(())
     };
@@ -79,15 +93,15 @@ pub(super) fn definitions(from: &Place, into: &Place, names: &[String]) -> Resul
 /// # Errors
 ///
 /// [`Failure::Refused`] if those rows have another key type.
-fn add_definition(batch: &mut Batch, into: &Place, namespace: &str, table: &TableInfo) -> Result<()> {
-    let TableInfo { name, key_type, .. } = table;
+fn add_definition(batch: &mut Batch, into: &Place, table: &Definition) -> Result<()> {
+    let Definition { namespace, name, key_type } = table;
     let key_prefix = format!("{name}\0");
     let target_tables = tables_of(&*wait(into.view(At::NOW))?, namespace, &KeyRange::prefix(&key_prefix))?;
     match target_tables.first() {
         None => {
             batch.in_namespace(CATALOG).put(catalog_key(namespace, key_prefix.as_bytes()), key_type);
         }
-        Some(existing) if existing == table => {}
+        Some(existing) if existing.key_type == *key_type => {}
         Some(existing) => {
             return Err(Failure::Refused(format!(
                 "cannot copy to {}: its table {name:?} has keys of the type {:?}, and the source has \
@@ -101,15 +115,17 @@ fn add_definition(batch: &mut Batch, into: &Place, namespace: &str, table: &Tabl
 
 /// Gives `into` the key type of one table. Returns `false` if the table has rows of another type there.
 pub(crate) fn record_table(into: &Place, table: &TableInfo) -> Result<bool> {
-    let mut batch = Batch::new();
-    match add_definition(&mut batch, into, into.name(), table) {
+    match record_definition(into, &Definition::of(into.name(), table)) {
         Err(Failure::Refused(_)) => Ok(false),
-        Err(failure) => Err(failure),
-        Ok(()) => {
-            commit(into, batch)?;
-            Ok(true)
-        }
+        recorded => recorded.map(|()| true),
     }
+}
+
+/// Like [`record_table`], but refuses a table that has rows of another type.
+pub(crate) fn record_definition(into: &Place, table: &Definition) -> Result<()> {
+    let mut batch = Batch::new();
+    add_definition(&mut batch, into, table)?;
+    commit(into, batch)
 }
 
 /// Gives `into` the key types of `from` and of its namespaces `names`.

@@ -226,7 +226,7 @@ fn check_outside_source(from: &Place, target: &Path) -> Result<()> {
 }
 
 /// One keyspace whose entries have gone to the loader.
-struct CopiedKeyspace<'n> {
+pub(crate) struct CopiedKeyspace<'n> {
     /// The name of the namespace; `None` for the keyspace that the copy began with.
     name: Option<&'n String>,
     source: Place,
@@ -237,7 +237,7 @@ struct CopiedKeyspace<'n> {
 
 /// Passes `from` and its namespaces `names` to the loader. Leaves out the `leased` keys of `from`, and all
 /// entries that have expired at `target_time`.
-fn copy_keyspaces<'n>(
+pub(crate) fn copy_keyspaces<'n>(
     from: &Place,
     names: &'n [String],
     leased: &HashSet<Bytes>,

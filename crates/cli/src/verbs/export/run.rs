@@ -2,27 +2,28 @@
 //!
 //! 1. [`run`] checks the options, and chooses the output. A URL names another store, which gets a copy. Any
 //!    other path gets the format of `--format`, or the format that its extension suggests.
-//! 2. `export` opens one view of the store, and passes it to `write_store` or `write_files`. Both return
-//!    their counts and warnings as an `Unpacked`, whatever the format.
-//! 3. `export` prints a summary, and warns of everything that the output lacks, such as deadlines, leases,
-//!    the key types of tables, and other namespaces.
+//! 2. `export` opens one view of the store, and passes it to `copy_store` or `write_files`.
+//! 3. `export` prints a summary.
 //!
 //! The path `-` means standard output. With `--table`, the export covers only the rows of one typed table,
 //! and a file gets their keys in typed form. Without it, such rows are ordinary entries with encoded keys.
 //!
-//! If `--skip-damaged` has left out entries, the command fails at the end, although the output is usable.
+//! Invariant: an export that succeeds has lost nothing that the user did not ask it to drop, except leased keys. If
+//! `--skip-damaged` has left out entries, the command fails at the end, although the output is usable.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use pentad_keyspace::tables::CATALOG;
-use pentad_keyspace::{Address, KeyRange, Namespaces, escape_key, wait};
+use pentad_keyspace::{Address, KeyRange};
 use serde_json::{Map, json};
 
-use super::unpack::{Policy, Unpacked, unpack};
+use super::contents::{Contents, Exported};
+use super::rows::write_rows;
+use super::survey::survey;
+use super::unpack::unpack;
 use crate::args::{AsOf, ExportArgs, Global, Selection};
 use crate::error::{Failure, Result};
-use crate::formats::{Dialect, Format, Formulas, other_compression, writer};
+use crate::formats::{Dialect, Format, Writer, other_compression};
 use crate::place::Place;
 use crate::place::session::{self, Session};
 use crate::terminal::interrupt;
@@ -30,8 +31,7 @@ use crate::terminal::output::{Output, warn};
 use crate::terminal::progress::Progress;
 use crate::text::human;
 use crate::text::json::insert_bytes;
-use crate::verbs::copy::{Copied, copy_store, leased_keys_of, tables_of};
-use crate::verbs::export::rows::{RowFormat, write_rows};
+use crate::verbs::copy::{Copied, copy_store, warn_of_leased_keys};
 use crate::verbs::keys::tables::{Table, TableRows};
 
 pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
@@ -44,15 +44,26 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
         return Err(Failure::Usage("--all-namespaces and --namespace cannot be used together".to_owned()));
     }
     if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::resolve(&arguments.path)? {
+        check_options(arguments, None)?;
         // `--namespace` selects only the source.
         let target = Session { namespace: None, ..Session::new(global, address) };
         // A copy needs no `Table`, because `export` has limited `place` to the keys of that table.
-        return export(global, arguments, |place, _| write_store(place, &target, arguments));
+        return export(global, arguments, |place, _| {
+            let Copied { entries, bytes, namespaces, .. } =
+                copy_store(place, &target, takes_namespaces(place, arguments), arguments.force)?;
+            Ok(Exported { entries, bytes, namespaces, damaged: 0 })
+        });
     }
     check_compression(arguments)?;
     let format = select_format(arguments)?;
-    check_options(arguments, format)?;
+    check_options(arguments, Some(format))?;
     export(global, arguments, |place, table| write_files(place, table, format, arguments))
+}
+
+/// The namespaces belong to an export unless the user has chosen a part of the store.
+fn takes_namespaces(place: &Place, arguments: &ExportArgs) -> bool {
+    let is_whole = place.name().is_empty() && place.range == KeyRange::ALL;
+    arguments.all_namespaces || (is_whole && !arguments.no_namespaces)
 }
 
 /// Writes `place`, or its `table`, as rows or as a directory tree.
@@ -61,96 +72,57 @@ fn write_files(
     table: Option<Table>,
     format: Format,
     arguments: &ExportArgs,
-) -> Result<Unpacked> {
-    let dialect = dialect_of(arguments, format);
-    let policy = Policy { force: arguments.force, skip_damaged: arguments.skip_damaged };
+) -> Result<Exported> {
+    let dialect = Dialect {
+        escaped: arguments.escaped,
+        exact: arguments.exact,
+        header: arguments.no_header.then_some(false),
+        marks_formulas: arguments.formulas_as_text,
+        ..Dialect::default()
+    };
+    let writer = (format != Format::Dir).then(|| Writer::new(format, dialect));
     let table = table.map(|table| TableRows::of(place, table)).transpose()?;
     let progress = Progress::new("exporting", None);
-    let result = match writer(format, dialect) {
-        Some(writer) => {
-            let row_format = RowFormat { writer, format, dialect };
-            write_rows(place, table.as_ref(), row_format, arguments, policy, &progress)
-        }
-        // The format `dir` has no rows. It writes one file for each entry.
-        None => unpack(place, &arguments.path, policy, &progress),
-    };
+    let result = Contents::of(place, takes_namespaces(place, arguments), arguments, &progress).and_then(
+        |mut contents| {
+            survey(&contents, format, writer.as_ref(), table.as_ref())?;
+            if !format.is_json() {
+                // The survey has accepted no namespace but that of the tokens.
+                contents.parts.truncate(1);
+            }
+            let exported = match writer {
+                Some(writer) => write_rows(&contents, writer, table.as_ref())?,
+                None => unpack(&contents)?,
+            };
+            Ok((Exported { damaged: exported.damaged + contents.damaged, ..exported }, contents))
+        },
+    );
     progress.clear();
-
-    let mut exported = result?;
-    exported.warnings.extend(lost_leases(place));
-    if table.is_none() {
-        exported.warnings.extend(lost_types(place, arguments.all_namespaces));
-    }
-    if !arguments.drop_keys
-        && let (Some(table), Some(name)) = (&table, &arguments.table)
-    {
-        exported.warnings.push(table.import_note(name));
-    }
+    let (exported, contents) = result?;
+    warn_of_leased_keys(&contents.parts[0].leased);
+    note_options_of_import(arguments, table.as_ref());
     Ok(exported)
 }
 
-/// The options of the format that the arguments select.
-fn dialect_of(arguments: &ExportArgs, format: Format) -> Dialect {
-    let marked_formulas =
-        if arguments.formulas_as_text { Formulas::of(format, arguments.escaped) } else { None };
-    Dialect {
-        escaped: arguments.escaped,
-        // `None` leaves the default, with which csv gets a header.
-        header: arguments.no_header.then_some(false),
-        drop_keys: arguments.drop_keys,
-        marked_formulas,
-        ..Dialect::EXACT
+/// Names the options with which `import` restores an export, if it needs any.
+fn note_options_of_import(arguments: &ExportArgs, table: Option<&TableRows>) {
+    let options = [
+        ("--all", arguments.all),
+        ("--escaped", arguments.escaped),
+        ("--exact", arguments.exact),
+        ("--formulas-as-text", arguments.formulas_as_text),
+        ("--no-header", arguments.no_header),
+        ("--separator ,", arguments.no_header && !arguments.exact),
+    ];
+    let options = String::from_iter(
+        options.iter().filter(|(_, is_needed)| *is_needed).map(|(option, _)| format!(" {option}")),
+    );
+    match (table, &arguments.table) {
+        _ if arguments.drop_keys => {}
+        (Some(table), Some(name)) => warn(&format!("{}{options}", table.import_note(name))),
+        _ if options.is_empty() => {}
+        _ => warn(&format!("import these rows with{options}")),
     }
-}
-
-/// A warning if some keys have a lease of etcd, because no file keeps leases.
-fn lost_leases(place: &Place) -> Option<String> {
-    // One key suffices as an example.
-    let limit = 1;
-    match place.held().and_then(|view| leased_keys_of(place, view, limit)) {
-        Ok(leased) => leased.iter().next().map(|example| {
-            format!(
-                "keys with a lease of etcd, such as {}, would never expire after an import; `pentad backup` \
-                 keeps the leases",
-                escape_key(example)
-            )
-        }),
-        // The file is complete, so the export has not failed.
-        Err(failure) => Some(format!("cannot tell whether exported keys have a lease of etcd: {failure}")),
-    }
-}
-
-/// A warning that names the tables whose rows are in the output without their key types.
-fn lost_types(place: &Place, all_namespaces: bool) -> Option<String> {
-    match tables_without_types(place, all_namespaces) {
-        Ok(tables) if tables.is_empty() => None,
-        Ok(tables) => Some(format!(
-            "this export lacks the key types of its tables: {}; --table NAME writes typed rows, and \
-             `pentad copy` or an export of everything with --all-namespaces keeps the types",
-            human::first_names(&tables)
-        )),
-        Err(failure) => Some(format!("cannot tell whether exported rows belong to tables: {failure}")),
-    }
-}
-
-/// The names of the tables that have rows in the export, unless the export includes their key types too.
-fn tables_without_types(place: &Place, all_namespaces: bool) -> Result<Vec<String>> {
-    let mut keyspace_names = vec![place.name().to_owned()];
-    if all_namespaces {
-        let namespaces = wait(place.namespaces(place.consistency()))?;
-        // The catalog is the namespace that records the key types. An export of everything includes it.
-        let has_catalog = namespaces.names.iter().any(|name| name == CATALOG);
-        if place.range == KeyRange::ALL && has_catalog {
-            return Ok(Vec::new());
-        }
-        keyspace_names.extend(namespaces.of_users().names);
-    }
-    let mut table_names = Vec::new();
-    for keyspace_name in keyspace_names {
-        let tables = tables_of(place.held()?, &keyspace_name, &place.range)?;
-        table_names.extend(tables.into_iter().map(|table| table.name));
-    }
-    Ok(table_names)
 }
 
 /// Runs `write` on one view, which is limited to the selected keys. `write` also gets the table of `--table`,
@@ -158,13 +130,13 @@ fn tables_without_types(place: &Place, all_namespaces: bool) -> Result<Vec<Strin
 fn export(
     global: &Global,
     arguments: &ExportArgs,
-    write: impl FnOnce(&Place, Option<Table>) -> Result<Unpacked>,
+    write: impl FnOnce(&Place, Option<Table>) -> Result<Exported>,
 ) -> Result<()> {
     interrupt::watch()?;
     let begun = Instant::now();
     let range = arguments.selection.range(global)?;
     let as_of = AsOf { at: arguments.selection.at };
-    let (exported, sequence, omitted) = session::read(global, arguments.reading, as_of, |place| {
+    let (exported, sequence) = session::read(global, arguments.reading, as_of, |place| {
         let sequence = place.held()?.sequence();
         let table = arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()?;
         // With `--table`, the prefix and the bounds are typed keys of that table.
@@ -173,75 +145,25 @@ fn export(
             Some(table) => table.range(prefix.as_deref(), from_key.as_deref(), to_key.as_deref())?,
             None => range,
         };
-        let exported = write(&place.limited_to(range), table)?;
-        let omitted = omitted_namespaces(global, arguments, place)?;
-        Ok((exported, sequence, omitted))
+        Ok((write(&place.limited_to(range), table)?, sequence))
     })?;
 
     // If the rows go to standard output, nothing else may be written there.
     if !is_standard_output(&arguments.path) {
         report(global, arguments, &exported, sequence, begun.elapsed())?;
     }
-    for warning in &exported.warnings {
-        warn(warning);
+    if exported.damaged > 0 {
+        let entries = human::counted(exported.damaged, "damaged entry", "damaged entries");
+        return Err(Failure::Damage(format!("{entries} left out; the rest is exported")));
     }
-    warn_of_losses(&exported);
-    warn_of_omitted_namespaces(&omitted);
-    match exported.damaged {
-        0 => Ok(()),
-        entries => {
-            let entries = human::counted(entries, "damaged entry", "damaged entries");
-            Err(Failure::Damage(format!("{entries} left out; the rest is exported")))
-        }
-    }
-}
-
-/// The namespaces that the user may expect in the output, and that it lacks. There are none if the user has
-/// chosen a namespace, all namespaces, or a table.
-fn omitted_namespaces(global: &Global, arguments: &ExportArgs, place: &Place) -> Result<Namespaces> {
-    let has_chosen = global.namespace().is_some() || arguments.all_namespaces || arguments.table.is_some();
-    if has_chosen {
-        return Ok(Namespaces::default());
-    }
-    Ok(wait(place.namespaces(place.consistency()))?.of_users())
-}
-
-/// Warns of the data that no option of `import` restores.
-fn warn_of_losses(exported: &Unpacked) {
-    if exported.lost_deadlines > 0 {
-        warn(&format!(
-            "{} lost the time to live and would never expire after an import; jsonl and json keep it",
-            human::counted(exported.lost_deadlines, "entry", "entries")
-        ));
-    }
-    if exported.unnamed > 0 {
-        warn(&format!(
-            "{} stored by hash only cannot be exported without a key; `pentad backup` includes everything",
-            human::counted(exported.unnamed, "entry", "entries")
-        ));
-    }
-}
-
-fn warn_of_omitted_namespaces(omitted: &Namespaces) {
-    if !omitted.names.is_empty() {
-        warn(&format!(
-            "{} not in this export: {}; --all-namespaces writes all to jsonl, and \
-             --namespace NAME exports one",
-            human::counted(omitted.names.len() as u64, "namespace is", "namespaces are"),
-            human::first_names(&omitted.names)
-        ));
-    }
-    // Damage may hide further namespaces.
-    if let Some(fault) = &omitted.fault {
-        warn(&format!("namespaces may be missing from this export: {fault}"));
-    }
+    Ok(())
 }
 
 /// Prints the summary, as a line or as JSON. `sequence` is the commit of the view.
 fn report(
     global: &Global,
     arguments: &ExportArgs,
-    exported: &Unpacked,
+    exported: &Exported,
     sequence: u64,
     time: Duration,
 ) -> Result<()> {
@@ -290,8 +212,8 @@ fn select_format(arguments: &ExportArgs) -> Result<Format> {
                 "a directory cannot be written to standard output; name its path".to_owned(),
             ));
         }
-        Some(Format::SimdRDrive) => {
-            return Err(Failure::Usage("simd-r-drive is a format of import, not of export".to_owned()));
+        Some(format @ (Format::SimdRDrive | Format::Consul | Format::Etcd)) => {
+            return Err(Failure::Usage(format!("{} is a format of import, not of export", format.name())));
         }
         Some(format) => format,
         None if is_stdout => {
@@ -318,31 +240,28 @@ fn infer_format(path: &Path) -> Result<Format> {
     Ok(Format::Dir)
 }
 
-/// Refuses the options that do not apply to `format`.
-fn check_options(arguments: &ExportArgs, format: Format) -> Result<()> {
-    let unfit = |option: &str, formats: &str| {
-        let name = format.name();
-        Err(Failure::Usage(format!("{option} is for {formats}, and the output is {name}")))
-    };
-    if arguments.escaped && !format.can_be_escaped() {
-        return unfit("--escaped", "lines, tsv and csv");
-    }
-    if arguments.table.is_some() && format == Format::Dir {
-        return unfit("--table", "rows");
-    }
-    if arguments.no_header && format != Format::Csv {
-        return unfit("--no-header", "csv");
-    }
-    if arguments.drop_keys && format != Format::Lines {
-        return unfit("--drop-keys", "lines");
-    }
-    if arguments.formulas_as_text && Formulas::of(format, arguments.escaped).is_none() {
-        return unfit("--formulas-as-text", "tsv and csv");
-    }
-    if arguments.all_namespaces && !matches!(format, Format::Jsonl | Format::Json) {
-        return unfit("--all-namespaces", "jsonl and json");
-    }
-    Ok(())
+/// Refuses the options that do not apply to `format`. `None` stands for a URL.
+fn check_options(arguments: &ExportArgs, format: Option<Format>) -> Result<()> {
+    use Format::{Csv, Dir, Json, Jsonl, Lines, Tsv};
+
+    let files = &[Dir, Lines, Tsv, Csv, Jsonl, Json][..];
+    let rules = [
+        ("--format", arguments.format.is_some(), files),
+        ("--all", arguments.all, &[Dir]),
+        ("--escaped", arguments.escaped, &[Lines, Tsv, Csv]),
+        ("--exact", arguments.exact, &[Lines, Tsv, Csv]),
+        ("--no-header", arguments.no_header, &[Csv]),
+        ("--drop-keys", arguments.drop_keys, &[Lines]),
+        ("--formulas-as-text", arguments.formulas_as_text, &[Tsv, Csv]),
+        ("--skip-damaged", arguments.skip_damaged, files),
+        ("--skip-tables", arguments.skip_tables, files),
+        ("--skip-expiring", arguments.skip_expiring, files),
+        ("--skip-hashed", arguments.skip_hashed, files),
+        // A URL takes these two.
+        ("--table", arguments.table.is_some() && format.is_some(), &[Lines, Tsv, Csv, Jsonl, Json]),
+        ("--all-namespaces", arguments.all_namespaces && format.is_some(), &[Jsonl, Json]),
+    ];
+    Format::check_options(format, "output", &rules)
 }
 
 /// Whether `path` has the extension of an unsupported file type. The user then does not expect a directory.
@@ -359,25 +278,7 @@ pub(super) fn is_standard_output(path: &Path) -> bool {
     path == Path::new("-")
 }
 
-/// Copies the entries into another store.
-fn write_store(place: &Place, target: &Session<'_>, arguments: &ExportArgs) -> Result<Unpacked> {
-    let has_format_option = arguments.format.is_some()
-        || arguments.escaped
-        || arguments.no_header
-        || arguments.drop_keys
-        || arguments.formulas_as_text;
-    if has_format_option {
-        return Err(Failure::Usage("a URL names a store, so format options do not apply".to_owned()));
-    }
-    if arguments.skip_damaged {
-        return Err(Failure::Usage("--skip-damaged is not available for an export to a URL".to_owned()));
-    }
-    let Copied { entries, bytes, namespaces, .. } =
-        copy_store(place, target, arguments.all_namespaces, arguments.force)?;
-    Ok(Unpacked { entries, bytes, namespaces, ..Unpacked::default() })
-}
-
-fn summary(exported: &Unpacked, time: Duration, path: &Path) -> String {
+fn summary(exported: &Exported, time: Duration, path: &Path) -> String {
     let namespaces = match exported.namespaces {
         0 => String::new(),
         number => format!(" with {}", human::counted(number, "namespace", "namespaces")),

@@ -3,21 +3,21 @@
 //! The export opens a target, writes its rows to [`Target::stream`], and then calls `Target::complete`. If
 //! the export fails, it drops the target instead.
 //!
-//! Invariant: a regular file gets its name only when it is complete. Until then the rows are in a *partial
-//! file* beside it, `.NAME.PID.partial`, which is removed if the export fails. Standard output, devices and
-//! FIFOs are written to directly.
+//! A regular file is a [`Partial`] until it is complete and synced. Standard output, devices and FIFOs are written
+//! to directly.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::process;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use pentad_engine::env::{Disk as _, RealDisk};
 
+use super::partial::Partial;
 use crate::error::{Failure, Result};
 use crate::formats::gzip;
+use crate::real_path::real_path;
 use crate::terminal::output;
 
 const BUFFER_BYTES: usize = 1 << 20;
@@ -27,8 +27,8 @@ pub(crate) struct Target {
     stream: BufWriter<Box<dyn Sink>>,
     /// The path that the user named; `None` for standard output.
     path: Option<PathBuf>,
-    /// The partial file, until it is renamed to `path`. `None` if the rows go directly to the output.
-    partial: Option<PathBuf>,
+    /// `None` if the rows go directly to the output.
+    partial: Option<Partial>,
 }
 
 impl Target {
@@ -53,11 +53,8 @@ impl Target {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(Failure::io("inspect", path, error)),
         }
-        let Some(file_name) = path.file_name() else {
-            return refused("it does not name a file");
-        };
-        let partial = path.with_file_name(format!(".{}.{}.partial", file_name.display(), process::id()));
-        let file = File::create_new(&partial).map_err(|error| Failure::io("create", &partial, error))?;
+        let partial = Partial::beside(path)?;
+        let file = partial.file.try_clone().map_err(|error| Failure::io("create", path, error))?;
         Ok(Self { stream: file_stream(path, file), path: Some(path.to_owned()), partial: Some(partial) })
     }
 
@@ -86,12 +83,12 @@ impl Target {
     pub(crate) fn complete(mut self) -> Result<()> {
         self.stream.flush().map_err(|error| self.failure(error))?;
         self.stream.get_mut().write_trailer().map_err(|error| self.failure(error))?;
-        if let (Some(partial), Some(path)) = (&self.partial, &self.path) {
-            RealDisk.rename(partial, path).map_err(|error| Failure::io("write", path, error))?;
-            // `drop` has nothing left to remove.
-            self.partial = None;
-        }
-        Ok(())
+        let (Some(partial), Some(path)) = (self.partial, self.path) else { return Ok(()) };
+        drop(self.stream);
+        let directory = real_path(&Path::new(".").join(path.parent().unwrap_or(&path)))?;
+        let named = partial.file.sync_all().and_then(|()| partial.rename_to(&path));
+        let synced = named.and_then(|()| RealDisk.sync_dir(&directory));
+        synced.map_err(|error| Failure::io("write", &path, error))
     }
 
     /// Describes what the user is left with if the export fails after `entries` entries. This call changes
@@ -101,16 +98,6 @@ impl Target {
             Some(path) if self.partial.is_some() => format!("{} was not written", path.display()),
             Some(path) => format!("the output in {} is truncated after {entries} entries", path.display()),
             None => format!("the output is truncated after {entries} entries"),
-        }
-    }
-}
-
-impl Drop for Target {
-    fn drop(&mut self) {
-        if let Some(partial) = &self.partial {
-            // The export has failed already, and that failure is reported. A leftover file has a name that
-            // says that it is partial.
-            let _left_over = fs::remove_file(partial);
         }
     }
 }

@@ -4,137 +4,67 @@
 //!
 //! 1. The first pass checks all keys. Each must be a valid path outside the store, and no key may also be a
 //!    directory of another key.
-//! 2. The second pass writes the files. It creates the directories of a key, copies the value into the
-//!    *partial file*, and renames that file.
+//! 2. The second pass writes the files. It creates the directories of a key, copies the value into a
+//!    [`Partial`], and renames that file.
 //!
 //! A file system may ignore letter case, so that two keys lead to the same file. The second pass notices that
 //! by comparing the key with the *spelling*, the name that the file really has. For example, the key `readme`
 //! finds the file of the key `README`, and the export stops.
 //!
-//! A file holds only a value under a key. So the export loses deadlines, and skips *unnamed* entries, which
-//! were stored under a hash without their key. `Unpacked` counts both for the report.
-//!
 //! Invariants: every key is checked before the first file is written. No link in the target is followed, and
 //! nothing is written into the store. A file gets its name when it is complete, so an interrupted export
 //! leaves only complete files, and at most one whose name says that it is partial.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
-use std::process;
+use std::path::Path;
 
 use pentad_engine::env::{Disk as _, RealDisk};
-use pentad_keyspace::{KeyRange, Lookup, Row, Scan, escape_key, wait};
+use pentad_keyspace::{Lookup, Values, escape_key, wait};
 
+use super::contents::{Contents, Exported};
+use super::partial::Partial;
 use crate::error::{Failure, Result};
-use crate::formats::dir::Tree;
 use crate::formats::dir::paths::{check, directories, path_of};
 use crate::place::Place;
 use crate::place::payload::copy_out;
 use crate::real_path::real_path;
-use crate::terminal::interrupt;
-use crate::terminal::progress::Progress;
 use crate::text::human::counted;
 
-/// The result of an export. The exports to the other formats use this type too.
-#[derive(Debug, Default)]
-pub(crate) struct Unpacked {
-    pub(crate) entries: u64,
-    /// Bytes of keys and values.
-    pub(crate) bytes: u64,
-    /// Entries that were left out because their values are damaged.
-    pub(crate) damaged: u64,
-    /// Entries whose deadlines the format does not hold.
-    pub(crate) lost_deadlines: u64,
-    /// Entries that were left out because they are stored by hash only.
-    pub(crate) unnamed: u64,
-    /// Namespaces that were written in addition to the main keyspace.
-    pub(crate) namespaces: u64,
-    /// Warnings about reading the export.
-    pub(crate) warnings: Vec<String>,
-}
+/// Writes every entry to a file below the target. Creates the target if it is missing. It must be empty unless the
+/// user has given `--force`, which also permits replacing files.
+pub(super) fn unpack(contents: &Contents<'_>) -> Result<Exported> {
+    let (part, target, force) = (&contents.parts[0], &*contents.arguments.path, contents.arguments.force);
+    check_target(target, force)?;
+    let store = part.place.directory().map(real_path).transpose()?;
+    let key_count = check_keys(contents, &real_path(target)?, store.as_deref())?;
 
-/// The rules for overwriting and skipping in an export.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Policy {
-    /// Write into a directory that is not empty, and replace files.
-    pub(crate) force: bool,
-    /// Leave out entries with damaged values instead of stopping.
-    pub(crate) skip_damaged: bool,
-}
-
-impl Unpacked {
-    /// Counts the entries that are stored by hash only. No scan lists them, so their number is that of all
-    /// entries minus `keyed_entries`, the number that the scan has found.
-    ///
-    /// The store tells only its current total. So nothing is counted if the export covers a part of the keys,
-    /// or if a commit has followed the exported view.
-    pub(crate) fn count_unnamed(&mut self, place: &Place, keyed_entries: u64) -> Result<()> {
-        let current = place.extent()?;
-        // `held` is the view that the export reads.
-        if place.range == KeyRange::ALL && current.sequence == place.held()?.sequence() {
-            self.unnamed += current.entries.saturating_sub(keyed_entries);
-        }
-        Ok(())
+    if !target.exists() {
+        let parent = target.parent().unwrap_or(target);
+        let created = fs::create_dir_all(parent).and_then(|()| RealDisk.create_dir(target));
+        created.map_err(|error| Failure::io("create", target, error))?;
     }
-
-    /// Counts a damaged entry if the policy permits leaving it out; otherwise returns the failure.
-    pub(crate) fn leave_out(&mut self, failure: Failure, policy: Policy, progress: &Progress) -> Result<()> {
-        if !(policy.skip_damaged && failure.is_damage()) {
-            return Err(failure);
-        }
-        self.damaged += 1;
-        progress.note(&format!("left out: {failure}"));
-        Ok(())
-    }
-}
-
-/// Writes every entry of `place`, in one consistent view, to a file below `target`. Creates `target` if it is
-/// missing. It must be empty unless `policy.force` is set, which also permits replacing files.
-pub(crate) fn unpack(place: &Place, target: &Path, policy: Policy, progress: &Progress) -> Result<Unpacked> {
-    check_target(target, policy.force)?;
-    let store = place.directory().map(real_path).transpose()?;
-    let key_count = check_keys(place, &real_path(target)?, store.as_deref())?;
-
-    fs::create_dir_all(target).map_err(|error| Failure::io("create", target, error))?;
-    let mut unpacker = Unpacker::new(place, target, policy.force)?;
-    let mut unpacked = Unpacked::default();
-    let mut has_git_files = false;
-    for row in place.rows(Scan { deadlines: true, ..Scan::keys(place.range.clone()) })? {
-        match unpacker.write_row(row) {
-            Ok(written) => {
-                unpacked.entries += 1;
-                unpacked.bytes += written.bytes;
-                unpacked.lost_deadlines += u64::from(written.has_deadline);
-                has_git_files |= written.is_git_file;
-                progress.add(written.bytes);
+    let mut unpacker = Unpacker { place: &part.place, target, force, last_directory: Vec::new() };
+    let mut exported = Exported::default();
+    for row in contents.rows(part, Values::None)? {
+        match row.and_then(|row| Ok(row.key.len() as u64 + unpacker.write_file(&row.key)?)) {
+            Ok(bytes) => {
+                exported.entries += 1;
+                exported.bytes += bytes;
+                contents.progress.add(bytes);
             }
             Err(failure) => {
-                // `Ok` means that the entry is damaged and was skipped. Any other failure ends the export.
-                let skipped = unpacked.leave_out(failure, policy, progress);
-                skipped.map_err(|failure| with_export_state(failure, unpacked.entries, key_count, target))?;
+                let (complete, files) = (exported.entries, counted(key_count, "file", "files"));
+                let state = format!(
+                    "{complete} of {files} are complete in {}, the others were not written",
+                    target.display()
+                );
+                contents.leave_out(failure).map_err(|failure| failure.after(state))?;
+                exported.damaged += 1;
             }
         }
     }
-
-    unpacked.count_unnamed(place, key_count)?;
-    // `hides_files` walks the whole target, so it runs only if the export has written a file of Git.
-    if has_git_files && Tree::hides_files(target) {
-        let text = "some files are in .git or match a .gitignore, so only `import --all` imports them again";
-        unpacked.warnings.push(text.to_owned());
-    }
-    Ok(unpacked)
-}
-
-/// Adds to the failure that stops an export how many files are complete.
-fn with_export_state(failure: Failure, complete_count: u64, key_count: u64, target: &Path) -> Failure {
-    let files = counted(key_count, "file", "files");
-    let mut state = format!("{complete_count} of {files} are complete in {}", target.display());
-    state.push_str(", the others were not written");
-    if failure.is_damage() {
-        state.push_str("; --skip-damaged skips damaged entries and continues");
-    }
-    failure.after(state)
+    Ok(exported)
 }
 
 fn has_key(place: &Place, key: &[u8]) -> Result<bool> {
@@ -161,7 +91,7 @@ fn check_target(target: &Path, force: bool) -> Result<()> {
 /// Checks that every key is a path, that no key is the directory of another one, and that no file would be
 /// inside the store. Returns the number of keys. `target` and `store`, the directory of the store, must be
 /// paths without links.
-fn check_keys(place: &Place, target: &Path, store: Option<&Path>) -> Result<u64> {
+fn check_keys(contents: &Contents<'_>, target: &Path, store: Option<&Path>) -> Result<u64> {
     if store.is_some_and(|store| target.starts_with(store)) {
         let text = format!("cannot export to {}: it is inside the store", target.display());
         return Err(Failure::Refused(text));
@@ -170,8 +100,8 @@ fn check_keys(place: &Place, target: &Path, store: Option<&Path>) -> Result<u64>
     let store_in_target = store.and_then(|store| store.strip_prefix(target).ok());
     let mut key_count = 0;
     let mut previous_key = Vec::new();
-    for row in place.rows(Scan::keys(place.range.clone()))? {
-        interrupt::check()?;
+    let part = &contents.parts[0];
+    for row in contents.rows(part, Values::None)? {
         let key = row?.key;
         check(&key).map_err(|why| refuse_key(&key, &why))?;
         if store_in_target.is_some_and(|store| path_of(&key).starts_with(store)) {
@@ -190,7 +120,7 @@ fn check_keys(place: &Place, target: &Path, store: Option<&Path>) -> Result<u64>
                     return Err(refuse_key(&key, "would be written into the store itself"));
                 }
             }
-            if has_key(place, directory)? {
+            if has_key(&part.place, directory)? {
                 let why =
                     format!("needs {} to be a directory, but that is a key as well", escape_key(directory));
                 return Err(refuse_key(&key, &why));
@@ -220,46 +150,13 @@ struct Unpacker<'a> {
     target: &'a Path,
     /// Whether existing files may be replaced.
     force: bool,
-    /// The partial file, which takes each value before it gets its name.
-    partial: PathBuf,
     /// The directory of the previous key. It is known to exist, and so are the directories around it.
     last_directory: Vec<u8>,
 }
 
-/// The facts about one written entry that the result of the export needs.
-struct WrittenEntry {
-    /// The bytes of the key and the value.
-    bytes: u64,
-    has_deadline: bool,
-    /// Whether the path has the name `.git` or `.gitignore` in it.
-    is_git_file: bool,
-}
-
-impl<'a> Unpacker<'a> {
-    fn new(place: &'a Place, target: &'a Path, force: bool) -> Result<Self> {
-        let mut name = format!(".pentad-partial-{}", process::id());
-        // The partial file must not have the name of an exported key.
-        while has_key(place, name.as_bytes())? {
-            name.push('_');
-        }
-        Ok(Self { place, target, force, partial: target.join(name), last_directory: Vec::new() })
-    }
-
-    /// Writes the file for one item of the scan, which has only the key and the deadline.
-    fn write_row(&mut self, row: pentad_keyspace::Result<Row>) -> Result<WrittenEntry> {
-        let Row { key, deadline, .. } = row?;
-        let value_bytes = self.write_file(&key)?;
-        let is_git_file = key.split(|byte| *byte == b'/').any(|name| matches!(name, b".git" | b".gitignore"));
-        Ok(WrittenEntry {
-            bytes: key.len() as u64 + value_bytes,
-            has_deadline: deadline.is_some(),
-            is_git_file,
-        })
-    }
-
+impl Unpacker<'_> {
     /// Writes the value of `key` to its file, and returns the length of the value.
     fn write_file(&mut self, key: &[u8]) -> Result<u64> {
-        interrupt::check()?;
         self.make_directories(key)?;
         let path = self.target.join(path_of(key));
         // Even `force` does not replace a file with another spelling, because it may belong to another key.
@@ -271,28 +168,16 @@ impl<'a> Unpacker<'a> {
                  case-insensitive"
             )));
         }
-        let written = self.fill_partial(key).and_then(|bytes| {
-            RealDisk.rename(&self.partial, &path).map_err(|error| Failure::io("write", &path, error))?;
-            Ok(bytes)
-        });
-        if written.is_err() {
-            // A failed removal is ignored, because the first failure matters more. If the file stays, its
-            // name says that it is partial.
-            drop(fs::remove_file(&self.partial));
-        }
-        written
-    }
-
-    /// Creates the partial file with the value of `key`, and returns the length of the value.
-    fn fill_partial(&self, key: &[u8]) -> Result<u64> {
         let Some(value) = self.place.pieces(Lookup::Key(key))? else {
             // In a snapshot an entry cannot expire between the listing and the read, so the store is damaged.
             let text = format!("key {} is listed, but has no value", escape_key(key));
             return Err(Failure::Damage(text));
         };
-        let mut file =
-            File::create_new(&self.partial).map_err(|error| Failure::io("write", &self.partial, error))?;
-        copy_out(key, value, &mut file, &|error| Failure::io("write", &self.target.join(path_of(key)), error))
+        let failed = |error| Failure::io("write", &path, error);
+        let mut partial = Partial::beside(&path)?;
+        let bytes = copy_out(key, value, &mut partial.file, &failed)?;
+        partial.rename_to(&path).map_err(failed)?;
+        Ok(bytes)
     }
 
     /// Creates the missing directories around the file of `key`.
@@ -318,7 +203,7 @@ fn make_directory(path: &Path) -> Result<()> {
     let metadata = match fs::symlink_metadata(path) {
         Ok(metadata) => metadata,
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            return fs::create_dir(path).map_err(|error| Failure::io("create", path, error));
+            return RealDisk.create_dir(path).map_err(|error| Failure::io("create", path, error));
         }
         Err(error) => return Err(Failure::io("create", path, error)),
     };

@@ -20,7 +20,8 @@ use crate::place::loader::{Loader, Position};
 use crate::terminal::interrupt;
 use crate::terminal::progress::Progress;
 use crate::text::human::counted;
-use crate::verbs::import::feed::{Skipped, check_key_length, note_skipped};
+use crate::verbs::import::check::check_key_length;
+use crate::verbs::import::feed::{Skipped, note_skipped};
 use crate::verbs::import::report::Examples;
 
 /// A container to import. `names` and `contents` are empty until `Container::check` has run.

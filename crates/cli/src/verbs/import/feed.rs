@@ -6,23 +6,24 @@
 //!
 //! In this file, `name` is the name of the input in messages.
 
+use std::collections::HashSet;
+use std::io::BufRead;
 use std::path::Path;
 
-use pentad_engine::KEY_BYTES_MAX;
 use pentad_keyspace::Expiry;
 
+use super::check::{Checker, check_key_length};
+use super::internal::Internal;
+use super::plan::Plan;
+use super::report::Examples;
 use crate::error::{Failure, Result};
 use crate::formats::dir::{Tree, TreeEntry, open_file};
-use crate::formats::input;
-use crate::formats::{ROW_VALUE_BYTES_MAX, ReadRows, Row, RowError};
+use crate::formats::{Item, Row};
 use crate::place::loader::{Loader, Position};
 use crate::place::payload::Staged;
 use crate::terminal::interrupt;
 use crate::terminal::progress::Progress;
-use crate::text::human::count;
-use crate::verbs::import::remarks::Remarks;
-use crate::verbs::import::report::Examples;
-use crate::verbs::keys::tables::TableRows;
+use crate::verbs::copy::warn_of_leased_keys;
 
 /// How many skipped items of one kind are named; further ones are only counted.
 const NOTES_MAX: u64 = 10;
@@ -44,52 +45,37 @@ pub(crate) struct Skipped {
     pub(crate) unnamed: u64,
 }
 
-/// Imports every row, into the typed `table` if there is one. `remarks` sees each row as it was read, and
-/// collects notes for the user.
-pub(crate) fn feed_rows(
-    rows: &mut dyn ReadRows,
-    table: Option<&TableRows>,
-    remarks: &mut Remarks,
-    name: &Path,
+/// Imports every row of `input`.
+pub(super) fn feed_rows(
+    plan: &Plan,
+    (name, input): (&Path, impl BufRead),
+    mut checker: Checker<'_>,
+    mut internal: Internal<'_>,
     loader: &mut Loader<'_>,
     examples: &mut Examples,
 ) -> Result<()> {
-    while let Some(row) = next_row(rows, name)? {
-        remarks.see(&row);
-        let Row { key, value, expiry, line, namespace } = stored_row(row, table, name)?;
-        // The example commands name no namespace, so they would not find a key of a namespace.
-        if namespace.is_none() {
-            examples.offer(&key);
+    let mut leased = HashSet::new();
+    loader.begin();
+    plan.read(name, input, |item| match checker.check(item)? {
+        Item::Entry(row) if !internal.admits(&row)? => Ok(()),
+        Item::Entry(Row { key, value, expiry, line, namespace }) => {
+            // The example commands name no namespace, so they would not find a key of a namespace.
+            if namespace.is_none() {
+                examples.offer(&key);
+            }
+            loader.enter(namespace)?;
+            loader.add(&key, value.into(), expiry, Position::Line(line))
         }
-        loader.enter(namespace)?;
-        loader.add(&key, value.into(), expiry, Position::Line(line))?;
-    }
-    // The input may name namespaces without any row. Entering a namespace creates it.
-    for namespace in rows.empty_namespaces() {
-        loader.enter(Some(namespace))?;
-    }
+        // Entering a namespace creates it.
+        Item::Namespace { name, .. } => loader.enter(Some(name)),
+        Item::Leased(key) => {
+            leased.insert(key.into());
+            Ok(())
+        }
+    })?;
+    internal.finish();
+    warn_of_leased_keys(&leased);
     Ok(())
-}
-
-/// Reads the next row, unless a signal has interrupted the import.
-fn next_row(rows: &mut dyn ReadRows, name: &Path) -> Result<Option<Row>> {
-    interrupt::check()?;
-    rows.next_row().map_err(|error| row_failure(name, error))
-}
-
-/// Converts a row to the stored form of the `table`, if there is one, and checks its lengths.
-pub(super) fn stored_row(mut row: Row, table: Option<&TableRows>, name: &Path) -> Result<Row> {
-    let line = row.line;
-    let refused = |what: String| malformed(name, line, &what);
-    if let Some(table) = table {
-        if row.namespace.is_some() {
-            return Err(refused("with --table, a row cannot name a namespace".to_owned()));
-        }
-        row.key = table.stored_key(&row.key).map_err(refused)?;
-        row.value = table.stored_value(row.value).map_err(refused)?;
-    }
-    check_row_lengths(&row).map_err(refused)?;
-    Ok(row)
 }
 
 /// Imports every file of a tree. Unreadable files are named and counted, and the import continues.
@@ -157,35 +143,4 @@ pub(super) fn note_skipped(progress: &Progress, counter: &mut u64, kind: &str, i
     } else if *counter == NOTES_MAX + 1 {
         progress.note(&format!("skipped more of this kind: {kind}"));
     }
-}
-
-/// Converts the error of a reader into a failure that names the input, and the line of a bad row.
-pub(super) fn row_failure(name: &Path, error: RowError) -> Failure {
-    match error {
-        RowError::Io(error) => input::failure(name, error),
-        RowError::Malformed { line, what } | RowError::NotText { line, what } => malformed(name, line, &what),
-    }
-}
-
-fn malformed(name: &Path, line: u64, what: &str) -> Failure {
-    Failure::Input(format!("{} line {}: {what}", name.display(), count(line)))
-}
-
-pub(super) fn check_key_length(key: &[u8]) -> Result<(), String> {
-    if key.len() > KEY_BYTES_MAX {
-        return Err(format!("the key has {} bytes, and the limit is {KEY_BYTES_MAX}", key.len()));
-    }
-    Ok(())
-}
-
-/// Checks the key and the value. Unlike a file of a tree, a row must fit into memory.
-pub(super) fn check_row_lengths(row: &Row) -> Result<(), String> {
-    check_key_length(&row.key)?;
-    let value_bytes = row.value.len();
-    if value_bytes as u64 > ROW_VALUE_BYTES_MAX {
-        return Err(format!(
-            "the value has {value_bytes} bytes, and the limit for rows is {ROW_VALUE_BYTES_MAX}; use dir"
-        ));
-    }
-    Ok(())
 }

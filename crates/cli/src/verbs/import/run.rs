@@ -2,14 +2,9 @@
 //!
 //! 1. `Source::find` classifies the input. It is a directory tree, rows (csv, JSON and the like) in a file or
 //!    a pipe, or a container of simd-r-drive.
-//! 2. `check_source` reads a file of rows or a container to its end. For rows this yields a `Plan`, which
-//!    says how to parse them.
+//! 2. `check_source` reads a file of rows or a container to its end.
 //! 3. The store is opened. `load` feeds the entries to a `Loader`, which commits and syncs them.
 //! 4. The store is closed, and `conclude` prints the report.
-//!
-//! If the input is the URL of another store, `from_store` copies its entries instead. Unlike `pentad copy`,
-//! it reads only the main keyspace, accepts a target that has entries, and does not count the target
-//! afterwards.
 //!
 //! With `--table`, the rows go into a typed table. Only the open store knows the key type of that table, so
 //! `load` reads a file once more to check its keys, before it writes the first entry.
@@ -19,54 +14,64 @@
 //! and so locked. However step 3 ends, everything that it has completely read is imported, and the message
 //! says how far that is.
 
+use std::io::Read as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use pentad_engine::Alignment;
-use pentad_keyspace::{Address, Namespaces, wait};
+use pentad_keyspace::Address;
 
+use super::check::{Checker, Repeats};
+use super::feed::{Skipped, feed_rows, feed_tree};
+use super::file::RowFile;
+use super::internal::{Internal, definition_in};
+use super::plan::{Plan, START_BYTES};
+use super::report::{self, Examples};
+use super::source::{Source, check_options};
+use super::store::import_store;
 use crate::args::{Global, ImportArgs, TableArgs};
 use crate::error::{Failure, Result};
 use crate::formats::dir::Tree;
 use crate::formats::input::{self, Input, Origin};
+use crate::formats::{Extent, Format, Item};
 use crate::place::Place;
 use crate::place::loader::{Loaded, Loader};
 use crate::place::session::{Access, Session};
 use crate::real_path::real_path;
 use crate::terminal::interrupt;
-use crate::terminal::output::{Output, warn};
+use crate::terminal::output::Output;
 use crate::terminal::progress::Progress;
 use crate::text::human;
-use crate::verbs::copy::{
-    copy_entries, copy_key_types, forget_empty_tables, leased_keys_of, warn_of_leased_keys,
-};
-use crate::verbs::import::feed::{Skipped, feed_rows, feed_tree, row_failure, stored_row};
-use crate::verbs::import::file::RowFile;
-use crate::verbs::import::plan::{Plan, RowOptions, START_BYTES};
-use crate::verbs::import::report::{self, Examples};
-use crate::verbs::import::source::Source;
+use crate::verbs::copy::{Definition, forget_empty_tables};
 use crate::verbs::keys::tables::TableRows;
 
-/// How long to wait for a slow pipe to deliver `START_BYTES`. Its plan is then guessed from fewer bytes.
+/// How long to wait for a slow pipe to deliver `START_BYTES`. Its plan then rests on fewer bytes.
 const LOOK_AHEAD_MAX: Duration = Duration::from_millis(250);
 
-/// A source that has passed `check_source`.
-struct CheckedSource {
-    source: Source,
-    /// The plan for a file of rows. A pipe gets its plan later, and the other sources need none.
-    plan: Option<Plan>,
+/// What the check of a file of rows has found.
+struct CheckedRows {
+    plan: Plan,
+    tables: Vec<Definition>,
+}
+
+/// The options of one import.
+#[derive(Clone, Copy)]
+struct Import<'i> {
+    global: &'i Global,
+    arguments: &'i ImportArgs,
 }
 
 /// Imports the path or the URL in the arguments.
 pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
-    if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::resolve(&arguments.path)? {
-        return from_store(global, arguments, address);
-    }
-    let mut source = Source::find(global, arguments)?;
     interrupt::watch()?;
+    if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::resolve(&arguments.path)? {
+        check_options(arguments, None)?;
+        return import_store(global, arguments, address);
+    }
+    let import = Import { global, arguments };
+    let mut source = Source::find(arguments)?;
     let begun = Instant::now();
-    let plan = check_source(global, &mut source)
-        .map_err(|failure| failure.after("nothing was imported".to_owned()))?;
+    let checked = import.check_source(&mut source).map_err(before_any_write)?;
     let mut examples = Examples::default();
     // simd-r-drive aligns values to 64 bytes, and its programs rely on that to cast values to typed slices.
     let source_alignment = matches!(source, Source::Container(_)).then_some(Alignment::CacheLine);
@@ -75,145 +80,159 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
         if let Some(directory) = place.directory() {
             source.check_outside(&real_path(directory)?)?;
         }
-        let (loaded, skipped) =
-            load(global, arguments, CheckedSource { source, plan }, place, &mut examples)?;
+        let (loaded, skipped) = import.load(source, checked, place, &mut examples)?;
         Ok((loaded, skipped, destination_of(global, place)))
     });
     let (loaded, skipped, destination) = imported.map_err(TableArgs::explain)?;
     conclude(global, &loaded, skipped, begun.elapsed(), &destination, &examples)
 }
 
-/// Reads a file of rows or a container to its end, and verifies it. Returns the plan for a file of rows. For
-/// a gzip file, it also replaces the length in `source` with the unpacked length.
-fn check_source(global: &Global, source: &mut Source) -> Result<Option<Plan>> {
-    match source {
-        Source::Rows { name, origin: Origin::File(file), length, gzip, options } => {
-            let progress = Progress::new("checking", *length);
-            let plan = RowFile::new(name, file, *gzip, &progress).and_then(|row_file| {
-                // The progress bar of the import counts the unpacked bytes of a gzip file.
-                if let Some(unpacked_length) = row_file.check_gzip(name)? {
-                    *length = Some(unpacked_length);
-                }
-                options.plan_file(name, &row_file)
-            });
-            progress.clear();
-            plan.map(Some)
-        }
-        Source::Container(container) => {
-            container.check(global.raw)?;
-            Ok(None)
-        }
-        // A tree and a pipe are not checked in advance.
-        Source::Tree(_) | Source::Rows { .. } => Ok(None),
+fn before_any_write(failure: Failure) -> Failure {
+    failure.after("nothing was imported".to_owned())
+}
+
+impl<'i> Import<'i> {
+    /// The checker for a pass that is the first to see the stored keys.
+    fn checker(self, name: &'i Path, plan: &Plan, table: Option<&'i TableRows>) -> Checker<'i> {
+        let may_repeat = self.arguments.keep_last || plan.format == Format::Lines;
+        Checker::new(
+            name,
+            self.global.namespace(),
+            table,
+            if may_repeat { Repeats::Ignore } else { Repeats::Refuse },
+        )
     }
-}
 
-/// Imports a cluster or a store on object storage. That source is opened before the target, so that a wrong
-/// URL creates nothing.
-fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Result<()> {
-    if has_format_options(arguments) {
-        return Err(Failure::Usage("a URL names a store, so format options do not apply".to_owned()));
-    }
-    interrupt::watch()?;
-    let begun = Instant::now();
-    let mut examples = Examples::default();
-    // `--namespace` concerns only the target.
-    let source = Session { namespace: None, ..Session::new(global, address) };
-    let (loaded, destination) = source.open(Access::Read, |from| {
-        // This opens the view of the source that the whole copy reads.
-        from.held()?;
-        warn_of_namespaces(from);
-        // Without `--alignment`, the target gets the default alignment of values.
-        let source_alignment = None;
-        let target = target_session(global)?.aligned(arguments.alignment, source_alignment)?;
-        target.open(Access::Create, |into| {
-            let loaded = copy_main_keyspace(global, arguments, from, into, &mut examples)?;
-            Ok((loaded, destination_of(global, into)))
-        })
-    })?;
-    conclude(global, &loaded, Skipped::default(), begun.elapsed(), &destination, &examples)
-}
-
-/// Whether the user has given an option that describes the format of a file.
-fn has_format_options(arguments: &ImportArgs) -> bool {
-    !matches!(
-        arguments,
-        ImportArgs {
-            format: None,
-            all: false,
-            escaped: false,
-            header: false,
-            no_header: false,
-            separator: None,
-            encoding: None,
-            exact: false,
-            keys: None,
-            key: None,
-            value: None,
-            row_as_json: false,
-            formulas_as_text: false,
-            table: TableArgs { name: None, .. },
-            ..
-        }
-    )
-}
-
-/// Copies the key types of the typed tables in `from`, and then its entries. Keys with a lease of etcd are
-/// left out, because their copies would never expire.
-fn copy_main_keyspace(
-    global: &Global,
-    arguments: &ImportArgs,
-    from: &Place,
-    into: &Place,
-    examples: &mut Examples,
-) -> Result<Loaded> {
-    let leased = leased_keys_of(from, from.held()?, usize::MAX)?;
-    // The empty list selects no namespaces beside the main keyspace.
-    copy_key_types(from, into, &[])?;
-    let acknowledgements = global.json.then(Output::new);
-    let mut loader = Loader::new(into, arguments.batch, acknowledgements);
-    let progress = Progress::new("copying", None);
-    let copied = copy_entries(from, &mut loader, &progress, &mut |row| {
-        if leased.contains(&row.key) {
-            return false;
-        }
-        examples.offer(&row.key);
-        true
-    });
-    progress.clear();
-    let (loaded, _prehashed_entries) = loader.finish(copied)?;
-    warn_of_leased_keys(&leased);
-    Ok(loaded)
-}
-
-/// Warns of the namespaces of `from`, because an import reads only the main keyspace. The import goes on even
-/// if they cannot be listed.
-fn warn_of_namespaces(from: &Place) {
-    let listing_fault = match wait(from.namespaces(from.consistency())).map(Namespaces::of_users) {
-        Ok(Namespaces { names, fault }) => {
-            if !names.is_empty() {
-                warn(&format!(
-                    "{} not in this import: {}; `pentad copy` copies a whole store",
-                    human::counted(names.len() as u64, "namespace is", "namespaces are"),
-                    human::first_names(&names)
-                ));
+    /// Reads a file of rows or a container to its end, and verifies it. For a gzip file, it also replaces the
+    /// length in `source` with the unpacked length.
+    fn check_source(self, source: &mut Source) -> Result<Option<CheckedRows>> {
+        match source {
+            Source::Rows { name, origin: Origin::File(file), length, gzip, options } => {
+                let progress = Progress::new("checking", *length);
+                let checked = RowFile::new(name, file, *gzip, &progress).and_then(|file| {
+                    *length = file.check_gzip(name)?.or(*length);
+                    let mut start = Vec::new();
+                    let read = file.contents().take(START_BYTES as u64).read_to_end(&mut start);
+                    read.map_err(|error| input::failure(name, error))?;
+                    let plan = options.plan(name, &start, Extent::of(&start, START_BYTES))?;
+                    let tables = self.check_rows(name, &plan, &file, None)?;
+                    Ok(CheckedRows { plan, tables })
+                });
+                progress.clear();
+                checked.map(Some)
             }
-            fault
+            Source::Container(container) => container.check(self.global.raw).map(|()| None),
+            Source::Tree(_) | Source::Rows { .. } => Ok(None),
         }
-        Err(error) => Some(error.to_string()),
-    };
-    if let Some(fault) = listing_fault {
-        warn(&format!("namespaces may be missing from this import: {fault}"));
+    }
+
+    /// Checks all rows of a file, and returns the tables that they define.
+    fn check_rows(
+        self,
+        name: &Path,
+        plan: &Plan,
+        file: &RowFile<'_>,
+        table: Option<&TableRows>,
+    ) -> Result<Vec<Definition>> {
+        let mut checker = self.checker(name, plan, table);
+        let mut tables = Vec::new();
+        plan.read(name, file.contents(), |item| {
+            if let Item::Entry(row) = checker.check(item)? {
+                tables.extend(definition_in(&row).ok().flatten());
+            }
+            Ok(())
+        })?;
+        Ok(tables)
+    }
+
+    /// Prepares the typed table of `--table`, if there is one, and loads all entries into the open `place`.
+    fn load(
+        self,
+        source: Source,
+        checked: Option<CheckedRows>,
+        place: &Place,
+        examples: &mut Examples,
+    ) -> Result<(Loaded, Skipped)> {
+        let arguments = self.arguments;
+        let table = TableRows::target(place, &arguments.table)?;
+        if let Some(table) = &table {
+            if let (Source::Rows { name, origin: Origin::File(file), gzip, .. }, Some(checked)) =
+                (&source, &checked)
+            {
+                let progress = Progress::hidden();
+                let file = RowFile::new(name, file, *gzip, &progress)?;
+                self.check_rows(name, &checked.plan, &file, Some(table)).map_err(before_any_write)?;
+            }
+            table.record(place)?;
+            examples.table.clone_from(&arguments.table.name);
+        } else {
+            // The input may bring encoded rows of another key type for a table that is empty now.
+            forget_empty_tables(place)?;
+        }
+        // With `--json`, the loader prints a line whenever entries have become durable.
+        let mut loader = Loader::new(place, arguments.batch, self.global.json.then(Output::new));
+        let progress = Progress::new("importing", source.length());
+        let fed = self.feed(source, checked, table.as_ref(), &mut loader, &progress, examples);
+        // `finish` syncs the entries so far, also if the feed has failed.
+        let result = loader.finish(fed);
+        progress.clear();
+        result
+    }
+
+    /// Passes all entries of the source to the `loader`. `examples` collects some of their keys for the report.
+    fn feed(
+        self,
+        source: Source,
+        checked: Option<CheckedRows>,
+        table: Option<&TableRows>,
+        loader: &mut Loader<'_>,
+        progress: &Progress,
+        examples: &mut Examples,
+    ) -> Result<Skipped> {
+        let place = loader.target();
+        match source {
+            Source::Tree(root) => {
+                // The store may lie inside the tree, and the walk then skips it.
+                let store_directory = place.directory().map(real_path).transpose()?;
+                let tree = Tree::new(root.clone(), store_directory.clone(), self.arguments.all);
+                let (mut skipped, files_found) = feed_tree(tree, loader, progress, examples)?;
+                if !self.arguments.all {
+                    skipped.ignored = Tree::count_ignored(&root, store_directory, files_found);
+                }
+                Ok(skipped)
+            }
+            Source::Container(container) => container.feed(loader, progress, examples),
+            Source::Rows { name, origin, gzip, options, .. } => {
+                let mut internal = Internal::new(place, self.arguments)?;
+                let mut input = Input::start(origin, gzip, progress.clone())?;
+                let (checker, plan) = if let Some(CheckedRows { plan, tables }) = checked {
+                    tables.into_iter().try_for_each(|table| internal.define(table))?;
+                    (Checker::new(&name, self.global.namespace(), table, Repeats::Ignore), plan)
+                } else {
+                    let ahead = input.look_ahead(START_BYTES, LOOK_AHEAD_MAX);
+                    let (start, extent) = ahead.map_err(|error| input::failure(&name, error))?;
+                    let plan = options.plan(&name, start, extent)?;
+                    // A short pipe has arrived whole, so a bad row need not leave the others in the store.
+                    if extent == Extent::Whole {
+                        let mut checker = self.checker(&name, &plan, table);
+                        plan.read(&name, start, |item| checker.check(item).map(drop))?;
+                    }
+                    (self.checker(&name, &plan, table), plan)
+                };
+                feed_rows(&plan, (&name, input), checker, internal, loader, examples)?;
+                Ok(Skipped::default())
+            }
+        }
     }
 }
 
 /// The store to import into. An import can take hours, so it admits other writers that share the store.
-fn target_session(global: &Global) -> Result<Session<'_>> {
+pub(super) fn target_session(global: &Global) -> Result<Session<'_>> {
     Ok(Session { options: global.options().admit_shared(), ..Session::of(global)? })
 }
 
 /// The options that name the target `place`, for the example commands in the report.
-fn destination_of(global: &Global, place: &Place) -> report::Destination {
+pub(super) fn destination_of(global: &Global, place: &Place) -> report::Destination {
     let option = if global.endpoints().is_some() { "--endpoints" } else { "--store" };
     // Unless the target is a bucket, the encryption key belongs to the source.
     let key_option = match global.address() {
@@ -224,7 +243,7 @@ fn destination_of(global: &Global, place: &Place) -> report::Destination {
 }
 
 /// Prints the report. Fails if a damaged or unreadable part of the input was skipped.
-fn conclude(
+pub(super) fn conclude(
     global: &Global,
     loaded: &Loaded,
     skipped: Skipped,
@@ -252,103 +271,4 @@ fn conclude(
         return Err(Failure::Incomplete(format!("{files} could not be read; the rest was imported")));
     }
     Ok(())
-}
-
-/// Prepares the typed table of `--table`, if there is one, and loads all entries into the open `place`.
-fn load(
-    global: &Global,
-    arguments: &ImportArgs,
-    checked: CheckedSource,
-    place: &Place,
-    examples: &mut Examples,
-) -> Result<(Loaded, Skipped)> {
-    // With `--json`, the loader prints a line whenever entries have become durable.
-    let acknowledgements = global.json.then(Output::new);
-    let table = TableRows::target(place, &arguments.table)?;
-    if let Some(table) = &table {
-        check_table_rows(&checked, table)
-            .map_err(|failure| failure.after("nothing was imported".to_owned()))?;
-        table.record(place)?;
-        examples.table.clone_from(&arguments.table.name);
-    } else {
-        // The store records the key type of each table. The input may bring encoded rows of another key type
-        // for a table that is empty now, so the definitions of empty tables are deleted.
-        forget_empty_tables(place)?;
-    }
-    let mut loader = Loader::new(place, arguments.batch, acknowledgements);
-    let progress = Progress::new("importing", checked.source.length());
-    let feed_result = feed(arguments, checked, table.as_ref(), place, &mut loader, &progress, examples);
-    // `finish` syncs the entries so far, also if the feed has failed.
-    let result = loader.finish(feed_result);
-    progress.clear();
-    result
-}
-
-/// Checks that all rows of a file fit the table. `check_source` cannot do that, because only the open store
-/// knows the key type of the table.
-fn check_table_rows(checked: &CheckedSource, table: &TableRows) -> Result<()> {
-    let Source::Rows { name, origin: Origin::File(file), gzip, .. } = &checked.source else { return Ok(()) };
-    let Some(plan) = &checked.plan else { return Ok(()) };
-    let progress = Progress::hidden();
-    let row_file = RowFile::new(name, file, *gzip, &progress)?;
-    let mut rows = plan.reader(row_file.contents())?;
-    while let Some(row) = rows.next_row().map_err(|error| row_failure(name, error))? {
-        interrupt::check()?;
-        stored_row(row, Some(table), name)?;
-    }
-    Ok(())
-}
-
-/// Passes all entries of the source to the `loader`. `examples` collects some of their keys for the report.
-fn feed(
-    arguments: &ImportArgs,
-    checked: CheckedSource,
-    table: Option<&TableRows>,
-    place: &Place,
-    loader: &mut Loader<'_>,
-    progress: &Progress,
-    examples: &mut Examples,
-) -> Result<Skipped> {
-    let CheckedSource { source, plan } = checked;
-    match source {
-        Source::Tree(root) => {
-            // The store may lie inside the tree, and the walk then skips it.
-            let store_directory = place.directory().map(real_path).transpose()?;
-            let tree = Tree::new(root.clone(), store_directory.clone(), arguments.all);
-            let (mut skipped, files_found) = feed_tree(tree, loader, progress, examples)?;
-            if !arguments.all {
-                skipped.ignored = Tree::count_ignored(&root, store_directory, files_found);
-            }
-            Ok(skipped)
-        }
-        Source::Container(container) => container.feed(loader, progress, examples),
-        Source::Rows { name, origin, gzip, options, .. } => {
-            let mut input = Input::start(origin, gzip, progress.clone())?;
-            let plan = match plan {
-                Some(plan) => plan,
-                None => plan_pipe(&name, &options, &mut input)?,
-            };
-            loader.begin();
-            let mut remarks = plan.remarks();
-            let mut rows = plan.reader(input)?;
-            feed_rows(&mut *rows, table, &mut remarks, &name, loader, examples)?;
-
-            // The notes tell the user what was guessed or left out, and which rows look suspicious.
-            let mut notes: Vec<String> = Vec::from_iter(plan.note.clone());
-            notes.extend(rows.left_out().map(|what| format!("left out {what}")));
-            notes.extend(rows.notes());
-            notes.extend(remarks.notes(&*rows));
-            for note in notes {
-                progress.note(&note);
-            }
-            Ok(Skipped::default())
-        }
-    }
-}
-
-/// Guesses the plan for a pipe from its first bytes, which stay in `input`.
-fn plan_pipe(name: &Path, options: &RowOptions, input: &mut Input) -> Result<Plan> {
-    let (start, extent) =
-        input.look_ahead(START_BYTES, LOOK_AHEAD_MAX).map_err(|error| input::failure(name, error))?;
-    options.plan_stream(name, start, extent)
 }

@@ -9,11 +9,13 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use crate::args::{Global, ImportArgs};
+use clap::ValueEnum as _;
+
+use crate::args::ImportArgs;
 use crate::error::{Failure, Result};
 use crate::formats::gzip::{self, Gzip};
 use crate::formats::input::Origin;
-use crate::formats::{Choice, Dialect, Format, Formulas, other_compression};
+use crate::formats::{Choice, Dialect, Format, other_compression};
 use crate::real_path::real_path;
 use crate::verbs::import::container::Container;
 use crate::verbs::import::plan::RowOptions;
@@ -40,16 +42,16 @@ pub(crate) enum Source {
 
 impl Source {
     /// Examines the path to import.
-    pub(crate) fn find(global: &Global, arguments: &ImportArgs) -> Result<Self> {
+    pub(crate) fn find(arguments: &ImportArgs) -> Result<Self> {
         let path = &arguments.path;
         if path == Path::new("-") {
             let name = PathBuf::from("standard input");
-            return Self::rows(global, arguments, name, Origin::Standard, None);
+            return Self::rows(arguments, name, Origin::Standard, None);
         }
         let refused = |error| Failure::Usage(format!("cannot import {}: {error}", path.display()));
         let metadata = fs::metadata(path).map_err(refused)?;
         if metadata.is_dir() {
-            check_options(arguments, Format::Dir)?;
+            check_options(arguments, Some(Format::Dir))?;
             return match arguments.format {
                 None | Some(Format::Dir) => Ok(Self::Tree(real_path(path)?)),
                 Some(format) => Err(Failure::Usage(format!(
@@ -62,27 +64,21 @@ impl Source {
         if metadata.is_file() {
             let file = File::open(path).map_err(refused)?;
             if arguments.format == Some(Format::SimdRDrive) {
-                check_options(arguments, Format::SimdRDrive)?;
+                check_options(arguments, Some(Format::SimdRDrive))?;
                 let container = Container::new(path.clone(), file, metadata.len(), arguments.keys.clone());
                 return Ok(Self::Container(container));
             }
-            return Self::rows(global, arguments, path.clone(), Origin::File(file), Some(metadata.len()));
+            return Self::rows(arguments, path.clone(), Origin::File(file), Some(metadata.len()));
         }
         // The path is a FIFO or a device. It is opened later, because opening a FIFO waits for a writer.
-        Self::rows(global, arguments, path.clone(), Origin::Waiting(path.clone()), None)
+        Self::rows(arguments, path.clone(), Origin::Waiting(path.clone()), None)
     }
 
     /// Makes a `Source::Rows`. `length` is `None` for a pipe.
-    fn rows(
-        global: &Global,
-        arguments: &ImportArgs,
-        name: PathBuf,
-        origin: Origin,
-        length: Option<u64>,
-    ) -> Result<Self> {
+    fn rows(arguments: &ImportArgs, name: PathBuf, origin: Origin, length: Option<u64>) -> Result<Self> {
         let format = row_format(arguments, &name)?;
-        check_options(arguments, format)?;
-        let options = row_options(global, arguments, format);
+        check_options(arguments, Some(format))?;
+        let options = row_options(arguments, format);
         // With `--exact`, rows may begin with any bytes, also with those of gzip. So the file name decides.
         let gzip =
             if arguments.exact && !gzip::is_named(&arguments.path) { Gzip::Keep } else { Gzip::Unpack };
@@ -132,57 +128,52 @@ fn row_format(arguments: &ImportArgs, name: &Path) -> Result<Format> {
 }
 
 /// Collects the arguments that say how to parse the rows.
-fn row_options(global: &Global, arguments: &ImportArgs, format: Format) -> RowOptions {
-    let header = if arguments.header {
-        Some(true)
-    } else if arguments.no_header {
-        Some(false)
-    } else {
-        None
-    };
-    let escaped = arguments.escaped;
-    let dialect = Dialect {
-        escaped,
-        header,
-        text: !arguments.exact,
-        marked_formulas: if arguments.formulas_as_text { Formulas::of(format, escaped) } else { None },
-        // A row may name its own namespace, unless `--namespace` names one for all rows.
-        namespaces: global.namespace().is_none(),
-        ..Dialect::EXACT
-    };
+fn row_options(arguments: &ImportArgs, format: Format) -> RowOptions {
     let choice = Choice {
         key: arguments.key.clone(),
         value: arguments.value.clone(),
         row_as_json: arguments.row_as_json,
     };
-    RowOptions { format, dialect, choice, separator: arguments.separator, encoding: arguments.encoding }
+    let dialect = Dialect {
+        escaped: arguments.escaped,
+        exact: arguments.exact,
+        header: (arguments.header || arguments.no_header).then_some(arguments.header),
+        separator: arguments.separator,
+        marks_formulas: arguments.formulas_as_text,
+        choice,
+        null: arguments.null.clone(),
+        members: false,
+    };
+    RowOptions { format, dialect, encoding: arguments.encoding }
 }
 
-/// Refuses the first option that the user has given and that has no meaning for `format`.
-fn check_options(arguments: &ImportArgs, format: Format) -> Result<()> {
-    let is_table = matches!(format, Format::Tsv | Format::Csv);
-    let has_columns = is_table || matches!(format, Format::Jsonl | Format::Json);
-    let has_rows = !matches!(format, Format::Dir | Format::SimdRDrive);
+/// Refuses the first option that the user has given and that has no meaning for `format`. `None` stands for a URL.
+pub(super) fn check_options(arguments: &ImportArgs, format: Option<Format>) -> Result<()> {
+    use Format::{Consul, Csv, Dir, Etcd, Json, Jsonl, Lines, SimdRDrive, Tsv};
+
+    let rows = &[Lines, Tsv, Csv, Jsonl, Json, Consul, Etcd][..];
+    let (columns, tables, json) = (&[Tsv, Csv, Jsonl, Json][..], &[Tsv, Csv][..], &[Jsonl, Json][..]);
     let rules = [
-        // The option, whether it is given, the formats that it is for, and whether `format` is one of them.
-        ("--all", arguments.all, "dir", format == Format::Dir),
-        ("--escaped", arguments.escaped, "lines, tsv and csv", format.can_be_escaped()),
-        ("--header", arguments.header, "tsv and csv", is_table),
-        ("--no-header", arguments.no_header, "tsv and csv", is_table),
-        ("--formulas-as-text", arguments.formulas_as_text, "tsv and csv", is_table),
-        ("--key", arguments.key.is_some(), "tsv, csv, jsonl and json", has_columns),
-        ("--value", arguments.value.is_some(), "tsv, csv, jsonl and json", has_columns),
-        ("--row-as-json", arguments.row_as_json, "tsv, csv, jsonl and json", has_columns),
-        ("--separator", arguments.separator.is_some(), "csv", format == Format::Csv),
-        ("--encoding", arguments.encoding.is_some(), "rows", has_rows),
-        ("--table", arguments.table.name.is_some(), "rows", has_rows),
-        ("--keys", arguments.keys.is_some(), "simd-r-drive", format == Format::SimdRDrive),
+        ("--format", arguments.format.is_some(), Format::value_variants()),
+        ("--all", arguments.all, &[Dir]),
+        ("--escaped", arguments.escaped, &[Lines, Tsv, Csv]),
+        ("--exact", arguments.exact, Format::value_variants()),
+        ("--header", arguments.header, tables),
+        ("--no-header", arguments.no_header, tables),
+        ("--formulas-as-text", arguments.formulas_as_text, tables),
+        ("--key", arguments.key.is_some(), columns),
+        ("--value", arguments.value.is_some(), &[Tsv, Csv, Jsonl, Json, Consul, Etcd]),
+        ("--row-as-json", arguments.row_as_json, columns),
+        ("--separator", arguments.separator.is_some(), &[Csv]),
+        ("--null", arguments.null.is_some(), json),
+        ("--tokens", arguments.tokens, json),
+        ("--keep-last", arguments.keep_last, rows),
+        ("--encoding", arguments.encoding.is_some(), rows),
+        ("--table", arguments.table.name.is_some(), rows),
+        ("--keys", arguments.keys.is_some(), &[SimdRDrive]),
     ];
-    for (option, is_given, formats, fits) in rules {
-        if is_given && !fits {
-            let name = format.name();
-            return Err(Failure::Usage(format!("{option} is for {formats}, and the input is {name}")));
-        }
+    if arguments.no_namespaces && format.is_some() {
+        return Err(Failure::Usage("--no-namespaces is for the URL of a store".to_owned()));
     }
-    Ok(())
+    Format::check_options(format, "input", &rules)
 }

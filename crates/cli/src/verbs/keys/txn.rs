@@ -100,7 +100,8 @@ fn read_batch(path: &Path) -> Result<Batch> {
     };
     batch.map_err(|error| match error {
         RowError::Io(error) => Failure::io("read", Path::new(&name), error),
-        RowError::Malformed { line, what } | RowError::NotText { line, what } => {
+        RowError::Failed(failure) => failure,
+        RowError::Malformed { line, what } => {
             Failure::Input(format!("{name} line {line}: {what}; nothing was changed"))
         }
     })

@@ -103,10 +103,10 @@ fn f25_f30_a_backup_beside_the_writer_has_the_log_and_a_damaged_one_makes_no_sto
 }
 
 #[test]
-fn f30_an_export_counts_the_prehashed_entries_that_it_omits() {
+fn f30_an_export_refuses_to_omit_prehashed_entries() {
     let shell = Shell::new();
     let mut batch = pentad_keyspace::Batch::new();
     batch.put("k", "v").put_hashed(7, b"v".to_vec());
     ObjectBackend::open(&shell.url).unwrap().keyspace().commit_blocking(batch).unwrap();
-    shell.ends("--store URL export rows.jsonl", 0, "1 entry stored by hash only");
+    shell.ends("--store URL export rows.jsonl", 2, "--skip-hashed");
 }

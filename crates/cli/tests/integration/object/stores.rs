@@ -40,12 +40,16 @@ fn entries_move_through_a_directory_of_objects() {
 }
 
 #[test]
-fn an_import_names_the_namespaces_that_it_leaves_out() {
+fn f47_an_import_of_a_url_has_its_namespaces_and_tables() {
     let shell = Shell::new();
     shell.done("--store URL put key value");
     assert_eq!(shell.done("--store back import URL").errors, "");
     shell.done("--store URL --namespace shop put order tea");
-    shell.ends("--store back import URL", 0, r#"1 namespace is not in this import: "shop";"#);
+    shell.done("--store URL --namespace shop put --table t --key-type i8 5 6");
+    shell.done("--store back import URL");
+    assert_eq!(shell.done("--store back --namespace shop scan --table t").text(), "5\t6\n");
+    shell.ends("--store back --namespace n import URL", 2, "--no-namespaces");
+    shell.done("--store back --namespace n import URL --no-namespaces");
 }
 
 pub(super) fn entries_move(shell: &Shell) {

@@ -186,5 +186,5 @@ fn a_cluster_takes_the_prehashed_entries_of_a_container() {
         assert_eq!(both.same(import).code, 0);
         assert_eq!(both.same(&["scan", "--newest-first"]).text().lines().count(), 3);
     }
-    assert!(both.same(&["export", "--format", "tsv", "-"]).errors.contains("1 entry stored by hash only"));
+    assert!(both.same(&["export", "--format", "tsv", "-"]).errors.contains("--skip-hashed"));
 }

@@ -1,4 +1,4 @@
-//! An export round-trips through import, with all namespaces if requested, or it reports what is lost.
+//! An export round-trips through import, or it is refused.
 
 use crate::both::Both;
 use crate::run::Ran;
@@ -8,61 +8,113 @@ fn on_copy(sandbox: &Sandbox, arguments: &[&str]) -> Ran {
     sandbox.pentad_on("copy", arguments).output().unwrap().into()
 }
 
-/// These entries came back changed from a tsv export that had given no warning.
+/// Each of these losses got a note, and exit code 0.
 #[test]
-fn a_tsv_export_names_the_option_that_restores_it() {
-    for (key, value) in [("quote", "\"say \"\"hi\"\"\""), ("Key", "Value"), (" ", "blank"), ("%PDF-1", "v")] {
-        let sandbox = Sandbox::new();
-        sandbox.done(&["put", key, value]);
-        let warned = sandbox.done(&["export", "out.tsv"]).errors;
-        assert!(warned.contains("`import --exact`"), "{key}: {warned}");
-        on_copy(&sandbox, &["import", "out.tsv", "--exact"]);
-        assert_eq!(on_copy(&sandbox, &["scan"]).text(), format!("{key}\t{value}\n"));
-    }
-}
-
-/// Deadlines, entries stored by hash only, and files that git ignores were silently lost.
-#[test]
-fn an_export_names_every_loss() {
+fn f47_one_refusal_names_all_options_before_the_first_write() {
     let sandbox = Sandbox::new();
     let store = pentad_engine::Store::open(sandbox.path("store")).unwrap();
     let mut batch = pentad_engine::Batch::new();
-    batch.put_hashed(7, "no key").put(".gitignore", "session");
+    batch.put_hashed(7, "no key").put(".gitignore", "*.log\r").put("a.log", "=1+1");
     store.commit(batch).unwrap();
     store.close().unwrap();
-    sandbox.done(&["put", "session", "v", "--ttl", "1h"]);
-    for path in ["out.tsv", "out.csv", "out", "out.jsonl"] {
-        let warned = sandbox.done(&["export", path]).errors;
-        assert!(warned.contains("1 entry stored by hash only"), "{path}: {warned}");
-        assert_eq!(warned.contains("1 entry lost the time to live"), path != "out.jsonl", "{path}: {warned}");
-        assert_eq!(warned.contains("`import --all`"), path == "out", "{path}: {warned}");
+    for line in ["put session v --ttl 1h", "put k v --namespace n", "put --table t --key-type u8 1 2"] {
+        sandbox.done(&Vec::from_iter(line.split(' ')));
+    }
+    let parts = "--no-namespaces --skip-expiring --skip-hashed --skip-tables";
+    for (output, options) in [
+        ("- --format=jsonl", "--skip-hashed".to_owned()),
+        ("- --format=csv", format!("--formulas-as-text {parts}")),
+        ("- --format=tsv", format!("--escaped --formulas-as-text {parts}")),
+        ("- --format=lines", format!("--drop-keys --escaped {parts}")),
+        ("out", format!("--all {parts}")),
+    ] {
+        let export =
+            |options| sandbox.run(&Vec::from_iter(format!("export {output} {options}").split_whitespace()));
+        let refused = export("");
+        assert!(refused.code == 2 && refused.errors.contains(&format!("or add {options}\n")), "{refused:?}");
+        assert!(refused.bytes.is_empty() && !sandbox.path("out").exists());
+        assert_eq!(export(&options).code, 0, "{output}");
+    }
+}
+
+#[test]
+fn f47_a_directory_is_refused_exactly_if_its_import_would_skip_a_file() {
+    for (key, is_hidden) in
+        [("a/kept.log", false), ("a/b/x.log", true), ("out/x", true), ("a/out/x", false), ("a/.git", true)]
+    {
+        let sandbox = Sandbox::new();
+        for (key, value) in [(".gitignore", "*.log\n/out/\n"), ("a/.gitignore", "!kept.log"), (key, "")] {
+            assert_eq!(sandbox.run_with(&["put", key, "-"], value.as_bytes()).code, 0);
+        }
+        assert_eq!(sandbox.run(&["export", "refused"]).errors.contains("--all"), is_hidden, "{key}");
+        sandbox.done(&["export", "tree", "--all"]);
+        on_copy(&sandbox, &["import", "tree"]);
+        assert_eq!(on_copy(&sandbox, &["get", key]).code, i32::from(is_hidden), "{key}");
     }
 }
 
 /// A stored `=HYPERLINK(…)` ran in the spreadsheet of the person who opened the export.
 #[test]
-fn formulas_get_a_warning_and_an_option_keeps_them_text() {
-    for (path, marked) in
-        [("out.csv", "key,value\n'@a,''=1\nb,-5\nc,'=1+1\n"), ("out.tsv", "'@a\t''=1\nb\t-5\nc\t'=1+1\n")]
-    {
-        let sandbox = Sandbox::new();
-        for (key, value) in [("@a", "'=1"), ("b", "-5"), ("c", "=1+1")] {
-            sandbox.done(&["put", key, value]);
-        }
-        let warned = sandbox.done(&["export", path]).errors;
-        assert!(
-            warned.contains("2 entries have a cell") && warned.contains("--formulas-as-text"),
-            "{warned}"
-        );
-        let warned = sandbox.done(&["export", path, "--force", "--formulas-as-text"]).errors;
-        assert_eq!(
-            warned,
-            "pentad: 2 entries are imported unchanged only with `import --formulas-as-text`\n"
-        );
-        assert_eq!(sandbox.read(path), marked.as_bytes());
-        on_copy(&sandbox, &["import", path, "--formulas-as-text"]);
-        assert_eq!(on_copy(&sandbox, &["scan"]).text(), sandbox.done(&["scan"]).text());
+fn f47_no_cell_runs_as_a_formula_unless_the_user_asks_for_exact_bytes() {
+    let sandbox = Sandbox::new();
+    for (key, value) in [("@a", "'=1"), ("b", "-5"), ("c", "=1+1")] {
+        sandbox.done(&["put", key, value]);
     }
+    assert!(sandbox.run(&["export", "out.csv"]).errors.contains("--formulas-as-text"));
+    sandbox.done(&["export", "out.csv", "--formulas-as-text"]);
+    assert_eq!(sandbox.read("out.csv"), b"key,value\n'@a,''=1\nb,-5\nc,'=1+1\n");
+    assert_eq!(sandbox.done(&["export", "-", "--format=tsv", "--exact"]).text(), "@a\t'=1\nb\t-5\nc\t=1+1\n");
+}
+
+#[cfg(unix)]
+#[test]
+fn f47_an_export_is_private_and_a_replaced_file_keeps_its_mode() {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let sandbox = Sandbox::new();
+    let mode = |path| fs::metadata(sandbox.path(path)).unwrap().permissions().mode() & 0o777;
+    sandbox.done(&["put", "a/password", "secret"]);
+    for (output, file) in [("all.jsonl", "all.jsonl"), ("tree", "tree/a/password")] {
+        sandbox.done(&["export", output]);
+        assert_eq!(mode(file), 0o600);
+        fs::set_permissions(sandbox.path(file), fs::Permissions::from_mode(0o640)).unwrap();
+        sandbox.done(&["export", output, "--force"]);
+        assert_eq!(mode(file), 0o640);
+    }
+    assert_eq!([mode("tree"), mode("tree/a")], [0o700; 2]);
+}
+
+/// The tokens of a test server opened the live one, and a revoked token came back.
+#[test]
+fn f47_tokens_are_imported_only_into_an_empty_store_or_on_request() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "id", "record", "--namespace=pentad-tokens"]);
+    sandbox.done(&["export", "all.jsonl"]);
+    let has_token = || on_copy(&sandbox, &["get", "id", "--namespace=pentad-tokens"]).code == 0;
+    on_copy(&sandbox, &["import", "all.jsonl"]);
+    assert!(has_token());
+
+    on_copy(&sandbox, &["del", "id", "--namespace=pentad-tokens"]);
+    assert_eq!(on_copy(&sandbox, &["export", "-", "--format=jsonl"]).text(), "");
+    let imported = on_copy(&sandbox, &["import", "all.jsonl"]);
+    assert!(imported.code == 0 && imported.errors.contains("--tokens") && !has_token(), "{imported:?}");
+    on_copy(&sandbox, &["import", "all.jsonl", "--tokens"]);
+    assert!(has_token());
+}
+
+#[test]
+fn f47_a_table_follows_its_rows_into_a_namespace_and_changes_no_key_type() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "--namespace=n", "--table=t", "--key-type=u8", "1", "2"]);
+    sandbox.done(&["export", "n.jsonl", "--namespace=n"]);
+    on_copy(&sandbox, &["import", "n.jsonl", "--namespace=m"]);
+    assert_eq!(on_copy(&sandbox, &["scan", "--namespace=m", "--table=t"]).text(), "1\t2\n");
+
+    on_copy(&sandbox, &["put", "--table=t", "--key-type=i8", "5", "6"]);
+    let refused = on_copy(&sandbox, &["import", "n.jsonl"]);
+    assert!(refused.code == 2 && refused.errors.contains("has keys of the type"), "{refused:?}");
+    assert_eq!(on_copy(&sandbox, &["scan", "--table=t"]).text(), "5\t6\n");
 }
 
 /// The export that rescues the last node of a cluster held only the main keyspace.
@@ -86,7 +138,7 @@ fn a_rescue_export_carries_all_namespaces_and_comes_back() {
     let exported = both.same(&all);
     assert_eq!((exported.text(), &*exported.errors), (ROWS, ""));
     assert_eq!(both.remote(&[&all[..], &["--consistency", "eventual"]].concat(), b"").text(), ROWS);
-    assert!(both.same(&all[..4]).errors.contains("--all-namespaces"));
+    assert_eq!(both.same(&all[..4]).text(), ROWS);
     assert_eq!(both.same(&["scan", "--namespace", "orders", "--keys"]).text(), "1\n2\n3\n");
 
     let sandbox = both.into_files();
@@ -115,9 +167,7 @@ fn f03_an_export_never_omits_a_damaged_namespace_in_silence() {
     sandbox.done(&["--namespace", "kept", "put", "k", "in kept"]);
     sandbox.done(&["--namespace", "lost", "put", "k", "in lost"]);
     crate::namespaces::damage_registration(&sandbox, "lost");
-    let own = sandbox.done(&["export", "own.jsonl"]);
-    assert!(own.errors.contains("namespaces may be missing"), "{own:?}");
-    let refused = sandbox.run(&["export", "all.jsonl", "--all-namespaces"]);
+    let refused = sandbox.run(&["export", "all.jsonl"]);
     assert!(refused.code == 3 && refused.errors.contains("--skip-damaged"), "{refused:?}");
     assert!(!sandbox.path("all.jsonl").exists());
     let partial = sandbox.run(&["export", "all.jsonl", "--all-namespaces", "--skip-damaged", "--damaged"]);

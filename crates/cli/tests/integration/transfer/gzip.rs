@@ -80,7 +80,7 @@ fn a_named_format_and_a_directory_are_exported_despite_their_extensions() {
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "a", "1"]);
     assert!(sandbox.done(&["export", "o.zst", "--format", "tsv"]).errors.contains("will not be compressed"));
-    assert_eq!(sandbox.read("o.zst"), b"a\t1\n");
+    assert_eq!(sandbox.read("o.zst"), b"key\tvalue\na\t1\n");
     sandbox.done(&["export", "shop.com.br"]);
     assert_eq!(sandbox.read("shop.com.br/a"), b"1");
 }

@@ -41,8 +41,8 @@ fn undo_in(sandbox: &Sandbox, store: &str, mut restart: impl FnMut()) {
     verb("put 2 second --namespace again");
     restart();
 
-    let exported = verb(&format!("export - --format tsv --at {at} --prefix user:"));
-    assert_eq!(exported.text(), "user:1\tada\n");
+    let exported = verb(&format!("export - --format jsonl --at {at} --prefix user:"));
+    assert_eq!(Vec::from_iter(exported.json().iter().map(|row| row["value"].clone())), ["ada"]);
     assert!(copy(&format!("--at {at} --prefix user: --no-namespaces")).errors.contains("--force"));
     assert!(copy("--force").errors.contains("it is the source"));
     assert!(copy("--at 999999 --force").errors.contains("does not exist yet"));
@@ -114,7 +114,7 @@ fn f37_an_older_commit_leaves_renewed_and_leased_keys_alone() {
     assert_eq!(run("--store store scan").text(), "lock\theld\norder\ttea\nreleased\tplain\nsession\tnew\n");
     assert_eq!(written(), leased_at);
     let exported = run("--store store export - --format tsv");
-    assert!(exported.errors.contains(r#"keys with a lease of etcd, such as "lock", would"#), "{exported:?}");
+    assert!(exported.errors.contains(warning) && !exported.text().contains("lock"), "{exported:?}");
     assert!(!run("--store store export - --format tsv --prefix order").errors.contains("with a lease"));
     run("copy store moved");
     assert_eq!(run("--store moved scan").text(), "order\ttea\nreleased\tplain\nsession\tnew\n");

@@ -18,12 +18,13 @@ fn round_trip(extension: &str, contents: &[u8], options: &[&str]) -> Vec<u8> {
 #[test]
 fn every_format_gives_back_what_it_took() {
     for (extension, contents, options) in [
-        ("lines", &b"one\n\n\xff\x00\ttwo\r\n"[..], &[][..]),
+        ("lines", &b"one\n\n\xff\x00\ttwo\r\n"[..], &["--exact"][..]),
         ("txt", b"a\\x0ab\n", &["--escaped"]),
-        ("tsv", b"\t\na\tb\tc\nk\xff\t\x00\r\n", &[]),
+        ("tsv", b"\t\na\tb\tc\nk\xff\t\x00\r\n", &["--exact"]),
+        ("tsv", b"key\tvalue\n\"\"\t{\"a\":1}\n\"key\"\tvalue\n", &[]),
         ("tsv", b"a\\x09\\x0a\tb\\\\\n", &["--escaped"]),
         ("csv", "key,value\n\"a,b\",\"1\n2\"\nk,é\n".as_bytes(), &[]),
-        ("csv", b"a,b\nkey,value\n", &["--no-header"]),
+        ("csv", b"a,b\n\"key\",value\n", &["--no-header"]),
         ("csv", b"key,value\na,\\xff\n", &["--escaped"]),
         (
             "jsonl",
@@ -47,7 +48,7 @@ fn deadlines_travel_through_jsonl() {
 #[test]
 fn a_last_line_without_a_newline_is_an_entry() {
     assert_eq!(round_trip("lines", b"a\nb", &[]), b"a\nb\n");
-    assert_eq!(round_trip("tsv", b"a\tb", &[]), b"a\tb\n");
+    assert_eq!(round_trip("tsv", b"a\t1", &[]), b"key\tvalue\na\t1\n");
 }
 
 #[test]
@@ -94,7 +95,7 @@ fn a_malformed_row_ends_the_import_of_a_pipe_and_says_what_is_in() {
 #[test]
 fn f14_a_key_beyond_the_limit_is_refused_with_limit_and_length() {
     let sandbox = Sandbox::new();
-    let mut rows = b"fine\tv\n".to_vec();
+    let mut rows = b"1\tv\n".to_vec();
     rows.extend(vec![b'k'; 65_536]);
     rows.extend(b"\tv\n");
     sandbox.write("in.tsv", &rows);
@@ -167,17 +168,17 @@ fn an_entry_that_a_format_cannot_hold_is_refused_by_name_and_leaves_no_file() {
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "a\\x09b", "v\\x0aw\\xff"]);
     for (file, message) in [
-        ("out.tsv", "tsv cannot hold key \"a\\x09b\": its key contains a tab"),
-        ("out.csv", "csv cannot hold key \"a\\x09b\": its value is not UTF-8"),
-        ("out.lines", "lines cannot hold key \"a\\x09b\""),
+        ("out.tsv", "a line break, as under the key \"a\\x09b\""),
+        ("out.csv", "bytes that are not text, as under the key \"a\\x09b\""),
+        ("out.lines", "\"a\\x09b\" is not the number of line 1"),
     ] {
         let ran = sandbox.run(&["export", file]);
         assert_eq!(ran.code, 2, "{ran:?}");
-        assert!(ran.errors.contains(message) && ran.errors.contains("was not written"), "{}", ran.errors);
+        assert!(ran.errors.contains(message) && ran.errors.contains("nothing was written"), "{}", ran.errors);
         assert_eq!(fs::read_dir(sandbox.path("")).unwrap().count(), 1, "something was left beside the store");
     }
     let ran = sandbox.run(&["export", "--format", "lines", "--drop-keys", "-"]);
-    assert!(ran.errors.contains("its value contains a newline"), "{}", ran.errors);
+    assert!(ran.errors.contains("a line break"), "{}", ran.errors);
     assert_eq!(
         sandbox.done(&["export", "--format", "tsv", "--escaped", "-"]).text(),
         "a\\x09b\tv\\x0aw\\xff\n"
@@ -192,7 +193,7 @@ fn an_export_replaces_a_file_only_when_forced() {
     assert_eq!(sandbox.run(&["export", "out.tsv"]).code, 2);
     assert_eq!(sandbox.read("out.tsv"), b"mine");
     sandbox.done(&["export", "out.tsv", "--force"]);
-    assert_eq!(sandbox.read("out.tsv"), b"k\tv\n");
+    assert_eq!(sandbox.read("out.tsv"), b"key\tvalue\nk\tv\n");
 }
 
 #[test]
@@ -216,7 +217,7 @@ fn a_million_lines_go_in_and_come_out() {
 fn an_endless_row_is_refused_under_a_memory_cap() {
     pentad_testkit::needs_linux!("ulimit -v");
     let sandbox = Sandbox::new();
-    for (format, byte) in [("lines", "a"), ("csv", ",")] {
+    for (format, byte) in [("lines", "a"), ("csv", ","), ("jsonl", "1")] {
         let script = format!(
             "tr '\\0' {byte} </dev/zero | (ulimit -v 1048576; \"$0\" --store store import --exact --format {format} -)"
         );

@@ -37,8 +37,8 @@ fn a_table_gives_the_same_entries_however_it_was_saved() {
     for (form, contents) in [
         ("clean", CLEAN.as_bytes().to_vec()),
         ("mark", format!("\u{feff}{CLEAN}").into()),
-        ("UTF-16, little end first", utf16(CLEAN, u16::to_le_bytes)),
-        ("UTF-16, big end first", utf16(CLEAN, u16::to_be_bytes)),
+        ("titles", format!("Report\nof today,\n,\n{CLEAN}").into()),
+        ("empty column", CLEAN.replace('\n', ",\n").into()),
         ("UTF-16 with a mark", utf16(&format!("\u{feff}{CLEAN}"), u16::to_be_bytes)),
         ("Unicode text of Excel", utf16(&format!("\u{feff}{tabs}"), u16::to_le_bytes)),
         ("Windows", CLEAN.replace('\n', "\r\n").into()),
@@ -53,6 +53,9 @@ fn a_table_gives_the_same_entries_however_it_was_saved() {
     ] {
         assert_eq!(entries("in.CSV", &contents, &[]), ENTRIES, "{form}");
     }
+    let unmarked = utf16(CLEAN, u16::to_le_bytes);
+    assert!(refusal("in.csv", &unmarked, &[]).contains("--encoding utf-16le"));
+    assert_eq!(entries("in.csv", &unmarked, &["--encoding", "utf-16le"]), ENTRIES);
     let latin: Vec<u8> = CLEAN.chars().map(|character| u8::try_from(character).unwrap()).collect();
     assert_eq!(entries("in.csv", &latin, &["--encoding", "windows-1252"]), ENTRIES);
 }
@@ -65,7 +68,7 @@ fn lines_with_tabs_and_lines_of_json_give_the_same_entries_too() {
     for (name, text) in [
         ("in.tsv", tabs),
         ("in.tsv", &format!("{tabs}\n \n")),
-        ("in.tsv", "tea\t3\ncafé\t\"x, y\"\n\"salt\"\t9\n"),
+        ("in.tsv", "Stock\t\nKey\tValue\ntea\t3\ncafé\t\"x, y\"\n\"salt\"\t9\n"),
         ("in.jsonl", json),
         ("in.jsonl", &array),
         ("in.json", &array),
@@ -79,7 +82,6 @@ fn lines_with_tabs_and_lines_of_json_give_the_same_entries_too() {
             format!("\u{feff}{text}").into(),
             text.replace('\n', "\r\n").into(),
             text.replace('\n', "\r").into(),
-            utf16(text, u16::to_le_bytes),
             utf16(&format!("\u{feff}{text}"), u16::to_be_bytes),
         ] {
             assert_eq!(entries(name, &contents, &[]), ENTRIES, "{name}: {}", contents.escape_ascii());
@@ -109,26 +111,6 @@ fn exact_takes_the_bytes_as_they_are() {
     assert_eq!(entries("in.lines", b"a\0\r\n", &["--exact"]), "000000000001\ta\\x00\\x0d\n");
 }
 
-/// A value that ends in a carriage return looks like a line from Windows.
-#[test]
-fn an_export_says_when_only_exact_gives_it_back() {
-    let sandbox = Sandbox::new();
-    sandbox.done(&["put", "plain", "v"]);
-    assert_eq!(sandbox.done(&["export", "plain.tsv"]).errors, "");
-    assert_eq!(sandbox.run_with(&["put", "returned", "-"], b"v\r").code, 0);
-    let exported = sandbox.done(&["export", "all.tsv"]);
-    assert!(
-        exported.errors.contains("1 entry is imported unchanged only with `import --exact`"),
-        "{exported:?}"
-    );
-    let copy = Sandbox::new();
-    copy.write("all.tsv", sandbox.read("all.tsv"));
-    let read = copy.done(&["import", "all.tsv"]);
-    assert!(read.errors.contains("left out the carriage return at the end of 1 line"), "{read:?}");
-    copy.done(&["import", "all.tsv", "--exact"]);
-    assert_eq!(copy.done(&["scan"]).bytes, sandbox.done(&["scan"]).bytes);
-}
-
 #[test]
 fn ambiguous_input_is_refused_with_its_line_and_a_remedy() {
     for (name, contents, said) in [
@@ -141,9 +123,9 @@ fn ambiguous_input_is_refused_with_its_line_and_a_remedy() {
         ("in.tsv", b"tea\t3\ncaf\xe9\t4\n", &["line 2", "--encoding"]),
         ("in.txt", b"tea\ncaf\xe9\n", &["line 2", "--encoding"]),
         ("in.jsonl", b"{\"key\":\"caf\xe9\",\"value\":\"\"}\n", &["line 1", "--encoding"]),
-        ("in.csv", b"Report\n\nkey,value\na,1\n", &["line 1", "\"Report\""]),
-        ("in.csv", b"tea;3,5\nsalt;9,1\n", &["comma", "semicolon", "--separator"]),
-        ("in.csv", b"PK\x03\x04rest", &["workbook", "CSV"]),
+        ("in.csv", b"Report\n\na,1\n", &["line 1", "\"Report\""]),
+        ("in.csv", b"tea;3,5\nsalt;9,1\n", &["',' or ';'", "--separator"]),
+        ("in.csv", b"PK\x03\x04\0rest", &["workbook", "CSV"]),
         ("in.tsv", b"tea,3\n", &["line 1", "no tab", "\"tea,3\""]),
         ("in.json", b"[{\"key\":\"a\",\"value\":\"1\"},\n3]", &["line 2", "not an object"]),
         (
@@ -179,10 +161,7 @@ fn the_output_of_scan_can_be_imported() {
     copy.write("in.tsv", &scanned);
     copy.done(&["import", "in.tsv", "--escaped"]);
     assert_eq!(copy.done(&["scan", "--json"]).bytes, sandbox.done(&["scan", "--json"]).bytes);
-    // Without the option the rows are stored unchanged, and a note names the option.
-    let unread = Sandbox::new();
-    unread.write("in.tsv", &scanned);
-    assert!(unread.done(&["import", "in.tsv"]).errors.contains("import them with --escaped"));
+    assert!(refusal("in.tsv", &scanned, &[]).contains("--escaped"));
 }
 
 #[test]
