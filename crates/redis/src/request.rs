@@ -15,6 +15,7 @@
 //! have arrived.
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use hex::FromHex as _;
 use pentad_protocol::MESSAGE_BYTES_MAX;
 
 use crate::commands::{Command, find};
@@ -306,7 +307,7 @@ fn take_quoted(unread: &mut &[u8], quote: u8) -> Option<Vec<u8>> {
             [] => return None,
             [b'\\', b'x', high, low, ..]
                 if quote == b'"'
-                    && let Some(byte) = hex_byte(high, low) =>
+                    && let Ok([byte]) = <[u8; 1]>::from_hex([high, low]) =>
             {
                 (byte, 4)
             }
@@ -323,12 +324,6 @@ fn take_quoted(unread: &mut &[u8], quote: u8) -> Option<Vec<u8>> {
     // Skip the closing quote.
     *unread = &unread[1..];
     unread.first().is_none_or(u8::is_ascii_whitespace).then_some(word)
-}
-
-/// The byte that two hexadecimal digits spell.
-fn hex_byte(high: u8, low: u8) -> Option<u8> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    Some(digit(high)? * 16 + digit(low)?)
 }
 
 #[cfg(test)]

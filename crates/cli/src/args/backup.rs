@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use chrono::DateTime;
 use clap::Args;
 use pentad_any::{BackupOptions, RestorePoint};
 
@@ -104,8 +105,9 @@ fn parse_restore_point(text: &str) -> Result<RestorePoint, String> {
     if let Ok(sequence) = text.parse() {
         return Ok(RestorePoint::sequence(sequence));
     }
-    if let Some(time) = parse_timestamp(text) {
-        return Ok(RestorePoint::time(time));
+    // A timestamp without its zone is refused, because it could be meant as local time.
+    if let Ok(time) = DateTime::parse_from_rfc3339(text) {
+        return Ok(RestorePoint::time(time.into()));
     }
     if let Ok(age) = humantime::parse_duration(text)
         && let Some(time) = SystemTime::now().checked_sub(age)
@@ -117,49 +119,18 @@ fn parse_restore_point(text: &str) -> Result<RestorePoint, String> {
     Err(expected.to_owned())
 }
 
-/// Parses a timestamp of RFC 3339, such as `2026-11-21T05:00:00+01:00`. A timestamp without its zone is
-/// refused, because it could be meant as local time.
-///
-/// `humantime` reads only UTC. So this function reads the clock time as if it were UTC, and then applies the
-/// offset of the zone.
-fn parse_timestamp(text: &str) -> Option<SystemTime> {
-    const DATE_AND_TIME_BYTES: usize = "2026-11-21T05:00:00".len();
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    // RFC 3339 allows small letters, and a space instead of the `T`.
-    let timestamp = text.to_ascii_uppercase().replacen(' ', "T", 1);
-    let zone_start = timestamp.rfind(['Z', '+', '-'])?;
-    let (clock_text, zone) = timestamp.split_at(zone_start);
-    // Without a zone, the search has found a hyphen in the date, and `clock_text` is too short.
-    let fraction = clock_text.get(DATE_AND_TIME_BYTES..)?;
-    let is_fraction = fraction.bytes().all(|byte| byte == b'.' || byte.is_ascii_digit());
-    if !is_fraction {
-        return None;
+    #[test]
+    fn a_time_needs_its_zone() {
+        let parsed = |text| format!("{:?}", parse_restore_point(text).unwrap());
+        for text in ["2026-11-21T05:00:00.5+01:00", "2026-11-21 00:30:00.5-03:30", "2026-11-21t04:00:00.5z"] {
+            assert_eq!(parsed(text), parsed("2026-11-21T04:00:00.5Z"), "{text}");
+        }
+        for text in ["2026-11-21T04:00:00", "2026-11-21T04:00:00+24:00", "2026-11-21"] {
+            assert!(parse_restore_point(text).is_err(), "{text}");
+        }
     }
-    let clock_time = humantime::parse_rfc3339(&format!("{clock_text}Z")).ok()?;
-    if zone == "Z" {
-        return Some(clock_time);
-    }
-
-    let (sign, offset_text) = zone.split_at(1);
-    let offset = parse_zone_offset(offset_text)?;
-    match sign {
-        // A clock at +01:00 is an hour ahead of UTC.
-        "+" => clock_time.checked_sub(offset),
-        "-" => clock_time.checked_add(offset),
-        _ => None,
-    }
-}
-
-/// Parses `HH:MM`, the offset of a time zone without its sign.
-fn parse_zone_offset(text: &str) -> Option<Duration> {
-    let (hours, minutes) = text.split_once(':')?;
-    if hours.len() != 2 || minutes.len() != 2 {
-        return None;
-    }
-    let hours: u64 = hours.parse().ok()?;
-    let minutes: u64 = minutes.parse().ok()?;
-    if hours >= 24 || minutes >= 60 {
-        return None;
-    }
-    Some(Duration::from_secs(hours * 3_600 + minutes * 60))
 }

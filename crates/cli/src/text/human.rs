@@ -2,20 +2,13 @@
 
 use std::time::Duration;
 
+use bytesize::{ByteSize, KIB};
 use pentad_keyspace::escape_key;
+use thousands::Separable as _;
 
 /// A count with commas between groups of three digits.
 pub(crate) fn count(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (index, digit) in digits.chars().enumerate() {
-        let digits_left = digits.len() - index;
-        if index > 0 && digits_left.is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+    number.separate_with_commas()
 }
 
 /// A count and its noun: "1 entry", "2,000 entries".
@@ -23,21 +16,9 @@ pub(crate) fn counted(number: u64, one: &str, many: &str) -> String {
     format!("{} {}", count(number), if number == 1 { one } else { many })
 }
 
-/// A number of bytes, in the largest binary unit in which it is at least 1: "12.3 MiB". The tenths are
-/// rounded down.
+/// A number of bytes: "12.3 MiB", or below 1 KiB "1,023 bytes".
 pub(crate) fn bytes(number: u64) -> String {
-    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    if number < 1024 {
-        return counted(number, "byte", "bytes");
-    }
-    let mut unit = 0;
-    let mut unit_bytes = 1024_u64;
-    while unit + 1 < UNITS.len() && number / unit_bytes >= 1024 {
-        unit_bytes *= 1024;
-        unit += 1;
-    }
-    let tenths = u128::from(number) * 10 / u128::from(unit_bytes);
-    format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
+    if number < KIB { counted(number, "byte", "bytes") } else { ByteSize(number).to_string() }
 }
 
 /// A duration: "1.6 s", or below one second "250 ms". The shortest result is "1 ms".
@@ -88,8 +69,8 @@ mod tests {
         assert_eq!(bytes(1_023), "1,023 bytes");
         assert_eq!(bytes(1_024), "1.0 KiB");
         assert_eq!(bytes(3 << 30), "3.0 GiB");
-        assert_eq!(bytes((1 << 20) - 1), "1023.9 KiB");
-        assert_eq!(bytes(u64::MAX), "15.9 EiB");
+        assert_eq!(bytes((1 << 20) - 1), "1.0 MiB");
+        assert_eq!(bytes(u64::MAX), "16.0 EiB");
     }
 
     #[test]

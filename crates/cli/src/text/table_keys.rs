@@ -14,7 +14,7 @@
 //! Invariant: the text of a key parses to the same bytes. Only NaN loses its payload. The bytes keep the
 //! sign of -0.0, which `FloatKeys` then removes.
 
-use std::fmt::{Debug, Write as _};
+use std::fmt::Debug;
 use std::str::FromStr;
 
 use pentad_any::TableKey;
@@ -80,15 +80,7 @@ impl Part {
                 char::write(&character, is_last, out);
             }
             Self::Text => <&[u8] as TableKey>::write(&text, is_last, out),
-            Self::Array(length) => {
-                if length.checked_mul(2) != Some(text.len()) {
-                    return None;
-                }
-                // `unescape` decodes two hexadecimal digits once they stand behind `\x`.
-                for digits in text.chunks(2) {
-                    out.extend(unescape(&[b"\\x", digits].concat()).ok()?);
-                }
-            }
+            Self::Array(length) => out.extend(hex::decode(text).ok().filter(|bytes| bytes.len() == length)?),
         }
         Some(())
     }
@@ -104,13 +96,7 @@ impl Part {
             }
             Self::Char => escape(char::read(bytes, is_last)?.to_string().as_bytes()),
             Self::Text => escape(&<&[u8] as TableKey>::read(bytes, is_last)?),
-            Self::Array(length) => {
-                let mut text = String::new();
-                for byte in bytes.split_off(..length)? {
-                    write!(text, "{byte:02x}").ok()?;
-                }
-                text
-            }
+            Self::Array(length) => hex::encode(bytes.split_off(..length)?),
         };
         Some(if is_last { text } else { text.replace(',', "\\x2c") })
     }

@@ -8,7 +8,7 @@
 //! Invariant: no message and no `Debug` shows a key, even if it was given in place of a path.
 
 use std::collections::HashMap;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
@@ -83,13 +83,8 @@ impl EncryptionKey {
     fn parse(text: &[u8]) -> Option<Self> {
         let line = str::from_utf8(text).ok()?.trim_start_matches('\u{feff}').trim();
         let digits = line.strip_prefix(LABEL)?;
-        if digits.len() != 2 * KEY_BYTES || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-            return None;
-        }
         let mut bytes = Zeroizing::new([0; KEY_BYTES]);
-        for (at, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).ok()?;
-        }
+        hex::decode_to_slice(digits, &mut *bytes).ok()?;
         Some(Self::from_bytes(&bytes))
     }
 
@@ -103,13 +98,10 @@ impl EncryptionKey {
         let path = path.as_ref();
         let mut bytes = Zeroizing::new([0; KEY_BYTES]);
         fill_random(&mut *bytes)?;
-        let mut text = Zeroizing::new(String::with_capacity(FILE_BYTES_MAX));
-        text.push_str(LABEL);
-        for byte in bytes.iter() {
-            write!(text, "{byte:02x}").expect("writing to a string");
-        }
-        text.push('\n');
-        write_private(path, text.as_bytes()).map_err(|error| match error.kind() {
+        let mut digits = Zeroizing::new([0; 2 * KEY_BYTES]);
+        hex::encode_to_slice(bytes.as_slice(), &mut *digits).expect("each byte has room for two digits");
+        let text = Zeroizing::new([LABEL.as_bytes(), &*digits, b"\n"].concat());
+        write_private(path, &text).map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => {
                 failure("create", path, "it exists, and a key is never overwritten")
             }

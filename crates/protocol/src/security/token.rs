@@ -14,6 +14,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use hex::FromHex;
 use prost::Message;
 use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq as _;
@@ -97,17 +98,17 @@ impl Token {
     /// Parses a token; `None` if `text` is not one.
     pub fn parse(text: &str) -> Option<Self> {
         let (id, secret) = text.strip_prefix(PREFIX)?.strip_prefix('_')?.split_once('_')?;
-        Some(Self { id: from_hex(id)?, secret: from_hex(secret)? })
+        Some(Self { id: FromHex::from_hex(id).ok()?, secret: FromHex::from_hex(secret).ok()? })
     }
 
     /// The id, which is not secret.
     pub fn id(&self) -> String {
-        hex(&self.id)
+        hex::encode(self.id)
     }
 
     /// The complete token. Anyone who has this text can use it.
     pub fn reveal(&self) -> String {
-        format!("{PREFIX}_{}_{}", hex(&self.id), hex(&self.secret))
+        format!("{PREFIX}_{}_{}", hex::encode(self.id), hex::encode(self.secret))
     }
 
     /// The record for the cluster to store.
@@ -195,24 +196,6 @@ pub fn random_bytes<const N: usize>() -> Result<[u8; N], Failure> {
         return Err(Failure::new(FailureKind::Io, text));
     }
     Ok(bytes)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Decodes exactly `N` bytes from two hexadecimal digits each.
-fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    // `from_str_radix` alone would accept a plus sign, and a slice could split a longer character.
-    if text.len() != 2 * N || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
-    }
-    let mut bytes = [0; N];
-    for (index, byte) in bytes.iter_mut().enumerate() {
-        let digits = &text[2 * index..2 * index + 2];
-        *byte = u8::from_str_radix(digits, 16).ok()?;
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]

@@ -2,52 +2,22 @@
 
 use std::time::{Duration, SystemTime};
 
-/// A size with three significant digits and a unit, for example `1.20 GiB`. Sizes below 1 KiB are exact.
+use bytesize::ByteSize;
+use thousands::Separable as _;
+
+/// A size with its unit, for example `1.2 GiB`. Sizes below 1 KiB are exact.
 pub(super) fn bytes(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
-    if bytes < 1_024 {
-        return format!("{bytes} B");
-    }
-    let mut unit = 0;
-    let mut scaled = as_float(bytes) / 1_024.0;
-    // The limits allow for rounding: 999.5 would print as 1000, 99.95 as 100.0, and 9.995 as 10.00.
-    while scaled >= 999.5 && unit + 1 < UNITS.len() {
-        unit += 1;
-        scaled /= 1_024.0;
-    }
-    let decimals: usize = if scaled < 9.995 {
-        2
-    } else if scaled < 99.95 {
-        1
-    } else {
-        0
-    };
-    format!("{scaled:.decimals$} {}", UNITS[unit])
+    ByteSize(bytes).to_string()
 }
 
 /// A number with commas between thousands.
 pub(super) fn count(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::with_capacity(digits.len() * 4 / 3);
-    for (place, digit) in digits.chars().enumerate() {
-        let digits_left = digits.len() - place;
-        if place > 0 && digits_left.is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+    number.separate_with_commas()
 }
 
 /// A rate per second: a whole number from 10 on, and a number with one decimal below that.
 pub(super) fn rate(per_second: f64) -> String {
-    if per_second >= 10.0 {
-        // `Duration` serves as a checked conversion from `f64` to `u64`.
-        let rounded = Duration::try_from_secs_f64(per_second.round());
-        count(rounded.map_or(u64::MAX, |rounded| rounded.as_secs()))
-    } else {
-        format!("{per_second:.1}")
-    }
+    if per_second >= 10.0 { per_second.round().separate_with_commas() } else { format!("{per_second:.1}") }
 }
 
 /// The upper bound of a bucket in the histogram of call durations. `None` stands for the calls beyond the
@@ -66,19 +36,14 @@ pub(super) fn time(at: SystemTime) -> String {
     humantime::format_rfc3339_seconds(at).to_string().replace('T', " ").replace('Z', "")
 }
 
-#[expect(clippy::cast_precision_loss, reason = "three digits are shown")]
-fn as_float(number: u64) -> f64 {
-    number as f64
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn amounts_have_three_digits_and_a_unit() {
+    fn amounts_have_a_unit_or_commas() {
         let shown = [0, 1_023, 1_024, 10 << 20, 1_023 << 20, (3 << 30) / 2, u64::MAX].map(bytes);
-        assert_eq!(shown, ["0 B", "1023 B", "1.00 KiB", "10.0 MiB", "1.00 GiB", "1.50 GiB", "16384 PiB"]);
+        assert_eq!(shown, ["0 B", "1023 B", "1.0 KiB", "10.0 MiB", "1023.0 MiB", "1.5 GiB", "16.0 EiB"]);
         assert_eq!([0, 999, 1_000, 1_234_567].map(count), ["0", "999", "1,000", "1,234,567"]);
         assert_eq!([0.0, 9.94, 1_234.4].map(rate), ["0.0", "9.9", "1,234"]);
     }

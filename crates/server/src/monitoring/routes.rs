@@ -76,8 +76,8 @@ async fn check_ready(service: &Service) -> Result<()> {
 
 async fn status_page(service: &Arc<Service>) -> Response<Full<Bytes>> {
     // The nonce limits scripts and styles to those of this page, so text from elsewhere cannot add any.
-    let nonce: String = match random_id() {
-        Ok(id) => id.iter().map(|byte| format!("{byte:02x}")).collect(),
+    let nonce = match random_id() {
+        Ok(id) => hex::encode(id),
         Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     };
     let html = page::render(&PageData::gather(service).await, &nonce);

@@ -9,8 +9,6 @@
 //! The numbers `last_log`, `committed`, `applied`, `matched`, `snapshot` and `purged` are indexes in the Raft
 //! log. Only `sequence` counts the commits of the store.
 
-use std::fmt::Write as _;
-
 use pentad_client::Failure;
 use pentad_client::wire::{LeaderHint, MemberHealth, MemberStatus, MembersResponse, Role, StatusResponse};
 use serde_json::{Value, json};
@@ -42,13 +40,6 @@ fn status_word(status: MemberStatus) -> &'static str {
         MemberStatus::ReadOnly => "read-only",
         MemberStatus::Active => "active",
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a string takes what is written to it");
-        text
-    })
 }
 
 /// Says how often the node has caught up through a snapshot instead of the log.
@@ -147,7 +138,7 @@ fn assigned_id(node_id: u32) -> Option<u32> {
 
 fn status_json(answer: &StatusResponse, health: &[MemberHealth], writability: &Writability) -> Value {
     let node = answer.node.clone().unwrap_or_default();
-    let cluster = hex(&node.cluster_id);
+    let cluster = hex::encode(&node.cluster_id);
     let version_by_id = health.iter().map(|member| (member.id.to_string(), non_empty(&member.version)));
     json!({
         "id": assigned_id(node.node_id),
@@ -177,7 +168,7 @@ fn status_json(answer: &StatusResponse, health: &[MemberHealth], writability: &W
 
 fn print_status_lines(output: &mut Output, answer: &StatusResponse, health: &[MemberHealth]) -> Result<()> {
     let node = answer.node.clone().unwrap_or_default();
-    let cluster = hex(&node.cluster_id);
+    let cluster = hex::encode(&node.cluster_id);
     let id = match assigned_id(node.node_id) {
         Some(id) => id.to_string(),
         None => "in no cluster yet".to_owned(),

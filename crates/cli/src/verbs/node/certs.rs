@@ -19,7 +19,7 @@
 //! never loses a CA that it trusts. A file gets its name when it is complete, and from its first byte on only
 //! its owner can read a key.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{ErrorKind, Write as _};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -361,23 +361,17 @@ enum Readers {
 /// Writes and syncs a file under another name, and then renames it to `path`.
 #[cfg_attr(windows, expect(unused_variables, reason = "a file inherits the permissions of its directory"))]
 fn write_atomically(path: &Path, text: &str, readers: Readers) -> Result<()> {
-    let unfinished = path.with_extension("unfinished");
     let failed = |error| Failure::io("write", path, error);
-    // An interrupted command may have left this file with other permissions, so it is not reused.
-    match fs::remove_file(&unfinished) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
-        _ => {}
-    }
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
+    let mut builder = tempfile::Builder::new();
+    builder.suffix(".unfinished");
     #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(
-        &mut options,
-        if readers == Readers::Owner { 0o600 } else { 0o644 },
-    );
-    let mut file = options.open(&unfinished).map_err(failed)?;
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
-    fs::rename(&unfinished, path).map_err(failed)
+    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(match readers {
+        Readers::Owner => 0o600,
+        Readers::Everyone => 0o644,
+    }));
+    let mut file = builder.tempfile_in(path.parent().unwrap_or(path)).map_err(failed)?;
+    file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all()).map_err(failed)?;
+    file.persist(path).map(drop).map_err(|refusal| failed(refusal.error))
 }
 
 fn print_lines(lines: &[&str]) -> Result<()> {
