@@ -24,7 +24,6 @@ mod multipart;
 #[cfg(feature = "s3")]
 mod s3;
 
-use std::fs;
 use std::sync::Arc;
 
 use futures_util::stream::BoxStream;
@@ -35,7 +34,7 @@ use object_store::{ObjectMeta, ObjectStore};
 use url::Url;
 
 use self::conflicts::RetryConflicts;
-use self::directory::DirectoryObjects;
+use self::directory::{DirectoryObjects, private_folders};
 use crate::encryption::EncryptedObjects;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{IfMissing, ObjectOptions};
@@ -164,7 +163,7 @@ impl Location {
             return Err(invalid(&format!("cannot use {} as a directory: it is a file", directory.display())));
         }
         if if_missing == IfMissing::Create {
-            fs::create_dir_all(&directory).map_err(|error| failed("make", &error))?;
+            private_folders().recursive(true).create(&directory).map_err(|error| failed("make", &error))?;
         } else if !directory.is_dir() {
             return Err(Error::new(ErrorKind::StoreNotFound, format!("there is no store at {text}")));
         }

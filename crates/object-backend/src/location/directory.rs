@@ -1,23 +1,24 @@
 //! `DirectoryObjects`: the object store for `file:` URLs. Each object is a file in a local directory.
 //!
 //! The `LocalFileSystem` of `object_store` does the reads, the listings and the deletes. This layer adds
-//! three things, which a directory of backups needs:
+//! four things:
 //!
 //! - Listings omit *incidental* entries, which systems leave in a directory, such as `lost+found` or `.git`.
 //! - Puts work on a disk without hard links.
 //! - New files belong to the owner of their folder, even if root has written them.
+//! - On Unix, only that owner can read new files and folders.
 //!
 //! A put writes a *temporary file*, whose name ends in `#` and digits, and syncs it. Listings omit such
 //! names. The put then gives the file its real name, and syncs the folder. An overwriting put does that by a
 //! rename. A conditional put uses a hard link, which fails if the name is taken. Without hard links, it
 //! checks the name and renames under a file lock.
 //!
-//! Multipart uploads and copies go straight to `LocalFileSystem`, so the last two additions do not apply to
-//! them.
+//! Multipart uploads and copies go to `LocalFileSystem`. A copy is a hard link, so it has the owner and the mode
+//! of its original.
 //!
 //! Invariant: an object appears whole and durable, or not at all.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write as _};
 use std::ops::Range;
 use std::path::{Path as FilePath, PathBuf};
@@ -104,10 +105,10 @@ impl DirectoryObjects {
     fn write(&self, path: &FilePath, payload: &PutPayload, may_replace: bool) -> io::Result<()> {
         let folder = path.parent().unwrap_or(&self.root);
         let temporary = temporary_name(path)?;
-        let mut file = match File::create_new(&temporary) {
+        let mut file = match private_files().create_new(true).open(&temporary) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.create_folder(folder)?;
-                File::create_new(&temporary)?
+                private_files().create_new(true).open(&temporary)?
             }
             created => created?,
         };
@@ -132,7 +133,7 @@ impl DirectoryObjects {
         if folder != self.root && !parent.is_dir() {
             self.create_folder(parent)?;
         }
-        match fs::create_dir(folder) {
+        match private_folders().create(folder) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             created => {
                 created?;
@@ -159,7 +160,7 @@ impl DirectoryObjects {
     /// Takes the lock that all programs share for their conditional puts in this directory.
     fn lock(&self) -> io::Result<Lock> {
         let path = self.root.join(LOCK);
-        let file = File::options().write(true).create(true).truncate(false).open(&path)?;
+        let file = private_files().create(true).truncate(false).open(&path)?;
         give_to_owner(&path, &self.root);
         for _ in 0..LOCK_ATTEMPTS_MAX {
             match file.try_lock() {
@@ -222,9 +223,50 @@ fn is_temporary(name: &str) -> bool {
 fn temporary_name(path: &FilePath) -> io::Result<PathBuf> {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new());
     let random = random.map_err(|_| io::Error::other("the system has no random numbers"))?;
+    Ok(numbered_name(path, u64::from_le_bytes(random.expose())))
+}
+
+fn numbered_name(path: &FilePath, number: u64) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
-    name.push(format!("#{}", u64::from_le_bytes(random.expose())));
-    Ok(name.into())
+    name.push(format!("#{number}"));
+    name.into()
+}
+
+/// Opens files for writing. On Unix, only its owner can read a new one.
+fn private_files() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options
+}
+
+/// Creates folders that on Unix only their owner can enter.
+pub(super) fn private_folders() -> DirBuilder {
+    #[cfg_attr(not(unix), expect(unused_mut, reason = "a folder inherits the permissions of its parent"))]
+    let mut builder = DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder
+}
+
+/// Makes the temporary file of a new multipart upload to `path` private, before it gets any data.
+/// `LocalFileSystem` creates it with the default mode, under the first free name of `PATH#1`, `PATH#2` and so on.
+#[cfg(unix)]
+fn protect_upload(path: &FilePath, folder: &FilePath) -> io::Result<()> {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use io::ErrorKind::{PermissionDenied, Unsupported};
+    let names = (1..).map(|number| numbered_name(path, number));
+    for temporary in names.take_while(|name| name.exists()) {
+        match fs::set_permissions(&temporary, fs::Permissions::from_mode(0o600)) {
+            // Some file systems have no modes.
+            Err(error) if matches!(error.kind(), PermissionDenied | Unsupported) => {}
+            changed => ignore_absence(changed)?,
+        }
+        give_to_owner(&temporary, folder);
+    }
+    Ok(())
 }
 
 /// If root has created `new` in the folder of another user, this gives `new` to that user. The user must
@@ -294,7 +336,15 @@ impl ObjectStore for DirectoryObjects {
         path: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.files.put_multipart_opts(path, options).await
+        let file = self.files.path_to_filesystem(path)?;
+        let folder = file.parent().unwrap_or(&self.root);
+        if !folder.is_dir() {
+            self.create_folder(folder).map_err(|error| failed("make", folder, &error))?;
+        }
+        let upload = self.files.put_multipart_opts(path, options).await?;
+        #[cfg(unix)]
+        protect_upload(&file, folder).map_err(|error| failed("write", &file, &error))?;
+        Ok(upload)
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
@@ -367,5 +417,30 @@ mod tests {
             });
             assert_eq!(winners.into_inner(), 1);
         }
+    }
+
+    /// With the usual umask, every user could read the objects.
+    #[cfg(unix)]
+    #[tokio::test]
+    async fn f47_only_the_owner_can_read_new_files_and_folders() {
+        use std::os::unix::fs::PermissionsExt as _;
+
+        use object_store::ObjectStoreExt as _;
+
+        use crate::location::Location;
+        use crate::options::{IfMissing, ObjectOptions};
+
+        let parent = tempfile::tempdir().unwrap();
+        let root = parent.path().join("bucket");
+        let url = format!("file://{}", root.display());
+        let objects = Location::of_url(&url, &ObjectOptions::new(), IfMissing::Create).unwrap().objects;
+        objects.put(&"short/object".into(), "secret".into()).await.unwrap();
+        let mut upload = objects.put_multipart(&"long/object".into()).await.unwrap();
+        upload.put_part("secret".into()).await.unwrap();
+        upload.complete().await.unwrap();
+
+        let mode = |name| root.join(name).metadata().unwrap().permissions().mode() & 0o777;
+        assert_eq!(["", "short", "long"].map(mode), [0o700; 3]);
+        assert_eq!(["short/object", "long/object"].map(mode), [0o600; 2]);
     }
 }
