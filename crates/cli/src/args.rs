@@ -8,10 +8,8 @@
 //!
 //! The doc comments on clap's types and fields are the text of `--help`. The long texts are constants in the
 //! child modules, which also have the arguments of the larger verbs, and further methods of `Arguments` (in
-//! `parse` and `encryption`) and of `Global` (`cluster` has those for endpoints).
-//!
-//! Verbs read keys only through [`Global::bytes`], so `\xNN` means the same in every key. They read values
-//! only through [`Global::value`], which usually keeps them as they were typed.
+//! `parse` and `encryption`) and of `Global` (`cluster` has those for endpoints, and `typed` those for keys
+//! and values).
 //!
 //! A verb that works in any place asks `Global::address` for its store. A verb that needs the files asks
 //! `Global::store`, which accepts only a directory. A `pentad://` URL in `--store` also fills `endpoints`.
@@ -36,15 +34,16 @@ mod security;
 pub(crate) mod settings;
 mod size;
 mod tables;
+mod typed;
 mod undo;
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use pentad_engine::{Compression, Options};
-use pentad_keyspace::{Address, Bytes, KeyRange};
+use pentad_keyspace::{Address, KeyRange};
 
 pub(crate) use self::alignment::AlignmentArgs;
 pub(crate) use self::backup::{BackupArgs, BackupsArgs, RestoreArgs};
@@ -64,6 +63,7 @@ use self::encryption::KEY_AFTER_HELP;
 #[cfg(feature = "object")]
 pub(crate) use self::encryption::KeyVerb;
 pub(crate) use self::encryption::{KeyArgs, KeyFile, unused_key};
+use self::entries::parse_wait_time;
 pub(crate) use self::entries::{DelArgs, ExpireArgs, IncrArgs, InfoArgs, PutArgs, TxnArgs};
 pub(crate) use self::files::{ExportArgs, ImportArgs};
 pub(crate) use self::namespaces::NamespacesArgs;
@@ -73,9 +73,6 @@ pub(crate) use self::security::{CertsArgs, CertsVerb, ScopeName, TokenArgs, Toke
 pub(crate) use self::tables::{Codec, TableArgs};
 pub(crate) use self::undo::{UNDO_RULE, UndoArgs};
 use crate::error::{Failure, Result};
-use crate::terminal::output::warn;
-use crate::text::escape::{needless_escape, unescape};
-use crate::text::typed;
 
 /// A key-value store in a directory, a cluster or a bucket.
 #[derive(Debug, Parser)]
@@ -127,6 +124,9 @@ pub(crate) struct Global {
     /// Read and print keys and values without \xNN escapes
     #[arg(long, global = true)]
     pub(crate) raw: bool,
+    /// Read every \xNN and \\ in the keys and values of the command line
+    #[arg(long, global = true, conflicts_with = "raw")]
+    escaped: bool,
     #[command(flatten)]
     pub(crate) security: SecurityArgs,
 }
@@ -143,7 +143,7 @@ pub(crate) enum Verb {
     /// Copy a whole store between directories, clusters and buckets
     #[command(after_help = COPY_AFTER_HELP)]
     Copy(CopyArgs),
-    /// Write the value of a key to standard output, byte for byte
+    /// Write the value of a key to standard output
     #[command(after_help = help::GET)]
     Get(GetArgs),
     /// Store a value under a key, and create the store if necessary
@@ -367,11 +367,6 @@ pub(crate) struct LogArgs {
     pub(crate) from: Option<u64>,
 }
 
-/// Parses the value of `--wait`: a duration with a unit, or a bare 0.
-fn parse_wait_time(text: &str) -> std::result::Result<Duration, String> {
-    if text == "0" { Ok(Duration::ZERO) } else { entries::parse_duration(text) }
-}
-
 /// Keeps the global option `--wait` out of `serve`, which has a `--wait` of its own with another meaning.
 /// clap does not add a global option to a verb that already has an option with the same id. So `serve` gets
 /// this hidden option, which has the id of the global one.
@@ -494,57 +489,6 @@ impl Global {
         } else {
             None
         }
-    }
-
-    /// Decodes a key argument into bytes. `what` names the argument in the error message.
-    ///
-    /// # Errors
-    ///
-    /// [`Failure::Usage`] when a backslash in it begins no escape.
-    pub(crate) fn bytes(&self, what: &str, argument: &OsStr) -> Result<Vec<u8>> {
-        let bytes = argument.as_encoded_bytes();
-        if self.raw {
-            return Ok(bytes.to_vec());
-        }
-        let shown = || argument.to_string_lossy();
-        let key = unescape(bytes).map_err(|problem| {
-            Failure::Usage(format!("{what} {:?}: {problem}; --raw turns escapes off", shown()))
-        })?;
-        if let Some(escape) = needless_escape(bytes) {
-            // The command never prints a letter or a digit as an escape. So the user has not copied this
-            // escape from its output, and the backslash may belong to a path.
-            warn(&format!(
-                "{escape} in {what} {} was read as one character; --raw turns escapes off",
-                shown()
-            ));
-        }
-        Ok(key)
-    }
-
-    /// Decodes the key in an option that may be absent; see [`Global::bytes`].
-    pub(crate) fn key(&self, what: &str, argument: Option<&OsStr>) -> Result<Option<Bytes>> {
-        argument.map(|argument| self.bytes(what, argument).map(Bytes::from)).transpose()
-    }
-
-    /// Decodes a value argument. With `--raw` it stays as typed, and with `escaped` its escapes are read.
-    /// Otherwise `typed::read` guesses, and an ambiguous value gets a note on standard error.
-    ///
-    /// # Errors
-    ///
-    /// [`Failure::Usage`] when `escaped` is set and a backslash in the value begins no escape.
-    pub(crate) fn value(&self, what: &str, argument: &OsStr, escaped: bool) -> Result<Vec<u8>> {
-        let bytes = argument.as_encoded_bytes();
-        if self.raw {
-            return Ok(bytes.to_vec());
-        }
-        if escaped {
-            return unescape(bytes).map_err(|problem| Failure::Usage(format!("{what}: {problem}")));
-        }
-        let typed = typed::read(what, bytes);
-        if let Some(note) = &typed.note {
-            warn(note);
-        }
-        Ok(typed.bytes)
     }
 }
 

@@ -14,17 +14,19 @@ pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|error| format!("{error}; write 90s, 15m, 1h 30m, 7d"))
 }
 
+/// Parses the value of `--wait`: a duration with a unit, or a bare 0.
+pub(super) fn parse_wait_time(text: &str) -> Result<Duration, String> {
+    if text == "0" { Ok(Duration::ZERO) } else { parse_duration(text) }
+}
+
 /// Arguments of `put`.
 #[derive(Args, Debug)]
 pub(crate) struct PutArgs {
     /// The key
     pub(crate) key: OsString,
-    /// The value; - or none reads it from standard input, byte for byte (\x2d is a single dash)
+    /// The value; - or none reads it from standard input, byte for byte
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: Option<OsString>,
-    /// Read \xNN and \\ in the value
-    #[arg(long, conflicts_with = "raw")]
-    pub(crate) escaped: bool,
     /// Let the entry expire after this time
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) ttl: Option<Duration>,
@@ -62,7 +64,7 @@ pub(crate) struct DelArgs {
     /// Delete rows of a typed table; commas separate the parts of a key
     #[arg(long, value_name = "NAME")]
     pub(crate) table: Option<String>,
-    /// On a terminal, do not ask before deleting every key
+    /// Allow an empty prefix, and do not ask before deleting every key
     #[arg(long, short)]
     pub(crate) yes: bool,
 }
@@ -107,7 +109,7 @@ pub(crate) struct IncrArgs {
 pub(crate) struct TxnArgs {
     /// A file with one object on each line; - is standard input
     pub(crate) path: PathBuf,
-    /// On a terminal, do not ask before deleting every key
+    /// Allow an empty prefix, and do not ask before deleting every key
     #[arg(long, short)]
     pub(crate) yes: bool,
 }

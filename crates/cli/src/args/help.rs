@@ -8,8 +8,8 @@
 
 pub(super) const GENERAL: &str = "\
 Keys and values are bytes. The output shows unprintable bytes as \\xNN (hexadecimal) and a backslash as \\\\. Keys on the
-command line are read the same way. Values are stored as typed; `pentad put --help` describes the one exception. --raw
-turns \\xNN and \\\\ off everywhere.
+command line are read the same way, and values are stored as typed. An ambiguous backslash, as in C:\\x64, is refused.
+--raw turns \\xNN and \\\\ off everywhere, and --escaped reads them all.
 
 --store pentad://HOST:PORT,HOST:PORT is a cluster, the same as --endpoints HOST:PORT,HOST:PORT.
 --store s3://BUCKET/PREFIX (also gs://, az://) is a store on object storage, in a build with the feature s3, gcs or
@@ -25,16 +25,19 @@ Exit codes:
   130  interrupted (Ctrl-C, SIGTERM, SIGHUP)";
 
 pub(super) const GET: &str = "\
-On a terminal, a newline follows a value that does not end with one, unless you pass --raw.
+A pipe or a file gets the value byte for byte. A terminal gets \\xNN for unprintable bytes other than newlines and tabs, and
+a newline at the end, unless you pass --raw.
 
 With --json, one object: {\"key\", \"value\"}, as in the jsonl format.";
 
 pub(super) const LOG: &str = "\
 Shows one commit on each line, oldest first: sequence, time (UTC), number of changes, and the first keys, with + for a stored
-value and - for a delete.
+value and - for a delete. Only the changes of one keyspace count; --namespace selects another. A commit that has none of
+them shows `in another namespace, or without keys`.
 
 With --json, one object for each commit: {\"sequence\", \"time\" (RFC 3339), \"time_ns\" (since 1970), \"changes\": [{\"op\": \"put\",
-\"key\", \"bytes\"} or {\"op\": \"delete\", \"key\"}]}; \"key_base64\" replaces \"key\" if it is not UTF-8.";
+\"key\", \"bytes\"} or {\"op\": \"delete\", \"key\"}]}; \"key_base64\" replaces \"key\" if it is not UTF-8. A commit without
+changes in this keyspace adds \"elsewhere\": true.";
 
 pub(super) const WATCH: &str = "\
 Shows each commit that changes a watched key, once and in order. A put shows its deadline. An expiry is not a commit and is not
@@ -125,10 +128,11 @@ pub(super) const PUT: &str = "\
 The value is stored as typed, with its backslashes: JSON, paths and patterns need no doubling.
   pentad --store demo put cfg '{\"path\":\"C:\\\\temp\",\"text\":\"a\\nb\"}'
   pentad --store demo put dir 'C:\\temp'
-There is one exception. A value that is not JSON, and in which every backslash begins \\xNN (a hexadecimal byte) or \\\\ (a
-backslash), is read as escaped text. A note on standard error says so.
+A value is refused as ambiguous if it is not JSON, and every backslash in it begins \\xNN (a hexadecimal byte) or \\\\ (a
+backslash). --raw stores it as typed, and --escaped reads the escapes. Both options apply to the key too.
+  pentad --store demo put dir 'C:\\x64' --raw
   pentad --store demo put bytes '\\x00\\xff' --escaped
---escaped always reads escapes, without a note. --raw never does.
+  pentad --store demo put dash '\\x2d' --escaped
 
 A value over 8 MiB from standard input is streamed and may have any length. If the condition of an --if option does not hold, nothing
 is stored, and the exit code is 1. Write times as 90s, 15m, 1h 30m, 7d.
@@ -139,7 +143,8 @@ pub(super) const DEL: &str = "\
 Deletes the given keys, names those that do not exist, and then exits with 1. With --prefix, --from or --to it deletes all keys in
 that range and prints their number. Standard error then names the command that undoes the delete.
 
-If the range is everything, as with --prefix \"\", a terminal asks first. After a no, the exit code is 1.
+If the range holds every key, a terminal asks first. After a no, the exit code is 1. Without a terminal, an empty
+--prefix or --from needs --yes.
 
 With --json, one object: {\"deleted\", \"absent\", \"sequence\"}; the sequence is null if nothing was deleted.
 If a token may only write, and only some of the keys existed, \"absent\" is null.";
@@ -177,7 +182,7 @@ Write times as \"90s\", \"15m\", \"1h 30m\", \"7d\". For bytes that are not UTF-
 \"key_base64\".
 
 If a condition does not hold, nothing changes, and the exit code is 1. Like `del --prefix`, delete_prefix names the command
-that undoes it, and a terminal asks before an empty prefix.
+that undoes it, and an empty prefix needs --yes or a yes on a terminal.
 
 With --json, one object: {\"applied\", \"sequence\", \"deleted\", \"renewed\", \"counter\"}.";
 

@@ -1,5 +1,7 @@
 //! Tests the definition of the command line.
 
+use std::ffi::OsStr;
+
 use clap::CommandFactory as _;
 
 use super::*;

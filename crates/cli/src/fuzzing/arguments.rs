@@ -1,7 +1,7 @@
 //! Fuzzes the parser of command lines. The fuzzer's bytes become the words after `pentad`, and no verb runs.
 //!
 //! Properties: clap accepts the line, or refuses it with a message. Each key on an accepted line stands for
-//! one sequence of bytes, or is refused for an invalid escape.
+//! one sequence of bytes, or is refused for an invalid or ambiguous escape.
 
 use std::ffi::{OsStr, OsString};
 
@@ -37,10 +37,9 @@ fn check_arguments(parsed: &Arguments) {
         Verb::Get(arguments) => check_key(global, &arguments.key),
         Verb::Put(arguments) => {
             check_key(global, &arguments.key);
-            // Every value is accepted unless it is declared as escaped.
-            let escaped = false;
-            let is_accepted = |value: &OsString| global.value("value", value, escaped).is_ok();
-            assert!(arguments.value.iter().all(is_accepted));
+            for value in arguments.value.iter().filter(|value| !value.as_encoded_bytes().contains(&b'\\')) {
+                assert_eq!(global.value("value", value).unwrap(), value.as_encoded_bytes());
+            }
         }
         Verb::Del(arguments) => {
             for key in &arguments.keys {

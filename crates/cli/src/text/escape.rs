@@ -9,6 +9,8 @@
 use std::fmt::Write as _;
 use std::io;
 
+use hex::FromHex as _;
+
 /// The length of `\\`.
 const BACKSLASH_ESCAPE_BYTES: usize = 2;
 /// The length of `\xNN`.
@@ -20,9 +22,22 @@ const HEX_ESCAPE_BYTES: usize = 4;
 /// formatting characters, which could reorder or hide terminal output, are escaped byte by byte; so are bytes
 /// that are not UTF-8.
 pub(crate) fn escape_into(bytes: &[u8], text: &mut String) {
+    escape_except(&[], bytes, text);
+}
+
+/// `bytes` for a person to read: escaped, except for newlines, tabs and backslashes. This cannot be reversed.
+pub(crate) fn readable(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    escape_except(&['\n', '\t', '\\'], bytes, &mut text);
+    text
+}
+
+fn escape_except(kept: &[char], bytes: &[u8], text: &mut String) {
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            if character == '\\' {
+            if kept.contains(&character) {
+                text.push(character);
+            } else if character == '\\' {
                 text.push_str("\\\\");
             } else if is_printable(character) {
                 text.push(character);
@@ -67,8 +82,8 @@ pub(crate) fn unescape(text: &[u8]) -> Result<Vec<u8>, String> {
         bytes.extend_from_slice(&rest[..at]);
         let (byte, escape_length) = match &rest[at + 1..] {
             [b'\\', ..] => (b'\\', BACKSLASH_ESCAPE_BYTES),
-            [b'x', high, low, ..] if let (Some(high), Some(low)) = (hex_digit(*high), hex_digit(*low)) => {
-                (high << 4 | low, HEX_ESCAPE_BYTES)
+            [b'x', high, low, ..] if let Ok([byte]) = <[u8; 1]>::from_hex([*high, *low]) => {
+                (byte, HEX_ESCAPE_BYTES)
             }
             _ => {
                 // The message counts bytes from 1.
@@ -86,35 +101,9 @@ pub(crate) fn unescape(text: &[u8]) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// The first escape in `text` that stands for an ASCII letter or digit. [`escape`] never writes such an
-/// escape, so the user may not have meant one, as in the path `C:\x64`.
-pub(crate) fn needless_escape(text: &[u8]) -> Option<&str> {
-    let mut rest = text;
-    while let Some(at) = rest.iter().position(|&byte| byte == b'\\') {
-        if let Some(candidate) = rest.get(at..at + HEX_ESCAPE_BYTES)
-            && candidate[1] == b'x'
-            && unescape(candidate).is_ok_and(|bytes| bytes[0].is_ascii_alphanumeric())
-        {
-            return str::from_utf8(candidate).ok();
-        }
-        // The byte after the backslash is skipped too, so that the second half of `\\` begins no escape.
-        rest = &rest[rest.len().min(at + BACKSLASH_ESCAPE_BYTES)..];
-    }
-    None
-}
-
 fn push_hex_escapes(bytes: &[u8], text: &mut String) {
     for byte in bytes {
         write!(text, "\\x{byte:02x}").expect("writing to a string");
-    }
-}
-
-fn hex_digit(digit: u8) -> Option<u8> {
-    match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        b'A'..=b'F' => Some(digit - b'A' + 10),
-        _ => None,
     }
 }
 
@@ -163,12 +152,6 @@ mod tests {
             let refusal = unescape(text.as_bytes()).unwrap_err();
             assert!(refusal.contains("at byte 3"), "{text}: {refusal}");
         }
-    }
-
-    #[test]
-    fn an_escape_that_nobody_needs_is_found() {
-        assert_eq!(needless_escape(br"C:\x64"), Some(r"\x64"));
-        assert_eq!(needless_escape(br"a\x00\xff\x2d\\x64\"), None);
     }
 
     proptest! {

@@ -51,6 +51,30 @@ fn ranges_are_deleted_in_one_commit() {
     }
 }
 
+/// In a script, `del --prefix "$UNSET"` emptied the store.
+#[test]
+fn f47_an_empty_prefix_needs_yes_without_a_terminal() {
+    let sandbox = Sandbox::new();
+    let run = |line: &str| sandbox.run(&Vec::from_iter(line.split(' ')));
+    sandbox.write("all", r#"{"delete_prefix":""}"#);
+    for (line, part) in [
+        ("del --prefix=", ""),
+        ("del --from=", ""),
+        ("del --from= --to z", ""),
+        ("txn all", ""),
+        ("del --prefix=", " --namespace n"),
+        ("del --prefix=", " --table t"),
+    ] {
+        let key_type = if part.contains("--table") { " --key-type str" } else { "" };
+        assert_eq!(run(&format!("put k 1{part}{key_type}")).code, 0);
+        let refused = run(&format!("{line}{part}"));
+        assert!(refused.code == 2 && refused.errors.contains("--yes"), "{line}{part}: {refused:?}");
+        assert_eq!(run(&format!("get k{part}")).text(), "1");
+        assert_eq!(run(&format!("{line}{part} --yes")).code, 0);
+        assert_eq!(run(&format!("get k{part}")).code, 1);
+    }
+}
+
 #[test]
 fn numbers_are_added_to() {
     let sandbox = Sandbox::new();

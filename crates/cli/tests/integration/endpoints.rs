@@ -19,7 +19,7 @@ fn entries_are_put_got_counted_and_deleted_alike() {
         &["put", "user:2", "Barbara", "--if-absent"],
         &["put", "user:2", "Barbara", "--if-value", "Grace"],
         &["put", "user:2", "Grace", "--if-sequence", "2"],
-        &["put", "user:3", "\\xff\\x00"],
+        &["put", "user:3", "\\xff\\x00", "--escaped"],
         &["put", "", ""],
         &["get", ""],
         &["get", "user:9"],

@@ -39,7 +39,7 @@ fn a_missing_key_is_absent() {
 #[test]
 fn escapes_name_any_byte_and_raw_takes_them_as_they_are() {
     let sandbox = Sandbox::new();
-    sandbox.done(&["put", "k\\x00\\\\", "\\xff\\x0a"]);
+    sandbox.done(&["put", "k\\x00\\\\", "\\xff\\x0a", "--escaped"]);
     assert_eq!(sandbox.done(&["get", "k\\x00\\\\"]).bytes, b"\xff\n");
     assert_eq!(sandbox.done(&["scan"]).text(), "k\\x00\\\\\t\\xff\\x0a\n");
     assert_eq!(sandbox.done(&["scan", "--raw"]).bytes, b"k\0\\\t\xff\n\n");
@@ -73,7 +73,7 @@ fn scan_includes_both_ends() {
 #[test]
 fn scan_in_json_can_be_imported_again() {
     let sandbox = filled();
-    sandbox.done(&["put", "\\xff", "\\xfe"]);
+    sandbox.done(&["put", "\\xff", "\\xfe", "--escaped"]);
     let rows = sandbox.done(&["scan", "--json", "--from", "user:3"]);
     insta::assert_snapshot!(rows.text(), @r#"
     {"key":"user:3","value":"Barbara"}

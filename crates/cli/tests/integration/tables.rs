@@ -37,7 +37,7 @@ fn tables_are_listed_and_read_by_the_parts_of_their_keys() {
         ("scan --table orders --count", "3\n"),
         ("scan --table blobs", "00fe\t\\xf6raw\n"),
         ("scan --table old", "\\x01\t1\n"),
-        (r"get --table orders ada\x2c\x20b,7", "3"),
+        (r"get --table orders ada\x2c\x20b,7 --escaped", "3"),
     ] {
         assert_eq!(run(line).text(), expected, "{line}");
     }
@@ -66,7 +66,7 @@ fn f47_equal_floats_are_one_key_and_old_rows_stay_reachable() {
 
     // These are the rows that 0.1.3 stores for -0.0 and -NaN.
     run(r"put t\x00b\x00\x01\x7f\xff\xff\xff 2");
-    run(r"put t\x00c\x00\x01\x00\x3f\xff\xff 3");
+    run(r"put t\x00c\x00\x01\x00?\xff\xff 3");
     assert_eq!(run("get --table t b,-0.0"), "2");
     run("put --table t b,-0.0 4");
     assert_eq!(run("scan --table t --from b,-0.0 --to b,-0.0"), "b,-0.0\t4\n");

@@ -12,13 +12,18 @@ use crate::support::Sandbox;
 
 /// Runs a line of the shell, types `typed`, and returns the exit code and the screen.
 pub(crate) fn on_terminal(sandbox: &Sandbox, line: &str, typed: &str) -> (i32, String) {
+    let (code, screen) = with_control_sequences(sandbox, line, typed);
+    (code, strip_ansi_codes(&screen).into_owned())
+}
+
+fn with_control_sequences(sandbox: &Sandbox, line: &str, typed: &str) -> (i32, String) {
     let mut script = sandbox.program("script");
     script.args(["-qec", &format!("stty cols 80 rows 24; \"$PROGRAM\" {line}"), "/dev/null"]);
     script.env("PROGRAM", env!("CARGO_BIN_EXE_pentad")).env("PENTAD_STORE", "store").env("SHELL", "/bin/sh");
     let mut child = script.stdin(Stdio::piped()).spawn().expect("`script` of util-linux is installed");
     child.stdin.take().unwrap().write_all(typed.as_bytes()).unwrap();
     let ran = Ran::from(child.wait_with_output().unwrap());
-    (ran.code, strip_ansi_codes(ran.text()).replace("\r\n", "\n"))
+    (ran.code, ran.text().replace("\r\n", "\n"))
 }
 
 #[test]
@@ -41,6 +46,29 @@ fn only_a_terminal_gets_ended_and_shortened_lines() {
     ] {
         assert_eq!(on_terminal(&sandbox, line, "").1, expected, "{line}");
     }
+}
+
+/// A value could clear the screen, or set the title of the window.
+#[test]
+fn f47_get_sends_no_control_sequence_to_a_terminal() {
+    let sandbox = Sandbox::new();
+    let value = "\x1b[2J\u{9b}\r\tC:\\茶\n";
+    // The long value is read in pieces, which split its characters.
+    let long = "茶".repeat(3 << 20);
+    for (key, value) in [("k", value.as_bytes()), ("long", long.as_bytes()), ("cut", b"a\n\xe8\x8c")] {
+        assert_eq!(sandbox.run_with(&["put", key], value).code, 0);
+    }
+    let screen = |line| with_control_sequences(&sandbox, line, "").1;
+    assert_eq!(screen("get k 2>note"), "\\x1b[2J\\xc2\\x9b\\x0d\tC:\\茶\n");
+    assert!(String::from_utf8(sandbox.read("note")).unwrap().contains("--raw"));
+    assert_eq!(screen("get cut 2>note"), "a\n\\xe8\\x8c\n");
+    assert!(screen("get long") == long + "\n");
+    assert_eq!(screen("get k --raw"), value);
+    assert_eq!(screen("get k | cat"), value);
+
+    let json = screen("get k --json");
+    assert!(!json.trim_end().contains(char::is_control), "{json:?}");
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["value"], value);
 }
 
 #[test]
@@ -106,7 +134,6 @@ fn a_terminal_asks_before_every_key_is_deleted() {
         ("txn all", "n\n", true, "2\n"),
         ("del --prefix ''", "y\n", true, "0\n"),
         ("del --prefix '' --yes", "", false, "0\n"),
-        ("del --prefix '' </dev/null", "", false, "0\n"),
         ("del --from b", "", false, "1\n"),
     ] {
         sandbox.done(&["import", "rows.tsv", "--no-header"]);

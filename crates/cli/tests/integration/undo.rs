@@ -37,7 +37,7 @@ fn the_undo_restores_the_deleted_keys_and_no_others() {
         }
         // Each delete, and a key that changes before the undo.
         for (delete, other) in [
-            ("del --prefix=", "a --namespace=-n"),
+            ("del --prefix= --yes", "a --namespace=-n"),
             (r"del --raw --prefix=-'$\", "z"),
             ("del --to b", "z"),
             ("del --from b", "0"),
@@ -80,7 +80,9 @@ fn f41_an_undo_leaves_later_writes_alone_and_can_be_repeated() {
                 assert_eq!(ran.code, 0, "{line}: {}", ran.errors);
             }
         };
-        script("put a 1; put b 1; put c 1; put d 1; prune --keep 0; del --prefix=; put b 2; put c 2; del c");
+        script(
+            "put a 1; put b 1; put c 1; put d 1; prune --keep 0; del --prefix= --yes; put b 2; put c 2; del c",
+        );
         assert_eq!(run("undo 6").text(), "restored 2 entries that commit 6 deleted\n");
         script("del d; undo 6");
         assert_eq!(run("scan --namespace n").text(), "a\t1\nb\t2\n");

@@ -5,7 +5,7 @@ use crate::support::Sandbox;
 fn filled() -> Sandbox {
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "user:1", "Ada"]);
-    sandbox.done(&["put", "other", "\\x00"]);
+    sandbox.done(&["put", "other", "\\x00", "--escaped"]);
     sandbox.done(&["put", "user:1", "Grace"]);
     sandbox.done(&["del", "user:1", "other"]);
     sandbox

@@ -11,8 +11,8 @@ use clap::{Arg, ArgAction, CommandFactory as _};
 use crate::args::Arguments;
 
 /// Global options that do not apply to a node, and options that are not settings.
-const NOT_SETTINGS: [&str; 8] =
-    ["endpoints", "token-file", "namespace", "raw", "json", "config", "help", "version"];
+const NOT_SETTINGS: [&str; 9] =
+    ["endpoints", "token-file", "namespace", "raw", "escaped", "json", "config", "help", "version"];
 
 /// An unknown name gets a suggestion only if a setting is more similar than this. The Jaro-Winkler similarity
 /// goes from 0 to 1.
@@ -108,7 +108,8 @@ mod tests {
         assert_eq!(find("listen").defaults, ["127.0.0.1:7420"]);
         assert!(find("insecure").is_switch && find("join").is_list && !find("store").is_switch);
 
-        for name in ["endpoints", "token-file", "raw", "json", "config", "wait-for-store", "help"] {
+        for name in ["endpoints", "token-file", "raw", "escaped", "json", "config", "wait-for-store", "help"]
+        {
             assert!(schema.find(name).is_err(), "{name}");
         }
         assert!(schema.find("snapshot-byte").unwrap_err().ends_with("did you mean `snapshot-bytes`?"));

@@ -1,7 +1,7 @@
 //! `log`: lists the commits that the store still retains, oldest first.
 //!
 //! Each commit becomes one line of text, or one JSON object with `--json`. The list includes the commits that
-//! changed nothing in the selected keyspace.
+//! changed no key of the selected keyspace, and marks them.
 
 use pentad_engine::Timestamp;
 use pentad_keyspace::{Blocking, Change, Commit, Error, ErrorKind, wait};
@@ -50,7 +50,11 @@ pub(crate) fn run(global: &Global, arguments: &LogArgs) -> Result<()> {
 /// Formats the sequence, the time, the number of changes and the first keys, with tabs between these four.
 /// A `+` before a key marks a put, and a `-` marks a delete.
 fn commit_line(commit: &Commit) -> String {
-    let changes = counted(commit.changes.len() as u64, "change", "changes");
+    let changes = match commit.changes.len() {
+        // Entries that were stored by their hash alone have no keys, and are not listed.
+        0 => "in another namespace, or without keys".to_owned(),
+        number => counted(number as u64, "change", "changes"),
+    };
     let mut line = format!("{}\t{}\t{changes}", commit.sequence, rfc3339(Timestamp(commit.time)));
     for (index, change) in commit.changes.iter().take(KEYS_SHOWN).enumerate() {
         line.push(if index == 0 { '\t' } else { ' ' });
@@ -66,12 +70,16 @@ fn commit_line(commit: &Commit) -> String {
 /// Formats a commit as JSON, with all its changes.
 fn commit_object(commit: &Commit) -> Value {
     let changes: Vec<_> = commit.changes.iter().map(change_object).collect();
-    json!({
+    let mut object = json!({
         "sequence": commit.sequence,
         "time": rfc3339(Timestamp(commit.time)),
         "time_ns": commit.time,
         "changes": changes,
-    })
+    });
+    if commit.changes.is_empty() {
+        object["elsewhere"] = true.into();
+    }
+    object
 }
 
 /// Formats a change as JSON. A put shows the length of its value, not the value itself.

@@ -13,9 +13,9 @@ use pentad_keyspace::tables::commit_plain_blocking;
 use pentad_keyspace::{At, Batch, Bytes, ErrorKind, KeyRange, Lookup, Outcome, escape_key, wait};
 use serde_json::{Map, Value, json};
 
-use super::range_delete::{Undo, confirm, holds_all};
+use super::range_delete::{Undo, confirm, holds_all, refuse_in_script};
 use super::tables::Table;
-use crate::args::{DelArgs, Global, key_range};
+use crate::args::{DelArgs, Global};
 use crate::error::{Failure, Result};
 use crate::place::Place;
 use crate::place::session::{self, Access};
@@ -29,7 +29,11 @@ pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
     if arguments.keys.is_empty() {
         return delete_range(global, arguments);
     }
-    let plain_keys = arguments.keys.iter().map(|key| global.bytes("key", key)).collect::<Result<Vec<_>>>()?;
+    let plain_keys = arguments
+        .keys
+        .iter()
+        .map(|key| global.bytes_in(arguments.table.as_deref(), "key", key))
+        .collect::<Result<Vec<_>>>()?;
     session::open(global, Access::Write, |place| {
         let table = open_table(place, arguments)?;
         let mut keys = match &table {
@@ -145,11 +149,9 @@ struct Selection {
 
 /// Deletes all keys that match the options, and prints how many they were.
 fn delete_range(global: &Global, arguments: &DelArgs) -> Result<()> {
-    let prefix = arguments.prefix.as_deref();
-    let from = arguments.from.as_deref();
-    let to = arguments.to.as_deref();
-    let plain_range =
-        key_range(global.key("--prefix", prefix)?, global.key("--from", from)?, global.key("--to", to)?);
+    let bounds @ [prefix, from, to] =
+        [&arguments.prefix, &arguments.from, &arguments.to].map(Option::as_deref);
+    let plain_range = global.range_in(arguments.table.as_deref(), bounds)?;
     // The range within a table depends on its key type, which only the open store knows.
     let select = |place: &Place| -> Result<Selection> {
         Ok(match open_table(place, arguments)? {
@@ -158,6 +160,11 @@ fn delete_range(global: &Global, arguments: &DelArgs) -> Result<()> {
         })
     };
 
+    for (option, bound) in [("--prefix", prefix), ("--from", from)] {
+        if !arguments.yes && bound.is_some_and(OsStr::is_empty) {
+            refuse_in_script(option)?;
+        }
+    }
     // A user who names a prefix knows what goes, and is not asked even if the store has no other keys.
     if !arguments.yes && prefix.is_none_or(OsStr::is_empty) {
         confirm(global, arguments.table.as_deref(), |place| {

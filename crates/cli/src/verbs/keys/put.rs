@@ -25,9 +25,9 @@ use crate::terminal::progress::Progress;
 
 /// Stores the value. Fails if the condition does not hold.
 pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
-    let plain_key = global.bytes("key", &arguments.key)?;
+    let plain_key = global.bytes_in(arguments.table.name.as_deref(), "key", &arguments.key)?;
     let given_value = match &arguments.value {
-        Some(value) if value != "-" => Some(global.value("the value", value, arguments.escaped)?),
+        Some(value) if value != "-" => Some(global.value("the value", value)?),
         // The value comes from standard input. That may take long, so Ctrl-C must end the read cleanly.
         _ => {
             interrupt::watch()?;
@@ -35,7 +35,7 @@ pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
         }
     };
     let if_value = match &arguments.if_value {
-        Some(value) => Some(global.value("the value of --if-value", value, arguments.escaped)?),
+        Some(value) => Some(global.value("the value of --if-value", value)?),
         None => None,
     };
     let result = session::open(global, Access::for_table(&arguments.table), |place| {

@@ -1,6 +1,7 @@
 //! The two safeguards of a range delete, for `del` and `txn`. The drop of a namespace uses the second one.
 //!
-//! 1. Before a delete that takes every key, `confirm` asks the user.
+//! 1. Before a delete that takes every key, `confirm` asks the user. Where nobody can answer,
+//!    `refuse_in_script` refuses an empty prefix or start.
 //! 2. After the commit, `Undo::of` finds out whether the store still has the deleted entries. Once the store
 //!    is closed, `Undo::report` prints the `pentad undo` command that brings them back.
 //!
@@ -23,6 +24,17 @@ use crate::place::session::{self, Access};
 use crate::terminal;
 use crate::terminal::output::{program, shell_key, shell_option, warn};
 use crate::text::escape::escape;
+
+/// Fails without a terminal, because the argument `what` is empty, which an unset variable may have caused. The
+/// keys of the store do not count here, so that a script that works today also works tomorrow.
+pub(super) fn refuse_in_script(what: &str) -> Result<()> {
+    if terminal::can_ask() {
+        return Ok(());
+    }
+    Err(Failure::Usage(format!(
+        "an empty {what} can delete every key, so it needs --yes; nothing was changed"
+    )))
+}
 
 /// On a terminal, asks before a delete that takes all keys of the keyspace, or of `table`. Fails if the user
 /// declines. The callback `takes_all` decides in the open store whether the delete is such a delete.

@@ -12,7 +12,7 @@ use std::io::{self, Write};
 use pentad_keyspace::{Aged, Blocking, Scan, Values};
 
 use super::tables::{Table, marker_length};
-use crate::args::{Global, ScanArgs, key_range};
+use crate::args::{Global, ScanArgs};
 use crate::error::Result;
 use crate::place::session;
 use crate::terminal;
@@ -21,21 +21,16 @@ use crate::text::escape::{escape, write_escaped};
 use crate::text::json::write_row;
 
 pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
-    let prefix = global.key("prefix", arguments.prefix.as_deref())?;
-    let from = global.key("--from", arguments.from.as_deref())?;
-    let to = global.key("--to", arguments.to.as_deref())?;
-    let plain_range = key_range(prefix, from, to);
+    let bounds @ [prefix, from, to] =
+        [&arguments.prefix, &arguments.from, &arguments.to].map(Option::as_deref);
+    let plain_range = global.range_in(arguments.table.as_deref(), bounds)?;
     let values = if arguments.keys { Values::None } else { Values::All };
     let limit = arguments.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     session::read(global, arguments.reading, arguments.as_of, |place| {
         let table = arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()?;
         // With `--table`, the bounds are keys of that typed table, and the table converts them itself.
         let range = match &table {
-            Some(table) => table.range(
-                arguments.prefix.as_deref(),
-                arguments.from.as_deref(),
-                arguments.to.as_deref(),
-            )?,
+            Some(table) => table.range(prefix, from, to)?,
             None => plain_range,
         };
         let view = &*place.plain_view(&range)?;

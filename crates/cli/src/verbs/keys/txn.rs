@@ -18,7 +18,7 @@ use pentad_keyspace::{Batch, KeyRange, Outcome, Step};
 use serde_json::json;
 
 use self::read::{Limits, batch_of};
-use super::range_delete::{Undo, confirm, holds_all};
+use super::range_delete::{Undo, confirm, holds_all, refuse_in_script};
 use crate::args::{Global, TxnArgs};
 use crate::error::{Failure, Result};
 use crate::formats::RowError;
@@ -32,6 +32,7 @@ pub(crate) fn run(global: &Global, arguments: &TxnArgs) -> Result<()> {
     let deleted_ranges = deleted_ranges_of(&batch);
     let all_keys = KeyRange::prefix("");
     if !arguments.yes && deleted_ranges.contains(&all_keys) {
+        refuse_in_script("delete_prefix")?;
         // `holds_all` is false for an empty keyspace, which needs no question.
         let table = None;
         confirm(global, table, |place| holds_all(place, &all_keys, b""))?;

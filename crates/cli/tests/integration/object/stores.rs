@@ -117,3 +117,16 @@ fn f47_a_writing_verb_shuts_out_a_writer_only_on_request() {
     pentad_testkit::until("the old writer stops reading", || writer.get(b"k").is_err());
     assert_eq!(shell.done("--store URL get k").text(), "new");
 }
+
+/// `log` showed such a commit as "0 changes".
+#[test]
+fn f47_the_log_marks_a_commit_in_another_namespace_in_every_place() {
+    let shell = Shell::new();
+    for store in ["d", "URL/d", "pentad://NODE"] {
+        let done = |line: &str| shell.done(&format!("--store {store} {line}"));
+        done("put k v --namespace n");
+        assert!(done("log").text().ends_with("\tin another namespace, or without keys\n"), "{store}");
+        assert_eq!(done("log --json").json().last().unwrap()["elsewhere"], true, "{store}");
+        assert!(done("log --namespace n").text().ends_with("\t1 change\t+k\n"), "{store}");
+    }
+}
