@@ -33,7 +33,7 @@ fn the_verb_bound_sets_and_removes_the_size_bound_of_a_directory() {
     let stats = &sandbox.done(&["stats", "--json"]).json()[0];
     assert_eq!((&stats["bound"]["size_max"], &stats["namespaces"][1]["keys"]), (&100_000.into(), &2.into()));
     assert_eq!(stats["bound"]["size_bytes"], 2 * (12 + 1 + 40_000));
-    assert!(sandbox.done(&["stats"]).text().contains("namespace       \"cache\": 2 keys, about 78.1 KiB\n"));
+    assert!(sandbox.done(&["stats"]).text().contains("namespace       \"cache\": 2 keys, about 78.2 KiB\n"));
     sandbox.done(&["bound", BOUND, "--evict"]);
     assert_eq!(put("c").code, 0);
     sandbox.done(&["bound", "none"]);
