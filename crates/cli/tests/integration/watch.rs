@@ -83,15 +83,14 @@ fn a_limit_does_not_cut_a_large_range_delete() {
 fn f47_a_watch_and_an_undo_begin_after_the_drop_of_their_namespace() {
     let sandbox = Sandbox::new();
     let run = |line: &str| sandbox.run(&Vec::from_iter(line.split(' ')));
-    // The first put also creates the namespace, so the delete is commit 3.
     for line in
         ["put old 1 --namespace n", "del old --namespace n", "namespaces --drop n", "put new 2 --namespace n"]
     {
         assert_eq!(run(line).code, 0, "{line}");
     }
-    assert_eq!(run("watch --namespace n").text(), "6\tput\tnew\t2\n");
-    let resumed = run("watch --namespace n --from 3");
-    assert!(resumed.code != 0 && resumed.errors.contains("commit 4 dropped"), "{resumed:?}");
+    assert_eq!(run("watch --namespace n").text(), "4\tput\tnew\t2\n");
+    let resumed = run("watch --namespace n --from 2");
+    assert!(resumed.code != 0 && resumed.errors.contains("commit 3 dropped"), "{resumed:?}");
 
     assert_eq!(run("put kept 3 --namespace m").code, 0);
     for line in
@@ -99,6 +98,6 @@ fn f47_a_watch_and_an_undo_begin_after_the_drop_of_their_namespace() {
     {
         assert_eq!(run(line).code, 0, "{line}");
     }
-    let undone = run("undo 9 --namespace m");
+    let undone = run("undo 6 --namespace m");
     assert_eq!(run("scan --namespace m").text(), "kept\t3\nl\t5\n", "{undone:?}");
 }

@@ -31,7 +31,7 @@ fn f44_an_import_and_a_copy_say_how_many_entries_were_evicted() {
         let imported = done(&sandbox, store, "import rows.tsv --batch 5000");
         assert!(imported.errors.contains(&evicted()), "{store}: {}", imported.errors);
 
-        done(&sandbox, store, "del --prefix=");
+        done(&sandbox, store, "del --prefix= --yes");
         let mut copy = sandbox.program(env!("CARGO_BIN_EXE_pentad"));
         let copied = crate::run::Ran::from(copy.args(["copy", "source", store]).output().unwrap());
         assert_eq!(copied.code, 3);

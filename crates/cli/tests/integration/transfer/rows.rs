@@ -166,7 +166,7 @@ fn the_form_of_the_input_must_be_known() {
 #[test]
 fn an_entry_that_a_format_cannot_hold_is_refused_by_name_and_leaves_no_file() {
     let sandbox = Sandbox::new();
-    sandbox.done(&["put", "a\\x09b", "v\\x0aw\\xff"]);
+    sandbox.done(&["put", "a\\x09b", "v\\x0aw\\xff", "--escaped"]);
     for (file, message) in [
         ("out.tsv", "a line break, as under the key \"a\\x09b\""),
         ("out.csv", "bytes that are not text, as under the key \"a\\x09b\""),
