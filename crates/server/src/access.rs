@@ -15,6 +15,7 @@ mod rights;
 mod service;
 
 pub(crate) use bearer::{Access, refuse};
+pub(crate) use rights::LEASES;
 pub(crate) use service::{NO_TOKEN, Service};
 #[cfg(test)]
 pub(crate) use {bearer::Bearer, bearer::TokenStore, rate::Rates};

@@ -49,7 +49,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "NAME", value_parser = decode::named)]
     pub(crate) encoding: Option<&'static encoding_rs::Encoding>,
     /// Rows: change no byte, and keep byte-order marks, carriage returns and empty rows
-    #[arg(long, conflicts_with_all = ["encoding", "separator"])]
+    #[arg(long, conflicts_with = "encoding")]
     pub(crate) exact: bool,
     /// tsv, csv: remove the apostrophes that `export --formulas-as-text` added
     #[arg(long)]

@@ -29,7 +29,7 @@ pub(super) enum FirstRow {
     Entry,
     /// A header with the expected names: `key` and `value`, or those that the user has chosen.
     Named,
-    /// A header by `--header` or `--row-as-json`.
+    /// A header by `--header`.
     Declared,
     /// A header by its nameless first column. Each row must confirm that with its number.
     Frame,
@@ -71,11 +71,13 @@ impl Layout {
 
         let field = |column: usize| row.get(column).map_or(&b""[..], |field| field.bytes);
         let (key, value) = (field(layout.key), field(layout.value.unwrap_or(layout.key)));
-        let could_be_header = is_name(key) && !key.iter().any(|byte| b":/@".contains(byte)) && is_name(value);
+        let has_names = is_name(key) && !key.iter().any(|byte| b":@".contains(byte)) && is_name(value);
+        // The names of the members depend on the answer, so `--row-as-json` takes no risk.
+        let could_be_header = has_names || choice.row_as_json;
         if !has_header && dialect.header.is_none() && could_be_header {
-            let (key, value) = (shown(key), shown(value));
             return Err(format!(
-                "{key} and {value} may be a header or an entry; add --header or --no-header"
+                "the row of {} may be a header or an entry; add --header or --no-header",
+                shown(key)
             ));
         }
         Ok(layout)
@@ -175,21 +177,21 @@ impl Layout {
 fn kind_of(row: &[Field<'_>], names: &[String], dialect: &Dialect) -> FirstRow {
     let mut chosen = dialect.choice.key.iter().chain(&dialect.choice.value);
     let has_chosen_name = chosen.any(|column| column_by_number(column, row.len()).is_none());
-    let is_frame =
-        names.len() > 2 && names[0].is_empty() && names[1..].iter().all(|name| is_name(name.as_bytes()));
+    let is_frame = names.len() > 2
+        && names[0].is_empty()
+        && names[1..].iter().all(|name| !name.is_empty() && is_name(name.as_bytes()));
     match dialect.header {
         Some(false) => FirstRow::Entry,
         _ if has_chosen_name || has_key_and_value(row.iter().copied()) => FirstRow::Named,
-        None if !dialect.choice.row_as_json && is_frame => FirstRow::Frame,
-        None if !dialect.choice.row_as_json => FirstRow::Entry,
-        _ => FirstRow::Declared,
+        Some(true) => FirstRow::Declared,
+        None if is_frame => FirstRow::Frame,
+        None => FirstRow::Entry,
     }
 }
 
-/// Whether `field` begins as the name of a column does.
+/// Whether `field` could name a column, unlike a number, a date or JSON.
 fn is_name(field: &[u8]) -> bool {
-    let text = field.trim_ascii().utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    text.starts_with(|first: char| first.is_alphabetic() || first == '_' || first == '#')
+    !field.trim_ascii().first().is_some_and(|first| first.is_ascii_digit() || b"+-[{".contains(first))
 }
 
 /// Whether a row has the names `key` and `value`, in any letter case.

@@ -10,16 +10,30 @@
 //! 'tea      'tea       no formula, so neither side changes it
 //! ```
 
-use std::borrow::Cow;
+/// The cells of `field`, each with the byte that ends it. A spreadsheet may split at semicolons or tabs, whatever the
+/// separator of the file is.
+fn cells(field: &[u8]) -> impl Iterator<Item = &[u8]> {
+    field.split_inclusive(|byte| b";\t".contains(byte))
+}
 
-/// Puts an apostrophe before a formula.
-pub(super) fn mark(cell: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
-    if needs_mark(&cell) { [b"'", &*cell].concat().into() } else { cell }
+/// Whether a spreadsheet would run any cell of `field`.
+pub(super) fn has_formula(field: &[u8]) -> bool {
+    cells(field).any(is_formula)
+}
+
+/// Puts an apostrophe before each formula.
+pub(super) fn mark(field: &[u8]) -> Vec<u8> {
+    cells(field)
+        .flat_map(|cell| [if needs_mark(cell) { &b"'"[..] } else { b"" }, cell])
+        .flatten()
+        .copied()
+        .collect()
 }
 
 /// The inverse of [`mark`].
-pub(super) fn unmark(cell: &[u8]) -> &[u8] {
-    cell.strip_prefix(b"'").filter(|original| needs_mark(original)).unwrap_or(cell)
+pub(super) fn unmark(field: &[u8]) -> Vec<u8> {
+    let original = |cell| <[u8]>::strip_prefix(cell, b"'").filter(|rest| needs_mark(rest)).unwrap_or(cell);
+    cells(field).flat_map(original).copied().collect()
 }
 
 /// Whether `cell` is a formula after any number of apostrophes.
@@ -30,7 +44,8 @@ fn needs_mark(cell: &[u8]) -> bool {
 
 /// Whether a spreadsheet would run `cell`. A lone `=`, `@`, `+` or `-` is harmless, and so is a signed
 /// number.
-pub(super) fn is_formula(cell: &[u8]) -> bool {
+fn is_formula(cell: &[u8]) -> bool {
+    let cell = cell.strip_suffix(b";").unwrap_or(cell);
     // Spreadsheets skip leading spaces and quotes.
     let start = cell.iter().take_while(|byte| byte.is_ascii_whitespace() || **byte == b'"').count();
     match cell[start..].trim_ascii_end() {
@@ -58,19 +73,19 @@ mod tests {
 
     #[test]
     fn formulas_are_found_and_numbers_are_not() {
-        for formula in ["=1+1", "+A1", "-2+3", "@SUM(A1)", " =1", "\t=1", "\"=1\"", "-inf"] {
-            assert!(is_formula(formula.as_bytes()), "{formula}");
+        for formula in ["=1+1", "+A1", "-2+3", "@SUM(A1)", " =1", "\t=1", "\"=1\"", "-inf", "x;=1;y"] {
+            assert!(has_formula(formula.as_bytes()), "{formula}");
         }
-        for text in ["", "-", "-5", "+3,50", "-1e-9", "a=b", "'=1", "a@b"] {
-            assert!(!is_formula(text.as_bytes()), "{text}");
+        for text in ["", "-", "-5", "+3,50", "-1e-9", "a=b", "'=1", "a@b", "1;-2;3"] {
+            assert!(!has_formula(text.as_bytes()), "{text}");
         }
     }
 
     proptest! {
         #[test]
-        fn a_marked_field_has_no_formula_and_comes_back(field in "['=+@\t\r \"a1-]{0,8}") {
-            let marked = mark(field.as_bytes().into());
-            prop_assert!(!is_formula(&marked));
+        fn a_marked_field_has_no_formula_and_comes_back(field in "['=+@;\t\r \"a1-]{0,8}") {
+            let marked = mark(field.as_bytes());
+            prop_assert!(!has_formula(&marked));
             prop_assert_eq!(unmark(&marked), field.as_bytes());
         }
     }

@@ -68,7 +68,7 @@ impl Input {
     /// Returns at least `wanted_bytes` without consuming them, and whether they are the whole input.
     ///
     /// It returns fewer bytes at the end of the input, and if the input pauses after `timeout` has passed.
-    /// The timeout does not end the wait for the first byte.
+    /// The timeout does not end the wait for the first line.
     pub(crate) fn look_ahead(
         &mut self,
         wanted_bytes: usize,
@@ -80,8 +80,8 @@ impl Input {
             if interrupt::requested() {
                 return Err(io::Error::other("interrupted"));
             }
-            let has_bytes = self.buffer.len() > self.position;
-            let may_stop_waiting = Instant::now() >= deadline && has_bytes;
+            let may_stop_waiting =
+                Instant::now() >= deadline && self.buffer[self.position..].contains(&b'\n');
             match self.chunks.recv_timeout(POLL_INTERVAL) {
                 Ok(chunk) => {
                     let chunk = chunk?;

@@ -26,7 +26,7 @@ use serde_json::value::RawValue;
 use crate::formats::columns::{HOW_TO_CHOOSE, list_columns};
 use crate::formats::json_stream::{self, Shape};
 use crate::formats::rows::Visit;
-use crate::formats::table::is_whole_number;
+use crate::formats::table::is_number_of_row;
 use crate::formats::{Dialect, Format, Item, Row, RowError, shown};
 
 /// The members of a row.
@@ -60,7 +60,7 @@ pub(super) fn read(
         if matches!(format, Format::Consul | Format::Etcd) {
             return visit(foreign_item(members, format, dialect, line).map_err(malformed)?);
         }
-        if !members.is_frame() {
+        if !members.is_frame() || members.0.contains_key("header") {
             return visit(item(members, json.get(), dialect, line).map_err(malformed)?);
         }
         rows_of_frame(&members, dialect).map_err(malformed)?.iter().try_for_each(|text| {
@@ -79,11 +79,13 @@ pub(crate) fn is_object_of_entries(start: &[u8]) -> bool {
     let (members, result) = json_stream::members(start);
     let names = Vec::from_iter(members.iter().map(|(name, _)| name.trim().to_ascii_lowercase()));
     let has = |wanted: &str| names.iter().any(|name| name.strip_suffix("_base64").unwrap_or(name) == wanted);
-    let is_row = (has("key") && has("value")) || (has("header") && has("kvs"));
+    let is_of_etcd =
+        members.iter().any(|(name, json)| name == "header" && json.get().contains("\"revision\""));
+    let is_row = is_of_etcd || (has("key") && has("value"));
     let has_other_name = names.iter().any(|name| !NAMES.contains(&&**name));
     // `start` may end anywhere. Any other error may mean that further rows follow.
     match result {
-        Ok(()) => names.is_empty() || (has_other_name && !is_row),
+        Ok(()) => !is_row,
         Err(error) => error.is_eof() && has_other_name && !is_row,
     }
 }
@@ -95,6 +97,12 @@ fn entry_of_member(name: String, json: &RawValue, dialect: &Dialect, line: u64) 
         let name = shown(name.as_bytes());
         return Err(format!(
             "{name} may hold the rows; import only that array, or store it as one value with --exact"
+        ));
+    }
+    if !dialect.exact && json.get().starts_with('{') && value.starts_with(b"{\"0\":") {
+        let name = shown(name.as_bytes());
+        return Err(format!(
+            "{name} may be a column of a data frame; {HOW_TO_CHOOSE}; --exact stores it as one value"
         ));
     }
     Ok(Item::Entry(Row::new(name.into_bytes(), value, line)))
@@ -146,7 +154,7 @@ fn foreign_item(
         return Ok(Item::Leased(key));
     }
     let value = members.take("value").map(|json| from_base64("value", json)).transpose()?.unwrap_or_default();
-    if dialect.choice.value.is_none()
+    if dialect.choice.value.as_deref() != Some("value")
         && let Some(name) = members.0.keys().next()
     {
         return Err(format!("the field {} would be lost; --value value drops it", shown(name.as_bytes())));
@@ -230,7 +238,7 @@ impl<'t> Members<'t> {
     /// The options that read an object with these further members.
     fn advice(&self) -> String {
         let has = |wanted: &str| self.0.keys().any(|name| name.eq_ignore_ascii_case(wanted));
-        if has("kvs") || has("mod_revision") {
+        if has("header") || has("mod_revision") {
             "--format etcd reads the whole output of etcdctl, and decodes its base64".to_owned()
         } else if has("flags") {
             format!(
@@ -248,16 +256,16 @@ fn rows_of_frame(columns: &Members<'_>, dialect: &Dialect) -> Result<Vec<String>
     let mut rows = BTreeMap::<(usize, String), Vec<String>>::new();
     for (name, column) in &columns.0 {
         for (label, json) in Members::of(column.get())?.0 {
-            if !is_whole_number(label.as_bytes()) && !dialect.choice.is_made() {
-                return Err(format!(
-                    "the label {} of a row would be lost; {HOW_TO_CHOOSE}",
-                    shown(label.as_bytes())
-                ));
-            }
             rows.entry((label.len(), label))
                 .or_default()
                 .push(format!("{}:{json}", Value::from(name.as_str())));
         }
+    }
+    let mut labels = rows.keys().zip(0..).filter(|_| !dialect.choice.is_made());
+    if let Some(((_, label), _)) =
+        labels.find(|((_, label), index)| !is_number_of_row(label.as_bytes(), *index))
+    {
+        return Err(format!("the label {} of a row would be lost; {HOW_TO_CHOOSE}", shown(label.as_bytes())));
     }
     Ok(rows.into_values().map(|members| format!("{{{}}}", members.join(","))).collect())
 }

@@ -65,7 +65,9 @@ pub(super) fn split(input: &mut dyn BufRead, shape: Shape, visit: VisitRow<'_>) 
             } else {
                 ""
             };
-            RowError::Malformed { line, what: format!("it is not JSON: {error}{hint}") }
+            let what =
+                if error.is_data() { error.to_string() } else { format!("it is not JSON: {error}{hint}") };
+            RowError::Malformed { line, what }
         })
     })
 }
@@ -179,7 +181,13 @@ impl<'de> Visitor<'de> for &mut Rows<'_, '_> {
         while let Some(name) = members.next_key::<String>()? {
             match (self.shape, &*name) {
                 (Shape::Etcd, "kvs") => members.next_value_seed(&mut *self)?,
-                (Shape::Etcd, "header" | "count" | "more") => members.next_value::<IgnoredAny>().map(drop)?,
+                (Shape::Etcd, "more") if members.next_value()? => {
+                    return Err(de::Error::custom(
+                        "etcd has more keys than this answer; repeat etcdctl without --limit",
+                    ));
+                }
+                (Shape::Etcd, "more") => {}
+                (Shape::Etcd, "header" | "count") => members.next_value::<IgnoredAny>().map(drop)?,
                 (Shape::Etcd, _) => return Err(de::Error::unknown_field(&name, &["header", "kvs"])),
                 _ => self.pass::<A::Error>(Some(name), &members.next_value::<Box<RawValue>>()?)?,
             }

@@ -39,6 +39,13 @@ pub(super) fn read_pairs(
     visit: Visit<'_>,
 ) -> Result<(), RowError> {
     read_lines(dialect, input, visit, |line, text| match text.iter().position(|byte| *byte == b'\t') {
+        Some(_)
+            if line == 1
+                && dialect.header.is_none()
+                && text.trim_ascii().eq_ignore_ascii_case(b"key\tvalue") =>
+        {
+            Err("this row may be a header or an entry; add --header or --no-header".to_owned())
+        }
         Some(tab) => {
             let key = dialect.decode("key", &text[..tab])?;
             Ok(Some(Row::new(key, dialect.decode("value", &text[tab + 1..])?, line)))

@@ -125,11 +125,11 @@ impl Dialect {
 
     /// The bytes that a field stands for. The error calls the field `what`.
     pub(super) fn decode(&self, what: &str, field: &[u8]) -> Result<Vec<u8>, String> {
-        let field = if self.marks_formulas { formulas::unmark(field) } else { field };
+        let field = if self.marks_formulas { formulas::unmark(field) } else { field.to_vec() };
         if self.escaped {
-            unescape(field).map_err(|problem| format!("{what}: {problem}"))
+            unescape(&field).map_err(|problem| format!("{what}: {problem}"))
         } else {
-            Ok(field.to_vec())
+            Ok(field)
         }
     }
 }

@@ -8,7 +8,7 @@
 //! 3. It refuses each row that would lose data, or that has a second reading.
 //! 4. It decodes the key and the value.
 //!
-//! With `--exact`, step 1 skips nothing. A quoted field can contain line breaks, so a row is identified by the line
+//! With `--exact`, step 1 skips only that first line. A quoted field can contain line breaks, so a row is identified by the line
 //! on which it begins.
 
 use std::io::BufRead;
@@ -33,6 +33,8 @@ struct Reader<'r, 'i> {
     dialect: &'r Dialect,
     /// The text of each name in the header, and whether it has quotes. Empty without a header.
     header: Vec<(Vec<u8>, bool)>,
+    /// The entries so far.
+    rows: u64,
 }
 
 pub(super) fn read(
@@ -46,13 +48,15 @@ pub(super) fn read(
         Format::Tsv => Records::new(input, b'\t').with_quote_advice(QUOTES_IN_TSV),
         _ => Records::new(input, dialect.separator.unwrap_or(b',')),
     };
-    let mut reader = Reader { records: records.with_limit_of(dialect), format, dialect, header: Vec::new() };
+    let mut reader =
+        Reader { records: records.with_limit_of(dialect), format, dialect, header: Vec::new(), rows: 0 };
     let Some(layout) = reader.find_table()? else { return Ok(()) };
     let member_names = layout.member_names();
     let mut has_row = layout.first_row == FirstRow::Entry || reader.advance()?;
     while has_row {
         let row = reader.row(&layout, &member_names).map_err(|what| reader.malformed(what))?;
         visit(Item::Entry(row))?;
+        reader.rows += 1;
         has_row = reader.advance()?;
     }
     Ok(())
@@ -66,13 +70,16 @@ impl Reader<'_, '_> {
     /// Reads the next record that is not empty. Returns false at the end of the input.
     fn advance(&mut self) -> Result<bool, RowError> {
         while self.records.advance()? {
+            if self.declares_separator() {
+                continue;
+            }
             if self.dialect.exact {
                 return Ok(true);
             }
             for field in self.records.fields() {
                 check_text(field.bytes, self.records.line())?;
             }
-            if self.records.fields().any(|field| !field.is_blank()) && !self.declares_separator() {
+            if self.records.fields().any(|field| !field.is_blank()) {
                 return Ok(true);
             }
         }
@@ -124,7 +131,8 @@ impl Reader<'_, '_> {
         let text =
             self.records.fields().find(|field| !field.is_blank()).map_or(&b""[..], |field| field.bytes);
         format!(
-            "{} may be a title, a header or an entry; remove it, or add --header or --no-header",
+            "{} stands alone in its row; remove it if it is a title, add --header if it names the first \
+             column, or --no-header if it is a key",
             shown(text)
         )
     }
@@ -197,8 +205,16 @@ impl Reader<'_, '_> {
             return Err(self.too_few_fields(wanted));
         }
         let is_chosen = self.dialect.choice.is_made();
+        // A separator within a field moves the later fields into other columns.
+        if is_chosen && !self.header.is_empty() && self.records.width() > self.header.len() {
+            let (width, names) = (self.records.width(), self.header.len());
+            return Err(format!(
+                "this row has {width} columns, and the header {names}; does a field lack its quotes?"
+            ));
+        }
         for (column, field) in self.records.fields().enumerate() {
-            let is_row_number = column == 0 && layout.has_row_numbers() && is_whole_number(field.bytes);
+            let is_row_number =
+                column == 0 && layout.has_row_numbers() && is_number_of_row(field.bytes, self.rows);
             let is_empty = field.is_blank() && !(column == 0 && layout.first_row == FirstRow::Frame);
             let is_stored = column == layout.key || Some(column) == layout.value;
             if is_stored || is_row_number || is_empty || (is_chosen && column < layout.names.len()) {
@@ -239,7 +255,8 @@ impl Reader<'_, '_> {
     }
 }
 
-pub(super) fn is_whole_number(text: &[u8]) -> bool {
-    let digits = text.trim_ascii();
-    !digits.is_empty() && digits.iter().all(u8::is_ascii_digit)
+/// Whether `text` is the number of the row at `index`. pandas counts from 0, and R from 1.
+pub(super) fn is_number_of_row(text: &[u8], index: u64) -> bool {
+    let number = str::from_utf8(text.trim_ascii()).ok().and_then(|text| text.parse::<u64>().ok());
+    number.is_some_and(|number| number == index || number == index + 1)
 }

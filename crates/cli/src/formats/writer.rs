@@ -69,7 +69,7 @@ impl Writer {
 
     /// Whether a spreadsheet would run a cell of `entry`, although the user has not asked for exact bytes.
     pub(crate) fn has_formula(&self, entry: Entry<'_>) -> bool {
-        let runs = |field| formulas::is_formula(&self.encode(field));
+        let runs = |field| formulas::has_formula(&self.encode(field));
         self.format.is_table() && !self.dialect.exact && (runs(entry.key) || runs(entry.value))
     }
 
@@ -107,7 +107,7 @@ impl Writer {
     fn encode<'f>(&self, field: &'f [u8]) -> Cow<'f, [u8]> {
         let cell =
             if self.dialect.escaped { escape(field).into_bytes().into() } else { Cow::Borrowed(field) };
-        if self.dialect.marks_formulas { formulas::mark(cell) } else { cell }
+        if self.dialect.marks_formulas { formulas::mark(&cell).into() } else { cell }
     }
 
     fn write_field(&self, field: &[u8], out: &mut dyn Write) -> io::Result<()> {

@@ -29,6 +29,8 @@ fn choose_format(source: &mut Source<'_>) -> (Format, Dialect) {
     let is_set = |bit: u8| bits & (1 << bit) != 0;
     let format = FORMATS[usize::from(bits & 0b11)];
     let header = match (bits >> 2) & 0b11 {
+        // Raw tsv has no header, so the reader must know that.
+        _ if format == Format::Tsv && (is_set(4) || !is_set(6)) => Some(false),
         _ if format != Format::Csv => None,
         0 => None,
         1 => Some(true),

@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use pentad_client::Client;
 use pentad_client::wire::StatusResponse;
 use pentad_engine::{Sequence, Store};
-use pentad_keyspace::tables::plain_view;
+use pentad_keyspace::tables::{is_plain, plain_view};
 use pentad_keyspace::{
     At, Blocking, Bytes, Consistency, ErrorKind, Items, KeyRange, Keyspace, Lookup, Namespaces, Row, Scan,
     Status, Values, View, WatchFilter, WatchRequest, escape_key, wait,
@@ -232,7 +232,15 @@ impl Place {
 
     /// Scans the view. An error stands for an unreadable row, and further rows may follow it.
     pub(crate) fn rows(&self, scan: Scan) -> Result<Blocking<Items<Row>>> {
+        if self.spares_tables() {
+            return Ok(Blocking(self.plain_view(&self.range)?.scan(scan)));
+        }
         Ok(Blocking(self.held()?.scan(scan)))
+    }
+
+    /// Whether the user has limited a copy or an export to a plain range, which has no rows of tables.
+    pub(crate) fn spares_tables(&self) -> bool {
+        self.range != KeyRange::ALL && is_plain(&self.range)
     }
 
     /// The value of an entry in the view, piece by piece.

@@ -113,15 +113,20 @@ pub(super) async fn version_of(view: &dyn View, key: &[u8]) -> Result<Option<u64
 pub async fn leased_keys(keys: &dyn View, range: &KeyRange, limit: usize) -> Result<HashSet<Bytes>> {
     let mut leased = HashSet::new();
     let Some(leases) = keys.namespace(NAMESPACE).await? else { return Ok(leased) };
-    let mut rows = leases.scan(Scan::keys(KeyRange::prefix(attachment_key(b""))));
+    // A token for a prefix may read only the attachments of its own keys.
+    let all = KeyRange::prefix(attachment_key(b""));
+    let attached = |bound: &Bound<Bytes>, edge| match bound {
+        Bound::Unbounded => edge,
+        bound => bound.as_ref().map(|key| attachment_key(key)),
+    };
+    let attachments =
+        KeyRange { start: attached(&range.start, all.start), end: attached(&range.end, all.end) };
+    let mut rows = leases.scan(Scan::keys(attachments));
     while leased.len() < limit
         && let Some(row) = rows.try_next().await?
     {
         // Drop the letter `k`.
         let key = row.key.slice(1..);
-        if !range.holds(&key) {
-            continue;
-        }
         let is_current = version_of(keys, &key).await? == version_of(&*leases, &row.key).await?;
         if is_current {
             leased.insert(key);

@@ -32,7 +32,7 @@ use pentad_keyspace::{KeyRange, escape_key};
 use pentad_protocol::security::{Scope, TOKENS, TokenRecord};
 
 /// The namespace of the leases of etcd. The port of etcd writes it on behalf of its clients.
-const LEASES: &str = "etcd-leases";
+pub(crate) const LEASES: &str = "etcd-leases";
 
 /// `Ok` if permitted. Otherwise the missing right, as the end of a sentence that begins with "the token".
 type Verdict = Result<(), Cow<'static, str>>;
@@ -77,8 +77,31 @@ impl Rights {
     #[inline]
     fn check_effect(&self, effect: Effect<'_>) -> Verdict {
         self.check_action(effect.action)?;
-        self.check_target(effect)?;
+        if !self.reads_own_attachments(effect) {
+            self.check_target(effect)?;
+        }
         self.check_internal_data(effect)
+    }
+
+    /// Whether an effect only learns which of the token's own keys have a lease. A copy must leave those keys out. The
+    /// record of such a key is `k` and the key.
+    #[inline]
+    fn reads_own_attachments(&self, Effect { namespace, target, action, .. }: Effect<'_>) -> bool {
+        if namespace != LEASES
+            || !matches!(action, Action::Name | Action::Inspect | Action::Read)
+            || !self.reaches("")
+        {
+            return false;
+        }
+        let own = [b"k", &self.record.prefix[..]].concat();
+        match target {
+            Target::Namespace => true,
+            Target::Key(start) | Target::Prefix(start) => start.starts_with(&own),
+            Target::Range(Bound::Included(start) | Bound::Excluded(start), end) => {
+                is_within(start, end, &own)
+            }
+            _ => false,
+        }
     }
 
     /// Checks that the token has the scopes for an action.

@@ -20,7 +20,7 @@ use pentad_keyspace::{Items, KeyRange, Lookup};
 use pentad_protocol::Failure;
 
 use super::handle::Guest;
-use crate::access::Access;
+use crate::access::{Access, LEASES};
 
 impl Guest {
     /// Refuses unless the token reaches the namespace, and permits `action` on all `targets`.
@@ -104,8 +104,8 @@ impl Guest {
     fn is_limited_to_prefix(&self, name: &str) -> Result<bool, Failure> {
         let Some(prefix) = self.access.restriction()? else { return Ok(false) };
         // The catalog lists the tables of all namespaces, under keys that begin with the namespace. So a
-        // token for one namespace has a prefix there too.
-        Ok(!prefix.is_empty() || name == CATALOG)
+        // token for one namespace has a prefix there too, as it has among the leases.
+        Ok(!prefix.is_empty() || name == CATALOG || name == LEASES)
     }
 
     /// Passes `items` on, and checks the token again before every `items_per_check`-th item. If the token has

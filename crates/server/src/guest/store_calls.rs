@@ -15,6 +15,7 @@ use pentad_keyspace::{Consistency, Error, ErrorKind, Namespaces, Result, Status}
 use pentad_protocol::keyspace::calls;
 
 use super::handle::Guest;
+use crate::access::LEASES;
 use crate::backend::{CALL_MAX, Read, within};
 use crate::error::{Failure, failure_of, stopped};
 use crate::reads;
@@ -39,9 +40,9 @@ impl Guest {
     /// The prefix of the keys that the status of a namespace may count; `None` if the token covers all keys.
     pub(super) fn counted_prefix(&self, name: &str) -> Result<Option<Bytes>, Failure> {
         let Some(prefix) = self.access.restriction()? else { return Ok(None) };
-        if name == CATALOG {
+        if name == CATALOG || name == LEASES {
             // The catalog has a record for each table of the store, and a limited token must not count the
-            // tables of others. No record begins with these bytes, so the count is 0.
+            // tables of others, nor their leases. No record begins with these bytes, so the count is 0.
             return Ok(Some(Bytes::from_static(b"\xff\xff")));
         }
         Ok(Some(prefix))

@@ -64,16 +64,24 @@ pub(super) fn or_warn<T: Default>(result: pentad_keyspace::Result<T>, loss: &'st
 
 /// The tables of `namespace` that have rows in `range`, by name.
 pub(crate) fn tables_of(view: &dyn View, namespace: &str, range: &KeyRange) -> Result<Vec<TableInfo>> {
-    let tables = wait(async {
-        let Some(namespace_view) = view.namespace(namespace).await? else { return Ok(Vec::new()) };
-        tables_in(&*namespace_view, namespace, range).await
-    });
-    or_warn(tables, WITHOUT_TYPES)
+    or_warn(list_tables(view, namespace, range), WITHOUT_TYPES)
+}
+
+fn list_tables(
+    view: &dyn View,
+    namespace: &str,
+    range: &KeyRange,
+) -> pentad_keyspace::Result<Vec<TableInfo>> {
+    let Some(namespace_view) = wait(view.namespace(namespace))? else { return Ok(Vec::new()) };
+    wait(tables_in(&*namespace_view, namespace, range))
 }
 
 /// A batch that defines in `into` the tables of `from` and of its namespaces `names`. The caller commits it.
 pub(super) fn definitions(from: &Place, into: &Place, names: &[String]) -> Result<Batch> {
     let mut batch = Batch::new();
+    if from.spares_tables() {
+        return Ok(batch);
+    }
     let mut add_tables = |source_namespace: &str, target_namespace: &str| -> Result<()> {
         for table in tables_of(from.held()?, source_namespace, &from.range)? {
             add_definition(&mut batch, into, &Definition::of(target_namespace, &table))?;
@@ -96,7 +104,10 @@ pub(super) fn definitions(from: &Place, into: &Place, names: &[String]) -> Resul
 fn add_definition(batch: &mut Batch, into: &Place, table: &Definition) -> Result<()> {
     let Definition { namespace, name, key_type } = table;
     let key_prefix = format!("{name}\0");
-    let target_tables = tables_of(&*wait(into.view(At::NOW))?, namespace, &KeyRange::prefix(&key_prefix))?;
+    let found = wait(into.view(At::NOW))
+        .and_then(|view| list_tables(&*view, namespace, &KeyRange::prefix(&key_prefix)));
+    let target_tables =
+        found.map_err(|error| error.context(format!("cannot check the key type of the table {name:?}")))?;
     match target_tables.first() {
         None => {
             batch.in_namespace(CATALOG).put(catalog_key(namespace, key_prefix.as_bytes()), key_type);

@@ -75,9 +75,11 @@ impl<'c> Contents<'c> {
 
     fn add(&mut self, name: Option<String>, place: Place) -> Result<()> {
         let view = place.held()?;
-        let tables = match self.arguments.table {
-            Some(_) => Vec::new(),
-            None => self.or_skip(tables_of(view, place.name(), &place.range))?,
+        let has_no_tables = self.arguments.table.is_some() || place.spares_tables();
+        let tables = if has_no_tables {
+            Vec::new()
+        } else {
+            self.or_skip(tables_of(view, place.name(), &place.range))?
         };
         let leased = self.or_skip(leased_keys_of(&place, view, usize::MAX))?;
         self.parts.push(Part { name, place, tables, leased });

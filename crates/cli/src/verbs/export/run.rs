@@ -100,19 +100,22 @@ fn write_files(
     progress.clear();
     let (exported, contents) = result?;
     warn_of_leased_keys(&contents.parts[0].leased);
-    note_options_of_import(arguments, table.as_ref());
+    note_options_of_import(arguments, format, table.as_ref());
     Ok(exported)
 }
 
 /// Names the options with which `import` restores an export, if it needs any.
-fn note_options_of_import(arguments: &ExportArgs, table: Option<&TableRows>) {
+fn note_options_of_import(arguments: &ExportArgs, format: Format, table: Option<&TableRows>) {
     let options = [
         ("--all", arguments.all),
         ("--escaped", arguments.escaped),
         ("--exact", arguments.exact),
         ("--formulas-as-text", arguments.formulas_as_text),
-        ("--no-header", arguments.no_header),
-        ("--separator ,", arguments.no_header && !arguments.exact),
+        (
+            "--no-header",
+            arguments.no_header || (format == Format::Tsv && (arguments.escaped || arguments.exact)),
+        ),
+        ("--separator ,", arguments.no_header),
     ];
     let options = String::from_iter(
         options.iter().filter(|(_, is_needed)| *is_needed).map(|(option, _)| format!(" {option}")),
@@ -275,7 +278,7 @@ fn is_unsupported_file(path: &Path) -> bool {
 }
 
 pub(super) fn is_standard_output(path: &Path) -> bool {
-    path == Path::new("-")
+    ["-", "/dev/stdout"].iter().any(|name| path == Path::new(name))
 }
 
 fn summary(exported: &Exported, time: Duration, path: &Path) -> String {

@@ -54,9 +54,7 @@ pub(super) fn survey(
         }
         if !first.tables.is_empty() && !contents.arguments.skip_tables {
             let names = Vec::from_iter(first.tables.iter().map(|table| table.name.clone()));
-            needs.add("--skip-tables", || {
-                format!("leaves out the tables {}; --table exports one", first_names(&names))
-            });
+            needs.add("--skip-tables", || format!("leaves out the tables {}", first_names(&names)));
         }
         survey_rows(contents, format, writer, table, &mut needs)?;
     }

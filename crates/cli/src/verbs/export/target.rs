@@ -53,9 +53,11 @@ impl Target {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(Failure::io("inspect", path, error)),
         }
-        let partial = Partial::beside(path)?;
+        // A rename would replace a link, and leave the file behind it as it was.
+        let real = if path.is_symlink() { real_path(path)? } else { path.to_owned() };
+        let partial = Partial::beside(&real)?;
         let file = partial.file.try_clone().map_err(|error| Failure::io("create", path, error))?;
-        Ok(Self { stream: file_stream(path, file), path: Some(path.to_owned()), partial: Some(partial) })
+        Ok(Self { stream: file_stream(path, file), path: Some(real), partial: Some(partial) })
     }
 
     /// Opens `path` itself, because a rename would replace the device or the FIFO with a regular file.

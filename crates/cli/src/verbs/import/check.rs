@@ -5,12 +5,16 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::path::Path;
 
 use pentad_engine::KEY_BYTES_MAX;
+use pentad_keyspace::Expiry;
 
 use super::internal::definition_in;
 use super::plan::malformed;
 use crate::error::Result;
 use crate::formats::{Item, ROW_VALUE_BYTES_MAX, Row, shown};
 use crate::verbs::keys::tables::TableRows;
+
+/// Any present time in seconds, milliseconds or microseconds is less than this.
+const DEADLINE_MIN_NS: u64 = 100_000_000_000_000_000;
 
 /// What happens to a row that repeats the key of an earlier row.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,6 +84,9 @@ impl<'c> Checker<'c> {
         if let (Some(table), Some(key)) = (self.table, typed_key) {
             row.key = key;
             row.value = table.stored_value(std::mem::take(&mut row.value))?;
+        }
+        if matches!(row.expiry, Expiry::At(deadline) if deadline < DEADLINE_MIN_NS) {
+            return Err("\"expires_ns\" lies before 1973; it counts nanoseconds, not seconds".to_owned());
         }
         check_key_length(&row.key)?;
         let value_bytes = row.value.len();

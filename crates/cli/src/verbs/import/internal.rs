@@ -1,12 +1,14 @@
-//! Handles the rows that an export has written from Pentad's own namespaces: the definitions of tables, and tokens.
+//! Handles the rows of an export that do not simply become entries: the definitions of tables, tokens, and expired rows.
 //!
 //! Invariants: a table that has rows keeps its key type. A store that is in use gains no token unasked.
+//! An expired row deletes no live entry.
 
 use std::collections::HashSet;
+use std::time::UNIX_EPOCH;
 
 use pentad_client::security::TOKENS;
 use pentad_keyspace::tables::{CATALOG, is_definition, split_catalog_key};
-use pentad_keyspace::{Consistency, wait};
+use pentad_keyspace::{At, Consistency, Expiry, wait};
 
 use crate::args::ImportArgs;
 use crate::error::Result;
@@ -32,16 +34,25 @@ pub(super) struct Internal<'i> {
     into: &'i Place,
     takes_tokens: bool,
     tokens_left_out: u64,
+    /// The time of the store at the start, in nanoseconds since 1970.
+    now: u64,
+    expired: u64,
     recorded: HashSet<Definition>,
 }
 
 impl<'i> Internal<'i> {
     /// Call this before the first write, because it notes whether the store is empty.
     pub(super) fn new(into: &'i Place, arguments: &ImportArgs) -> Result<Self> {
-        let takes_tokens = arguments.tokens
-            || is_unused(into)
-                .or_else(|failure| if failure.is_denied() { Ok(false) } else { Err(failure) })?;
-        Ok(Self { into, takes_tokens, tokens_left_out: 0, recorded: HashSet::new() })
+        let (now, is_unused) = match state_of(into) {
+            // A token may write without the right to read.
+            Err(failure) if failure.is_denied() => (
+                UNIX_EPOCH.elapsed().map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)),
+                false,
+            ),
+            state => state?,
+        };
+        let takes_tokens = arguments.tokens || is_unused;
+        Ok(Self { into, takes_tokens, tokens_left_out: 0, now, expired: 0, recorded: HashSet::new() })
     }
 
     /// Records the key type of a table. Fails if the store has rows of another type in that table.
@@ -63,12 +74,19 @@ impl<'i> Internal<'i> {
             self.define(table)?;
             return Ok(false);
         }
+        if matches!(row.expiry, Expiry::At(deadline) if deadline <= self.now) {
+            self.expired += 1;
+            return Ok(false);
+        }
         let is_left_out = row.namespace.as_deref() == Some(TOKENS) && !self.takes_tokens;
         self.tokens_left_out += u64::from(is_left_out);
         Ok(!is_left_out)
     }
 
     pub(super) fn finish(self) {
+        if self.expired > 0 {
+            warn(&format!("left out {} whose deadline has passed", counted(self.expired, "row", "rows")));
+        }
         if self.tokens_left_out > 0 {
             let tokens = counted(self.tokens_left_out, "token", "tokens");
             warn(&format!(
@@ -78,7 +96,12 @@ impl<'i> Internal<'i> {
     }
 }
 
-/// Whether the store has no entry and no namespace. One whose tokens are all revoked still has their namespace.
-fn is_unused(place: &Place) -> Result<bool> {
-    Ok(place.extent()?.entries == 0 && wait(place.namespaces(Consistency::Linearizable))?.names.is_empty())
+/// The time of the store, and whether it has no entry and no namespace. A store whose tokens are all revoked still has
+/// their namespace.
+fn state_of(place: &Place) -> Result<(u64, bool)> {
+    let now = wait(place.view(At::NOW))?.time();
+    Ok((
+        now,
+        place.extent()?.entries == 0 && wait(place.namespaces(Consistency::Linearizable))?.names.is_empty(),
+    ))
 }

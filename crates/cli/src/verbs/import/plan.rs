@@ -47,7 +47,7 @@ impl RowOptions {
         // An error here means a character cut at the end, or a wrong encoding. That fails again with its line.
         let _cut = Decoded::new(start, coding).read_to_end(&mut text);
 
-        if format == Format::Csv && dialect.separator.is_none() && !dialect.exact {
+        if format == Format::Csv && dialect.separator.is_none() {
             dialect.separator = Some(separator(&text, extent).map_err(refused)?);
         }
         dialect.members = format == Format::Json && !dialect.choice.is_made() && is_object_of_entries(&text);

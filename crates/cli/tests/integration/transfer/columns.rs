@@ -56,10 +56,18 @@ fn a_refusal_names_the_options_and_the_columns() {
         ("in.csv", "a,b\n1,2\n", &["--key", "0", "--no-header"], &["the columns 1, 2"]),
         ("in.csv", "a,b,a\n1,2,3\n", &["--key", "a", "--value", "b"], &["1 and 3"]),
         ("in.csv", "a,b,c\n1,2\n", &["--key", "a", "--value", "c"], &["line 2", "3 columns"]),
-        ("in.csv", "a,b,c\n1,2,000,3\n", &["--key", "a", "--value", "c"], &["line 2", "\"3\" in column 4"]),
+        ("in.csv", "a,b,c\n1,2,000,3\n", &["--key", "a", "--value", "c"], &["line 2", "has 4 columns"]),
         ("in.csv", "a,b,c\n,,3\n", &["--key", "a", "--value", "b"], &["line 2", "without a key"]),
         ("in.csv", "a;1,5;x\nb;2,5;y\n", &["--key", "1", "--value", "2"], &["--separator"]),
-        ("in.csv", "Report,\n,\ntea,3\n", &[], &["line 1", "may be a title"]),
+        ("in.csv", "Report,\n,\ntea,3\n", &[], &["line 1", "if it is a title"]),
+        ("in.csv", ",sku,price\n1001,tea,3\n", &[], &flags),
+        ("in.csv", "1001,tea,3.5\n", &["--key", "1", "--row-as-json"], &["--no-header"]),
+        ("in.csv", "Tee;2,1\n", &["--exact"], &["--separator"]),
+        ("in.tsv", "key\tvalue\n1\t2\n", &["--exact"], &["--header"]),
+        ("in.json", "{\"sku\":{\"0\":\"a\"},\"price\":{\"0\":1}}", &[], &["data frame", "--key"]),
+        ("in.json", "{\"header\":{\"revision\":1}}", &[], &["--format etcd"]),
+        ("in.json", "{\"kvs\":[],\"more\":true}", &["--format", "etcd"], &["without --limit"]),
+        ("in.jsonl", "{\"key\":1,\"value\":2,\"expires_ns\":1900000000}", &[], &["not seconds"]),
         ("in.json", "{\"a\":1,\n\"b\":2,", &[], &["EOF"]),
         ("in.json", "{\"a\":1,\n\"b\":x}", &[], &["line 2", "not JSON"]),
         ("in.jsonl", "{\"key\":1,\"value\":2,\"key\":3}", &[], &["\"key\" occurs twice"]),
@@ -136,7 +144,7 @@ fn f47_a_long_pipe_stops_at_a_repeated_key_and_says_what_is_stored() {
 fn data_frames_import_without_options() {
     for (name, contents) in [
         ("in.csv", ",key,value\n0,tea,green\n1,salt,sea\n"),
-        ("in.csv", ",name,kind\n0,tea,green\n7,salt,sea\n"),
+        ("in.csv", ",name,kind\n0,tea,green\n1,salt,sea\n"),
         ("in.csv", "\"\",\"name\",\"kind\"\n\"1\",\"tea\",\"green\"\n\"2\",\"salt\",\"sea\"\n"),
         ("in.json", r#"{"key":{"0":"tea","1":"salt"},"value":{"1":"sea","0":"green"}}"#),
     ] {
@@ -155,7 +163,10 @@ fn a_row_is_stored_as_a_json_object() {
         import("in.json", "[{\"z\": 1.50, \"id\": 7,\n \"a\": [\" \"]}]", &options),
         "7\t{\"z\":1.50,\"id\":7,\"a\":[\" \"]}\n"
     );
-    assert_eq!(import("in.tsv", "a\tb\n1\t2\n", &["--row-as-json"]), "1\t{\"a\":\"1\",\"b\":\"2\"}\n");
+    assert_eq!(
+        import("in.tsv", "a\tb\n1\t2\n", &["--row-as-json", "--header"]),
+        "1\t{\"a\":\"1\",\"b\":\"2\"}\n"
+    );
 }
 
 #[test]

@@ -104,6 +104,30 @@ fn f47_tokens_are_imported_only_into_an_empty_store_or_on_request() {
 }
 
 #[test]
+fn f47_an_expired_row_deletes_no_live_entry() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "session", "renewed"]);
+    sandbox.write("old.jsonl", r#"{"key":"session","value":"old","expires_ns":1000000000000000000}"#);
+    assert!(sandbox.done(&["import", "old.jsonl"]).errors.contains("1 row whose deadline has passed"));
+    assert_eq!(sandbox.done(&["get", "session"]).text(), "renewed");
+}
+
+/// `copy --at --prefix user` took back the puts into the table `users`.
+#[test]
+fn f47_a_plain_prefix_copies_and_exports_no_row_of_a_table() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "--table=users", "--key-type=u8", "1", "2"]);
+    sandbox.done(&["put", "user:1", "Ada"]);
+    assert_eq!(
+        sandbox.done(&["export", "-", "--format=csv", "--prefix=user"]).text(),
+        "key,value\nuser:1,Ada\n"
+    );
+    let mut copy = sandbox.program(env!("CARGO_BIN_EXE_pentad"));
+    assert!(copy.args(["copy", "store", "copy", "--prefix=user"]).output().unwrap().status.success());
+    assert_eq!(on_copy(&sandbox, &["export", "-", "--format=jsonl"]).json().len(), 1);
+}
+
+#[test]
 fn f47_a_table_follows_its_rows_into_a_namespace_and_changes_no_key_type() {
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "--namespace=n", "--table=t", "--key-type=u8", "1", "2"]);

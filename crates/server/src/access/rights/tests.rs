@@ -394,6 +394,17 @@ fn a_limited_token_stores_only_records_in_the_internal_namespaces() {
         assert!(check(&limited, &call).is_err(), "{call:?}");
     }
 
+    // It may learn which of its own keys have a lease, and no more.
+    let shop = token(&both, None, "shop/");
+    check(&shop, &within(LEASES, Read::Get(get("kshop/lock")))).unwrap();
+    for call in [
+        within(LEASES, Read::Get(get("kother"))),
+        write(|batch| batch.in_namespace(LEASES).delete("kshop/lock")),
+    ] {
+        assert!(check(&shop, &call).is_err(), "{call:?}");
+    }
+    assert!(check(&token(&both, Some("n"), "shop/"), &within(LEASES, Read::Get(get("kshop/lock")))).is_err());
+
     // A delete stores nothing.
     check(&limited, &write(|batch| batch.in_namespace(CATALOG).delete(record))).unwrap();
 }

@@ -66,6 +66,32 @@ fn a_secret_in_the_wrong_place_is_refused_and_not_printed() {
     );
 }
 
+/// A token for a prefix could not read its leases, and a token that may only write changed the type of a table.
+#[test]
+fn f47_a_limited_token_sees_its_leases_and_changes_no_key_type() {
+    let certs = Certs::new();
+    let mut cluster = Processes::with_certs(certs.path("node"));
+    cluster.add(&["--new-cluster"]);
+    let admin = |line: &str| done(&cluster.pentad(&Vec::from_iter(line.split(' '))));
+    admin("put --table t --key-type u8 1 2");
+    admin("put shop/tea green");
+    let client = certs.client();
+    let limited = |rights: &str, line: &[&str]| {
+        let token = certs.path(&rights.replace([' ', '/'], "_"));
+        admin(&format!("token create {rights} --out {}", token.display()));
+        let access = ["--certs", &client, "--token-file", token.to_str().unwrap()];
+        pentad_at(&cluster.endpoints(), &[&access[..], line].concat())
+    };
+    admin("put kshop/stale 12345678 --namespace etcd-leases");
+    let exported = limited("--scope read --prefix shop/", &["export", "-", "--format=csv", "--prefix=shop/"]);
+    assert_eq!((&*done(&exported), &*exported.stderr), ("key,value\nshop/tea,green\n", &b""[..]));
+
+    let rows = certs.path("rows.jsonl");
+    fs::write(&rows, r#"{"namespace":"pentad-tables","key_base64":"/3QA","value":"i8"}"#).unwrap();
+    refused(&limited("--scope write", &["import", rows.to_str().unwrap()]), "cannot check the key type");
+    assert_eq!(admin("scan --table t"), "1\t2\n");
+}
+
 /// Regression: the manual saved a token with `> FILE`, which every user could then read.
 #[test]
 fn only_its_owner_can_read_a_saved_token() {
