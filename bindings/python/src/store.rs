@@ -368,6 +368,7 @@ impl Store {
     /// Drops a namespace with all its keys, and returns whether it existed.
     #[pyo3(signature = (name, /))]
     fn drop_namespace(&self, py: Python<'_>, name: &str) -> PyResult<bool> {
+        self.handle.store()?.refuse_nesting(name).map_err(of_keyspace)?;
         let mut contents = Contents::new();
         contents.drop_namespace(name);
         py.detach(|| {

@@ -19,7 +19,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub fn nested_namespace_text(outer: &str, inner: &str) -> String {
     let joined = format!("{outer}/{inner}");
     format!(
-        "cannot open {inner:?} within the namespace {outer:?}, because namespaces do not nest; open it on the \
+        "there is no {inner:?} within the namespace {outer:?}, because namespaces do not nest; make this call on the \
          store itself, with a name such as {joined:?}"
     )
 }

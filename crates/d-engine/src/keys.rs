@@ -7,8 +7,9 @@
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
+use pentad_keyspace::tables::plain_view;
 use pentad_keyspace::{
-    Batch, Consistency, Error, ErrorKind, Expect, Expiry, KeyRange, Keyspace, Lookup, Result, Row, Scan,
+    At, Batch, Consistency, Error, ErrorKind, Expect, Expiry, KeyRange, Keyspace, Lookup, Result, Row, Scan,
 };
 
 use crate::wire::client_response::Success;
@@ -66,7 +67,8 @@ pub(crate) async fn read(keyspace: &dyn Keyspace, request: ReadRequest) -> Resul
 /// the scan fails if its keys and values exceed `bytes_max`.
 pub(crate) async fn scan(keyspace: &dyn Keyspace, prefix: &[u8], bytes_max: usize) -> Result<ScanResponse> {
     let scan = Scan::new(KeyRange::prefix(prefix));
-    let (revision, mut rows) = keyspace.scan(scan, Consistency::Linearizable).await?;
+    let view = plain_view(keyspace.view(At::NOW).await?, keyspace.name(), &scan.range).await?;
+    let (revision, mut rows) = (view.sequence(), view.scan(scan));
     let mut entries = Vec::new();
     let mut bytes = 0;
     while let Some((key, value)) = rows.try_next().await?.map(Row::into_pair) {
@@ -106,6 +108,20 @@ mod tests {
         let request = WriteRequest { command: Some(WriteCommand { operation: Some(operation) }) };
         write(&*node.keyspace(), request).await.unwrap()
             == success(Success::WriteResult(WriteResult { succeeded: true }))
+    }
+
+    #[tokio::test]
+    async fn f47_a_scan_leaves_out_the_rows_of_tables() {
+        use pentad_keyspace::tables::{CATALOG, catalog_key};
+
+        let (_directory, node) = start().await;
+        node.keyspace().open_namespace(CATALOG).await.unwrap();
+        let mut batch = Batch::new();
+        batch.put("user:1", "plain").put("users\0\x01", "row");
+        batch.in_namespace(CATALOG).put(catalog_key("", b"users\0"), "u8");
+        node.keyspace().commit(batch).await.unwrap();
+        let found = scan(&*node.keyspace(), b"user", PAGE_BYTES_MAX).await.unwrap();
+        assert_eq!(Vec::from_iter(found.entries.into_iter().map(|entry| entry.key)), ["user:1"]);
     }
 
     #[tokio::test]

@@ -315,6 +315,7 @@ with_blocking!(
         /// assert!(store.drop_namespace("drafts").await?);
         /// assert!(store.open_existing_namespace("drafts").await?.is_none());
         pub async fn drop_namespace(&self, name: &str) -> Result<bool> {
+            self.refuse_nesting(name)?;
             let batch = batch_of(|batch| batch.drop_namespace(name));
             Ok(self.commit(batch).await?.deleted > 0)
         }

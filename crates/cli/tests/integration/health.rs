@@ -37,6 +37,21 @@ fn log_lists_commits_oldest_first() {
 }
 
 #[test]
+fn f47_a_restore_says_when_a_damaged_manifest_may_hide_a_revocation() {
+    let sandbox = Sandbox::new();
+    for change in [&["put", "id", "record"][..], &["del", "id"]] {
+        sandbox.done(&[change, &["--namespace=pentad-tokens"]].concat());
+        sandbox.done(&["backup", "backups"]);
+    }
+    sandbox.write("backups/00000002.backup", "damaged");
+    let restored = sandbox.pentad_on("new", &["restore", "backups", "--number=1"]).output().unwrap();
+    assert!(
+        String::from_utf8_lossy(&restored.stderr).contains("the later backup 2 is damaged"),
+        "{restored:?}"
+    );
+}
+
+#[test]
 fn log_in_json_has_every_change() {
     let commits = filled().done(&["log", "--json", "--from", "2"]).json();
     assert_eq!(commits[0]["sequence"], 2);

@@ -27,7 +27,8 @@ pub(super) const RAW: u8 = 0xf6;
 const JSON_CAPACITY_BYTES: usize = 128;
 
 /// The encoding in which a table writes its values. Every table reads all of them, so you can change the
-/// codec of a table that has rows. With either codec, a write refuses a value that would not read back as it is.
+/// codec of a table that has rows. With either codec, a write refuses a value that would not read back as it is, as
+/// far as serde shows the difference.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Codec {

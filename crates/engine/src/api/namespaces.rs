@@ -49,10 +49,7 @@ impl Store {
     /// that could be the requested one, and its number must not be assigned again.
     pub fn namespace(&self, name: &str) -> Result<Self> {
         check_name(name)?;
-        if !self.keyspace().is_own() {
-            let outer = self.namespace_name().unwrap_or_default();
-            return Err(Error::new(ErrorKind::InvalidInput, nested_namespace_text(&outer, name)));
-        }
+        self.refuse_nesting(name)?;
         // Another caller may drop the namespace right after its creation, so the lookup can fail again.
         loop {
             if let Some(found) = self.find_namespace(name)? {
@@ -60,6 +57,14 @@ impl Store {
             }
             self.writable()?.command(&Command::CreateNamespace(name.to_owned()))?;
         }
+    }
+
+    fn refuse_nesting(&self, name: &str) -> Result<()> {
+        if self.keyspace().is_own() {
+            return Ok(());
+        }
+        let outer = self.namespace_name().unwrap_or_default();
+        Err(Error::new(ErrorKind::InvalidInput, nested_namespace_text(&outer, name)))
     }
 
     /// A handle of the namespace `name`, if it exists.
@@ -109,8 +114,9 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// As [`Store::commit`].
+    /// As [`Store::commit`]. [`ErrorKind::InvalidInput`] on the handle of a namespace.
     pub fn drop_namespace(&self, name: &str) -> Result<bool> {
+        self.refuse_nesting(name)?;
         let mut batch = Batch::new();
         batch.drop_namespace(name);
         Ok(self.commit(batch)?.deleted > 0)

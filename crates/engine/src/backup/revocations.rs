@@ -40,14 +40,19 @@ impl<'a> Tokens<'a> {
         restored: &Manifest,
         sequence: Sequence,
     ) -> Result<Option<Self>> {
-        let later = destination.backups.later_than(restored, sequence)?;
-        if later.is_empty() {
+        let (later, damaged) = destination.backups.later_than(restored, sequence)?;
+        if later.is_empty() && damaged.is_empty() {
             return Ok(None);
         }
         let Some(namespace) = namespace_of_tokens(&read_staged(destination)?)? else { return Ok(None) };
         let rows = namespace.iter().map(|row| row.map(|(id, record)| (id.to_vec(), record.to_vec())));
         let records: Vec<_> = rows.collect::<Result<_>>()?;
-        Ok((!records.is_empty()).then_some(Self { destination, later, records, changes: Vec::new() }))
+        if records.is_empty() {
+            return Ok(None);
+        }
+        let tokens = Self { destination, later, records, changes: Vec::new() };
+        damaged.into_iter().for_each(|number| tokens.warn_of_damage(number));
+        Ok((!tokens.later.is_empty()).then_some(tokens))
     }
 
     /// Finds the changes of the tokens in the latest backup that still shows them. `stage` copies a backup into the
@@ -61,7 +66,7 @@ impl<'a> Tokens<'a> {
             let store = match stage(&manifest).and_then(|()| read_staged(self.destination)) {
                 Ok(store) => store,
                 Err(error) if error.kind() == ErrorKind::Damaged => {
-                    self.warn_of_damage(&manifest);
+                    self.warn_of_damage(manifest.number);
                     continue;
                 }
                 Err(error) => {
@@ -72,7 +77,7 @@ impl<'a> Tokens<'a> {
             };
             let namespace = namespace_of_tokens(&store)?;
             if store.is_damaged() || store.stats().namespaces_fault.is_some() {
-                self.warn_of_damage(&manifest);
+                self.warn_of_damage(manifest.number);
                 if namespace.is_none() {
                     continue;
                 }
@@ -97,11 +102,10 @@ impl<'a> Tokens<'a> {
         Ok(())
     }
 
-    fn warn_of_damage(&self, later: &Manifest) {
+    fn warn_of_damage(&self, number: u64) {
         let text = format!(
-            "the later backup {} is damaged, and may have lost tokens or their revocations; check `pentad token \
-             list` before clients can reach the restored store",
-            later.number
+            "the later backup {number} is damaged, and may have lost tokens or their revocations; check `pentad token \
+             list` before clients can reach the restored store"
         );
         self.destination.backups.options.warn(Warning::Damage, &text);
     }

@@ -171,6 +171,7 @@ pub(super) fn f47_namespaces_do_not_nest(case: &Case) {
     assert_eq!(refusal.kind(), ErrorKind::InvalidInput);
     assert!(refusal.to_string().contains(r#"a name such as "ada/orders""#), "{refusal}");
     assert_eq!(kind(tenant.open_existing_namespace("other")), Some(ErrorKind::InvalidInput));
+    assert_eq!(kind(tenant.drop_namespace("other")), Some(ErrorKind::InvalidInput));
     assert!(case.owner.open_existing_namespace("orders").unwrap().is_none());
 }
 

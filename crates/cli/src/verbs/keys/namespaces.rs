@@ -37,6 +37,9 @@ fn list(global: &Global) -> Result<()> {
 }
 
 fn drop(global: &Global, name: &str) -> Result<()> {
+    if global.namespace().is_some() {
+        return Err(Failure::Usage("namespaces do not nest, so drop one without --namespace".to_owned()));
+    }
     let (done, undo) = session::open(global, Access::Write, |place| {
         let mut batch = Batch::new();
         batch.drop_namespace(name);

@@ -94,16 +94,19 @@ impl Backups {
     }
 
     /// The backups that end after the commit `sequence` of `restored`, in the same history. The latest comes first.
-    /// A backup with a damaged manifest cannot be read, and is left out.
+    /// The second result has the higher numbers whose manifests are damaged.
     pub(in crate::backup) fn later_than(
         &self,
         restored: &Manifest,
         sequence: Sequence,
-    ) -> Result<Vec<Manifest>> {
-        let mut later = Vec::new();
+    ) -> Result<(Vec<Manifest>, Vec<u64>)> {
+        let (mut later, mut damaged) = (Vec::new(), Vec::new());
         for number in self.numbers()?.into_iter().rev() {
             let manifest = match self.manifest(number) {
-                Err(error) if error.kind() == ErrorKind::Damaged => continue,
+                Err(error) if error.kind() == ErrorKind::Damaged => {
+                    damaged.extend((number > restored.number).then_some(number));
+                    continue;
+                }
                 manifest => manifest?,
             };
             let is_later = if manifest.catalog.last_sequence > sequence {
@@ -123,7 +126,7 @@ impl Backups {
         {
             later[..=continuous].rotate_right(1);
         }
-        Ok(later)
+        Ok((later, damaged))
     }
 
     /// Whether the store may have lost commits between the backup with the number `earlier` and the `later`
