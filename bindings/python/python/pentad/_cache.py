@@ -73,7 +73,7 @@ class Cache:
             ``durability="disk"``, and the others have no effect.
     """
 
-    _ON_LOSS: OnLoss = "forget"
+    _ON_LOSS: OnLoss = OnLoss.FORGET
 
     def __init__(
         self,
@@ -418,7 +418,7 @@ class Cache:
         try:
             data = self._listed_data(name)
         except DamagedError as error:
-            report_unreadable(error, "forget")
+            report_unreadable(error, OnLoss.FORGET)
             return False
         return data is not None and data.startswith(prefix)
 
@@ -430,8 +430,8 @@ class Cache:
 
     def _creations(self) -> list[tuple[int, bytes]]:
         if (block := self._connection.block()) is not None:
-            return list(creations(block.store, block, "forget"))
-        return self._connection.run_on_store(lambda store: list(creations(store, None, "forget")))
+            return list(creations(block.store, block, OnLoss.FORGET))
+        return self._connection.run_on_store(lambda store: list(creations(store, None, OnLoss.FORGET)))
 
     def _keys(self, *, reverse: bool = False) -> Iterator[object]:
         """The readable keys, in the order of their creation."""

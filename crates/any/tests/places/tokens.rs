@@ -11,11 +11,13 @@ use crate::setup::Setup;
 use crate::site::{Place, Site};
 use crate::state::{Case, PREFIX, State};
 
-/// These rules read by hash or by age, which no prefix covers.
-const DENIED: [&str; 3] = [
+/// These rules read by hash or by age, or lock a whole namespace. No prefix covers that.
+const DENIED: [&str; 5] = [
     "reads::gets_find_keys_and_hashes",
     "reads::entries_are_listed_by_age",
     "reads::the_batch_log_has_what_is_retained",
+    "counters::a_transaction_reads_and_keeps_deadlines",
+    "counters::a_key_that_expires_under_a_lock_stays_expired",
 ];
 
 #[test]

@@ -146,7 +146,7 @@ class Connection:
                 raise
             if _needs_new_open(error):
                 self._reopen(current)
-            if self._on_loss == "raise" or not self.is_removed(current):
+            if self._on_loss is OnLoss.RAISE or not self.is_removed(current):
                 raise
             # The writes are forgotten together with the other entries.
             self.current = None
@@ -221,10 +221,10 @@ class Connection:
         release_for_descriptors()
         self._refuse_another_index(_identity(self.path))
         mark = self.path.with_name(_INDEX_MARK)
-        if self._on_loss == "forget" and not mark.exists():
-            return self._store_with_limit(self._own_limit, "forget")
-        opened = self._store_with_limit(LIMIT_MAX, "raise")
-        if self._on_loss == "raise":
+        if self._on_loss is OnLoss.FORGET and not mark.exists():
+            return self._store_with_limit(self._own_limit, OnLoss.FORGET)
+        opened = self._store_with_limit(LIMIT_MAX, OnLoss.RAISE)
+        if self._on_loss is OnLoss.RAISE:
             self._refuse_another_index(opened.identity)
             self._index_id = _id_of(opened.identity)
             if not mark.exists():

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 from pentad._cache import Cache
 from pentad._caching.order import Order
+from pentad._caching.recovery import OnLoss
 
 _T = TypeVar("_T")
 
@@ -24,7 +25,7 @@ _PAGE_ROWS_MAX = 512
 class _OrderedCache(Cache):
     """A cache without eviction that keeps an ``Order``, and iterates by it."""
 
-    _ON_LOSS = "raise"
+    _ON_LOSS = OnLoss.RAISE
 
     def __init__(self, directory: str | os.PathLike[str] | None, types: Iterable[type]) -> None:
         super().__init__(directory, eviction_policy="none", types=types)

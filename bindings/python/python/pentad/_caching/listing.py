@@ -31,6 +31,6 @@ def creations(store: Store, block: "Block | None", on_loss: OnLoss) -> Iterator[
 
 def report_unreadable(error: Exception, on_loss: OnLoss) -> None:
     """Logs that a listing leaves an entry out, or raises the error."""
-    if on_loss == "raise":
+    if on_loss is OnLoss.RAISE:
         raise error
     logging.getLogger("pentad").warning("an unreadable entry of the cache is left out: %s", error)

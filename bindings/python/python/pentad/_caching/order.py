@@ -19,6 +19,7 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from pentad._caching.listing import creations
+from pentad._caching.recovery import OnLoss
 
 if TYPE_CHECKING:
     from pentad._caching.block import Block
@@ -103,7 +104,7 @@ class Order:
         records = self._block.records()
         stored = dict(records.prefix(_BY_POSITION)) | dict(records.prefix(_BY_NAME))
         wanted = {}
-        for created, name in creations(self._block.store, self._block, "raise"):
+        for created, name in creations(self._block.store, self._block, OnLoss.RAISE):
             known = stored.get(_BY_NAME + name, bytes(_COMMIT_BYTES + _RANK_BYTES))
             position = max(known[:_COMMIT_BYTES], created.to_bytes(_COMMIT_BYTES)) + known[_COMMIT_BYTES:]
             wanted[_BY_NAME + name] = position

@@ -11,8 +11,9 @@ import time
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from enum import Enum, auto
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import TypeVar
 
 from pentad import _pentad
 from pentad._errors import DamagedError, LockedError, NotAStoreError, StorageError, StoreNotFoundError
@@ -21,8 +22,14 @@ if sys.platform != "win32":
     import fcntl
 
 _Opened = TypeVar("_Opened")
-# Only a cache may forget its entries.
-OnLoss = Literal["forget", "raise"]
+
+
+class OnLoss(Enum):
+    """Only a cache may forget its entries."""
+
+    FORGET = auto()
+    RAISE = auto()
+
 
 _STORE_FILE = re.compile(
     r"(identity|catalog\.[01])(\.new)?|checkpoint\.new|lock|head|writer|socket|creating|reserve|spool-[0-9a-f-]+"
@@ -44,7 +51,7 @@ def open_or_replace(path: Path, open_store: Callable[[], _Opened], timeout: floa
         try:
             return open_store()
         except (DamagedError, NotAStoreError) as error:
-            if on_loss == "raise":
+            if on_loss is OnLoss.RAISE:
                 error.add_note(
                     f"To save the entries of the index, run `pentad --store {path} repair NEW`, and move NEW to its "
                     "place. To start empty, remove it."

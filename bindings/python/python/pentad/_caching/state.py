@@ -9,7 +9,13 @@ from pentad._caching.connection import Connection
 
 _COPY_PROTOCOL = 4
 # These have no state that a result could depend on. The object around a cached function names that function.
-_STATELESS = object, type(threading.Lock()), type(threading.RLock()), threading.local, type(cache(len))
+_STATELESS: tuple[type, ...] = (
+    object,
+    type(threading.Lock()),
+    type(threading.RLock()),
+    threading.local,
+    type(cache(len)),
+)
 
 
 def state_of(value: Any) -> object:  # noqa: ANN401 - any object has the methods for a copy

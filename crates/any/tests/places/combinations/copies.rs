@@ -8,7 +8,7 @@ use pentad_cluster_backend::Node;
 use pentad_testkit::{PATIENCE, copy_tree, files_below};
 
 use super::command::{attempt, done, open_limited, pentad};
-use super::data::{KEYSPACES, PREFIX, TABLE, rows};
+use super::data::{KEYSPACES, PREFIX, rows};
 use super::promises::{NAMESPACES, engine_of, open_reader};
 use super::run::Run;
 use crate::setup::ENCRYPTION;
@@ -188,11 +188,11 @@ impl Run {
         let file = format!("{imported}.jsonl");
         let is_whole = self.random.percent(50);
         let mut export = vec!["export", &file];
-        if is_whole {
-            export.push("--all-namespaces");
+        if !is_whole {
+            export.push("--no-namespaces");
         }
         self.store().sync().unwrap();
-        let messages = self.command(&export).messages;
+        self.command(&export);
         let mut import = vec!["--store", &imported, "import", &file];
         if self.plan.setup.has("compression") {
             import.push("--compress");
@@ -202,11 +202,7 @@ impl Run {
         for name in if is_whole { &NAMESPACES[..] } else { &[""] } {
             self.check_rows(&store, name, &KeyRange::ALL);
         }
-        let has_types = store.tables().unwrap() == self.model().tables().unwrap();
-        assert!(
-            has_types != messages.contains(TABLE),
-            "the export is wrong about the types of tables: {messages}"
-        );
+        assert_eq!(store.tables().unwrap(), self.model().tables().unwrap());
         self.check_compacted(&engine_of(&store));
     }
 
@@ -218,7 +214,9 @@ impl Run {
         let access = ["--certs", certs.to_str().unwrap(), "--token-file", &token, "--prefix", PREFIX];
         let address = self.site.address();
         let copy = self.new_path();
-        let messages = done(&[&["copy", &address, &copy, "--no-namespaces"], &access[..]].concat()).messages;
+        let messages =
+            done(&[&["copy", &address, &copy, "--no-namespaces", "--with-tables"], &access[..]].concat())
+                .messages;
         let store = open_reader(&copy);
         self.check_rows(&store, "", &KeyRange::prefix(PREFIX));
         assert_eq!(

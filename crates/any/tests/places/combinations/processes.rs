@@ -87,7 +87,7 @@ impl Run {
     pub(super) fn second_process(&mut self) {
         self.store().sync().unwrap();
         let count = self.command(&["scan", "--count"]).output;
-        assert_eq!(count.trim(), self.model().len().unwrap().to_string());
+        assert_eq!(count.trim(), self.model().count::<&[u8]>(..).unwrap().to_string());
         let visits = self.with_other_writer(|run| run.command(&["incr", "visits"])).output;
         assert_eq!(visits.trim(), self.model().increment("visits", 1).unwrap().to_string());
         if self.plan.setup.has("shared") {

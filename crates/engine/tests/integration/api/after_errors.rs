@@ -59,7 +59,8 @@ fn f31_older_views_tell_a_dropped_namespace_from_its_successor() {
         assert_eq!(new.at(second).unwrap_err().kind(), ErrorKind::KeyNotFound);
         new.at(third).unwrap();
         store.namespace("kept").unwrap().at(first).unwrap();
-        assert!(new.watch(WatchFilter::All, first).unwrap().try_next().unwrap().is_some());
+        assert_eq!(new.watch(WatchFilter::All, first).unwrap_err().kind(), ErrorKind::KeyNotFound);
+        assert!(new.watch(WatchFilter::All, third).unwrap().try_next().unwrap().is_some());
     };
     handles.iter().for_each(check);
     drop(handles);
