@@ -272,6 +272,12 @@ pub(crate) struct Selection {
     /// Only keys up to and including this one
     #[arg(long, value_name = "K")]
     pub(crate) to_key: Option<OsString>,
+    /// Leave out the rows of typed tables
+    #[arg(long)]
+    pub(crate) skip_tables: bool,
+    /// Take the typed tables that lie within the prefix or the range
+    #[arg(long, conflicts_with = "skip_tables")]
+    pub(crate) with_tables: bool,
 }
 
 impl Selection {

@@ -18,4 +18,4 @@ pub(crate) mod payload;
 pub(crate) mod session;
 mod spill_buffer;
 
-pub(crate) use handle::{Place, has_entries};
+pub(crate) use handle::{Place, TablesInRange, has_entries};

@@ -92,9 +92,6 @@ pub(crate) struct ExportArgs {
     /// Only the main keyspace
     #[arg(long, conflicts_with = "all_namespaces")]
     pub(crate) no_namespaces: bool,
-    /// Leave out the rows of typed tables
-    #[arg(long, conflicts_with = "table")]
-    pub(crate) skip_tables: bool,
     /// Leave out the entries that have a deadline
     #[arg(long)]
     pub(crate) skip_expiring: bool,
@@ -126,7 +123,7 @@ pub(crate) struct ExportArgs {
     #[arg(long)]
     pub(crate) drop_keys: bool,
     /// Only the rows of a typed table; commas separate the parts of its keys
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["all_namespaces", "escaped"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["all_namespaces", "escaped", "skip_tables"])]
     pub(crate) table: Option<String>,
     #[command(flatten)]
     pub(crate) selection: super::Selection,

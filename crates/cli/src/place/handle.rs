@@ -22,7 +22,17 @@ use pentad_keyspace::{
     Status, Values, View, WatchFilter, WatchRequest, escape_key, wait,
 };
 
+use crate::args::Selection;
 use crate::error::{Failure, Result};
+
+/// What a copy or an export does with the typed tables in its range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TablesInRange {
+    Take,
+    Skip,
+    /// The range is plain, so the user may have meant either.
+    Refuse,
+}
 
 /// A store, or one of its namespaces.
 #[derive(Clone, Debug)]
@@ -37,6 +47,7 @@ pub(crate) struct Place {
     pub(crate) was_new: bool,
     /// The keys that an export or a copy takes.
     pub(crate) range: KeyRange,
+    pub(crate) tables_in_range: TablesInRange,
     /// `Some` for a namespace that existed at the commit of the view, and was dropped since. Only the view
     /// can read it, and `keyspace` is then the main keyspace.
     dropped_name: Option<String>,
@@ -64,6 +75,7 @@ impl Place {
             client: None,
             was_new,
             range: KeyRange::ALL,
+            tables_in_range: TablesInRange::Take,
             dropped_name: None,
             at,
             view: OnceLock::new(),
@@ -74,6 +86,18 @@ impl Place {
     /// namespaces too.
     pub(crate) fn limited_to(&self, range: KeyRange) -> Self {
         Self { range, ..self.clone() }
+    }
+
+    /// Like [`Self::limited_to`], for the `range` of a copy or an export with these options.
+    pub(crate) fn selected(&self, range: KeyRange, selection: &Selection) -> Self {
+        let tables_in_range = if selection.skip_tables {
+            TablesInRange::Skip
+        } else if selection.with_tables || range == KeyRange::ALL || !is_plain(&range) {
+            TablesInRange::Take
+        } else {
+            TablesInRange::Refuse
+        };
+        Self { range, tables_in_range, ..self.clone() }
     }
 
     /// The name of the namespace; empty for the main keyspace.
@@ -161,6 +185,7 @@ impl Place {
         };
         let mut part = Self::new(keyspace, self.shown.clone(), store, self.at).limited_to(self.range.clone());
         part.client.clone_from(&self.client);
+        part.tables_in_range = self.tables_in_range;
 
         if let Some(view) = self.view.get() {
             let view_of_part = wait(view.namespace(name))?.ok_or_else(absent)?;
@@ -232,15 +257,10 @@ impl Place {
 
     /// Scans the view. An error stands for an unreadable row, and further rows may follow it.
     pub(crate) fn rows(&self, scan: Scan) -> Result<Blocking<Items<Row>>> {
-        if self.spares_tables() {
+        if self.tables_in_range == TablesInRange::Skip {
             return Ok(Blocking(self.plain_view(&self.range)?.scan(scan)));
         }
         Ok(Blocking(self.held()?.scan(scan)))
-    }
-
-    /// Whether the user has limited a copy or an export to a plain range, which has no rows of tables.
-    pub(crate) fn spares_tables(&self) -> bool {
-        self.range != KeyRange::ALL && is_plain(&self.range)
     }
 
     /// The value of an entry in the view, piece by piece.

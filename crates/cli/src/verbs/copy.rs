@@ -13,7 +13,8 @@ mod sides;
 pub(crate) use entries::content;
 use entries::copy_entries;
 pub(crate) use key_types::{
-    Definition, copy_key_types, forget_empty_tables, record_definition, record_table, tables_of,
+    Definition, copy_key_types, forget_empty_tables, record_definition, record_table, selected_tables,
+    tables_of,
 };
 pub(crate) use run::{
     Copied, copy_keyspaces, copy_store, leased_keys_of, names_of, run, warn_of_leased_keys,

@@ -21,7 +21,7 @@ use pentad_keyspace::tables::{CATALOG, catalog_key, split_catalog_key};
 use pentad_keyspace::{At, Batch, Blocking, Error, ErrorKind, KeyRange, Scan, View, wait};
 
 use crate::error::{Failure, Result};
-use crate::place::Place;
+use crate::place::{Place, TablesInRange};
 use crate::terminal::output::warn;
 
 /// The warning if the catalog is out of reach.
@@ -67,6 +67,22 @@ pub(crate) fn tables_of(view: &dyn View, namespace: &str, range: &KeyRange) -> R
     or_warn(list_tables(view, namespace, range), WITHOUT_TYPES)
 }
 
+/// The tables of `namespace` that a copy or an export of `from` takes.
+pub(crate) fn selected_tables(from: &Place, namespace: &str) -> Result<Vec<TableInfo>> {
+    if from.tables_in_range == TablesInRange::Skip {
+        return Ok(Vec::new());
+    }
+    let tables = tables_of(from.held()?, namespace, &from.range)?;
+    match tables.first() {
+        Some(TableInfo { name, .. }) if from.tables_in_range == TablesInRange::Refuse => {
+            Err(Failure::Refused(format!(
+                "the range also covers typed tables, such as {name:?}; add --with-tables or --skip-tables"
+            )))
+        }
+        _ => Ok(tables),
+    }
+}
+
 fn list_tables(
     view: &dyn View,
     namespace: &str,
@@ -79,11 +95,8 @@ fn list_tables(
 /// A batch that defines in `into` the tables of `from` and of its namespaces `names`. The caller commits it.
 pub(super) fn definitions(from: &Place, into: &Place, names: &[String]) -> Result<Batch> {
     let mut batch = Batch::new();
-    if from.spares_tables() {
-        return Ok(batch);
-    }
     let mut add_tables = |source_namespace: &str, target_namespace: &str| -> Result<()> {
-        for table in tables_of(from.held()?, source_namespace, &from.range)? {
+        for table in selected_tables(from, source_namespace)? {
             add_definition(&mut batch, into, &Definition::of(target_namespace, &table))?;
         }
         Ok(())

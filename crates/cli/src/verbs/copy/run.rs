@@ -68,7 +68,7 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
     let with_namespaces = global.namespace().is_none() && !arguments.no_namespaces;
     let (copied, sequence, has_changed) = source.read(Reading::default(), as_of, |from| {
         let sequence = from.held()?.sequence();
-        let from = &from.limited_to(range);
+        let from = &from.selected(range, &arguments.selection);
         let target = target.aligned(arguments.alignment, from.store.as_ref().map(Store::alignment))?;
         let copied = copy_store(from, &target, with_namespaces, arguments.force)?;
         // A failure of this last request is ignored, because the copy is complete.
@@ -126,6 +126,9 @@ pub(crate) fn copy_store(
     from.held()?;
     let names = names_of(from, with_namespaces)?;
     let leased = leased_keys_of(from, from.held()?, usize::MAX)?;
+    for name in names.iter().map(String::as_str).chain([from.name()]) {
+        key_types::selected_tables(from, name)?;
+    }
     check_unopened_target(from, target, &names, with_namespaces, force)?;
     target.open(Access::Create, |into| {
         check_target(from, into, with_namespaces, force)?;

@@ -16,7 +16,7 @@ use crate::formats::ROW_VALUE_BYTES_MAX;
 use crate::place::{Place, has_entries};
 use crate::terminal::interrupt;
 use crate::terminal::progress::Progress;
-use crate::verbs::copy::{leased_keys_of, tables_of};
+use crate::verbs::copy::{leased_keys_of, selected_tables};
 
 /// The result of an export.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ pub(super) struct Part {
     /// The name in the rows; `None` for the keyspace that the user has opened.
     pub(super) name: Option<String>,
     pub(super) place: Place,
-    /// The tables that have rows in the range of the export. Empty with `--table`.
+    /// The tables whose rows the export has. Empty with `--table`.
     pub(super) tables: Vec<TableInfo>,
     pub(super) leased: HashSet<Bytes>,
 }
@@ -75,11 +75,9 @@ impl<'c> Contents<'c> {
 
     fn add(&mut self, name: Option<String>, place: Place) -> Result<()> {
         let view = place.held()?;
-        let has_no_tables = self.arguments.table.is_some() || place.spares_tables();
-        let tables = if has_no_tables {
-            Vec::new()
-        } else {
-            self.or_skip(tables_of(view, place.name(), &place.range))?
+        let tables = match self.arguments.table {
+            Some(_) => Vec::new(),
+            None => self.or_skip(selected_tables(&place, place.name()))?,
         };
         let leased = self.or_skip(leased_keys_of(&place, view, usize::MAX))?;
         self.parts.push(Part { name, place, tables, leased });
@@ -113,16 +111,9 @@ impl<'c> Contents<'c> {
         part: &'p Part,
         values: Values,
     ) -> Result<impl Iterator<Item = Result<Row>> + use<'p>> {
-        let skipped_tables = part.tables.iter().filter(|_| self.arguments.skip_tables);
-        let skipped_starts: HashSet<_> =
-            skipped_tables.map(|table| [table.name.as_bytes(), b"\0"].concat()).collect();
         let skips_expiring = self.arguments.skip_expiring;
-        let is_taken = move |row: &Row| {
-            let start = row.key.split_inclusive(|byte| *byte == 0).next().unwrap_or_default();
-            !(part.leased.contains(&row.key)
-                || skipped_starts.contains(start)
-                || (skips_expiring && row.deadline.is_some()))
-        };
+        let is_taken =
+            move |row: &Row| !(part.leased.contains(&row.key) || (skips_expiring && row.deadline.is_some()));
         let rows =
             part.place.rows(Scan { values, deadlines: true, ..Scan::new(part.place.range.clone()) })?;
         Ok(rows.filter_map(move |row| match interrupt::check().and_then(|()| Ok(row?)) {

@@ -62,7 +62,7 @@ impl Export<'_> {
     fn write_all(&mut self) -> Result<()> {
         let parts = &self.contents.parts;
         self.writer.begin(self.target.stream()).map_err(|error| self.target.failure(error))?;
-        for part in parts.iter().filter(|_| !self.contents.arguments.skip_tables) {
+        for part in parts {
             for table in &part.tables {
                 let key = catalog_key(
                     part.name.as_deref().unwrap_or_default(),

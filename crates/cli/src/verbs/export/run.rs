@@ -148,7 +148,7 @@ fn export(
             Some(table) => table.range(prefix.as_deref(), from_key.as_deref(), to_key.as_deref())?,
             None => range,
         };
-        Ok((write(&place.limited_to(range), table)?, sequence))
+        Ok((write(&place.selected(range, &arguments.selection), table)?, sequence))
     })?;
 
     // If the rows go to standard output, nothing else may be written there.
@@ -257,7 +257,6 @@ fn check_options(arguments: &ExportArgs, format: Option<Format>) -> Result<()> {
         ("--drop-keys", arguments.drop_keys, &[Lines]),
         ("--formulas-as-text", arguments.formulas_as_text, &[Tsv, Csv]),
         ("--skip-damaged", arguments.skip_damaged, files),
-        ("--skip-tables", arguments.skip_tables, files),
         ("--skip-expiring", arguments.skip_expiring, files),
         ("--skip-hashed", arguments.skip_hashed, files),
         // A URL takes these two.

@@ -52,7 +52,7 @@ pub(super) fn survey(
         if !names.is_empty() {
             needs.add("--no-namespaces", || format!("leaves out the namespaces {}", first_names(&names)));
         }
-        if !first.tables.is_empty() && !contents.arguments.skip_tables {
+        if !first.tables.is_empty() {
             let names = Vec::from_iter(first.tables.iter().map(|table| table.name.clone()));
             needs.add("--skip-tables", || format!("leaves out the tables {}", first_names(&names)));
         }

@@ -114,17 +114,25 @@ fn f47_an_expired_row_deletes_no_live_entry() {
 
 /// `copy --at --prefix user` took back the puts into the table `users`.
 #[test]
-fn f47_a_plain_prefix_copies_and_exports_no_row_of_a_table() {
+fn f47_a_plain_prefix_takes_a_table_only_on_request() {
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "--table=users", "--key-type=u8", "1", "2"]);
     sandbox.done(&["put", "user:1", "Ada"]);
-    assert_eq!(
-        sandbox.done(&["export", "-", "--format=csv", "--prefix=user"]).text(),
-        "key,value\nuser:1,Ada\n"
+    assert!(
+        sandbox.run(&["export", "-", "--format=jsonl", "--prefix=user"]).errors.contains("--with-tables")
     );
-    let mut copy = sandbox.program(env!("CARGO_BIN_EXE_pentad"));
-    assert!(copy.args(["copy", "store", "copy", "--prefix=user"]).output().unwrap().status.success());
-    assert_eq!(on_copy(&sandbox, &["export", "-", "--format=jsonl"]).json().len(), 1);
+    let copy = |options: &[&str]| {
+        let mut copy = sandbox.program(env!("CARGO_BIN_EXE_pentad"));
+        Ran::from(
+            copy.args(["copy", "store", "copy", "--prefix=user", "--force"]).args(options).output().unwrap(),
+        )
+    };
+    assert!(copy(&[]).errors.contains("--skip-tables") && !sandbox.path("copy").exists());
+    // A table has a definition and a row.
+    for (option, rows) in [("--skip-tables", 1), ("--with-tables", 3)] {
+        assert_eq!(copy(&[option]).code, 0);
+        assert_eq!(on_copy(&sandbox, &["export", "-", "--format=jsonl"]).json().len(), rows);
+    }
 }
 
 #[test]
