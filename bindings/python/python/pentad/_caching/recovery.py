@@ -11,7 +11,7 @@ import time
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from enum import Enum, auto
+from enum import Enum
 from pathlib import Path
 from typing import TypeVar
 
@@ -27,8 +27,8 @@ _Opened = TypeVar("_Opened")
 class OnLoss(Enum):
     """Only a cache may forget its entries."""
 
-    FORGET = auto()
-    RAISE = auto()
+    FORGET = "forget"
+    RAISE = "raise"
 
 
 _STORE_FILE = re.compile(
