@@ -189,9 +189,11 @@ fn kind_of(row: &[Field<'_>], names: &[String], dialect: &Dialect) -> FirstRow {
     }
 }
 
-/// Whether `field` could name a column, unlike a number, a date or JSON.
+/// Whether `field` could name a column, unlike a number, a date, JSON or escaped text.
 fn is_name(field: &[u8]) -> bool {
-    !field.trim_ascii().first().is_some_and(|first| first.is_ascii_digit() || b"+-[{".contains(first))
+    let begins_as_data =
+        field.trim_ascii().first().is_some_and(|first| first.is_ascii_digit() || b"+-[{".contains(first));
+    !begins_as_data && !field.contains(&b'\\')
 }
 
 /// Whether a row has the names `key` and `value`, in any letter case.

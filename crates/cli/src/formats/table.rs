@@ -158,6 +158,13 @@ impl Reader<'_, '_> {
                 "there is a value without a key; remove the row, or write \"\" for an empty key".to_owned()
             );
         }
+        let text = if layout.is_spaced { key.bytes.trim_ascii_start() } else { key.bytes };
+        if !self.dialect.is_raw() && !key.quoted && (text.starts_with(b" ") || text.ends_with(b" ")) {
+            return Err(format!(
+                "the spaces around the key {} may be padding; remove them, or keep them with --exact",
+                shown(text)
+            ));
+        }
         let value = match layout.value {
             Some(column) => self.decode(layout, "value", self.records.field(column))?,
             None => self.record_as_json(layout, member_names)?,

@@ -126,11 +126,12 @@ impl Writer {
     }
 
     fn needs_quotes(&self, cell: &[u8]) -> bool {
-        // These would be an empty row, a repeated header, an encoding, and a space after the separator.
+        // These would be an empty row, a repeated header, an encoding, and padding.
         let is_misread = cell.trim_ascii().is_empty()
             || cell == HEADER[0]
             || cell.starts_with(BYTE_ORDER_MARK)
-            || cell.starts_with(b" ");
+            || cell.starts_with(b" ")
+            || cell.ends_with(b" ");
         // In tsv, a later quote is text, so JSON stays as it is.
         let has_syntax = match self.format {
             Format::Tsv => cell.starts_with(b"\""),

@@ -140,7 +140,7 @@ fn refused(output: &Output) -> usize {
     usize::try_from(reported.lines().filter_map(committed).max().unwrap_or(0)).unwrap()
 }
 
-const IMPORT: &[&str] = &["--json", "import", "--batch", "10", "--format", "tsv", "-"];
+const IMPORT: &[&str] = &["--json", "import", "--no-header", "--batch", "10", "--format", "tsv", "-"];
 
 /// Verifies the store. It must contain `kept` and the first rows of the round, at least the acknowledged
 /// ones. Returns how many these are.

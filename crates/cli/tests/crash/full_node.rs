@@ -77,7 +77,7 @@ fn fill_a_node() {
     }
     let sandbox = Sandbox::new();
     let (mut node, address) = start(&sandbox);
-    let import = asking(&address, &["import", "--batch", "10", "--format", "tsv", "-"]);
+    let import = asking(&address, &["import", "--no-header", "--batch", "10", "--format", "tsv", "-"]);
     let refused = import_without_end(import, 0);
     let said = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(3), "{said}");

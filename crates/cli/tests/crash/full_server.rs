@@ -89,7 +89,7 @@ impl Server {
         let value = "v".repeat(50_000);
         fs::write(&path, String::from_iter((0..rows).map(|row| format!("{prefix}{row}\t{value}\n"))))
             .unwrap();
-        self.ask(&["import", "--batch", "4", path.to_str().unwrap()]).status.success()
+        self.ask(&["import", "--no-header", "--batch", "4", path.to_str().unwrap()]).status.success()
     }
 
     /// Whether each status reports a full disk.

@@ -125,7 +125,7 @@ fn f03_a_flipped_bit_is_reported_by_file_and_offset_and_never_returned() {
         );
     }
     assert!(sandbox.path("out/d").exists() && !sandbox.path("out/needle").exists());
-    assert_eq!(sandbox.read("out.tsv"), b"c\t3\nd\t4\n");
+    assert_eq!(sandbox.read("out.tsv"), b"key\tvalue\nc\t3\nd\t4\n");
 }
 
 #[test]

@@ -90,7 +90,7 @@ fn f14_an_endless_file_is_refused_before_it_fills_the_memory() {
     let sandbox = Sandbox::new();
     sandbox.write("empty.bin", "");
     for (arguments, expected) in [
-        ("--store store txn /dev/zero", "line 1: it is not a JSON object"),
+        ("--store store txn /dev/zero", "line 1: it has a NUL"),
         ("--store store import empty.bin --format simd-r-drive --keys /dev/zero", "limit of 65535 bytes"),
         ("serve --config /dev/zero", "limit of 16777216 bytes"),
     ] {

@@ -51,18 +51,12 @@ impl Coding {
         if has_nul
             && let Some((_, what)) = UNSUPPORTED_FILES.iter().find(|(magic, _)| start.starts_with(magic))
         {
-            return Err(format!("this is {what}, or import its raw bytes with --exact"));
+            return Err(format!("this is {what}"));
         }
         let (encoding, mark_bytes) = match (Encoding::for_bom(start), user_encoding) {
             (Some((encoding, mark_bytes)), _) => (encoding, mark_bytes),
             (None, Some(encoding)) => (encoding, 0),
-            (None, None) if has_nul => {
-                return Err(
-                    "it has a NUL, so it is not UTF-8 text; save it as UTF-8, name its encoding as in \
-                            --encoding utf-16le, or import its raw bytes with --exact"
-                        .to_owned(),
-                );
-            }
+            (None, None) if has_nul => return Err("it has a NUL, so it is not UTF-8 text".to_owned()),
             (None, None) => (UTF_8, 0),
         };
 
@@ -115,7 +109,7 @@ mod tests {
         for (start, name) in [
             (&b"PK\x03\x04\x14\0"[..], "workbook"),
             (b"\x1f\x8b\x08\0", "gzip"),
-            (b"a\0,\x001\0", "--encoding utf-16le"),
+            (b"a\0,\x001\0", "NUL"),
             (b"\xff\xfe\0\0a\0\0\0", "UTF-32"),
         ] {
             assert!(Coding::find(start, Extent::Whole, None).unwrap_err().contains(name), "{name}");

@@ -38,11 +38,10 @@ impl RowOptions {
     pub(super) fn plan(&self, name: &Path, start: &[u8], extent: Extent) -> Result<Plan> {
         let refused = |what: String| Failure::Input(format!("cannot import {}: {what}", name.display()));
         let (format, mut dialect) = (self.format, self.dialect.clone());
-        let coding = if dialect.exact {
-            Coding::EXACT
-        } else {
-            Coding::find(start, extent, self.encoding).map_err(refused)?
-        };
+        let coding =
+            if dialect.exact { Ok(Coding::EXACT) } else { Coding::find(start, extent, self.encoding) };
+        let advice = "name an encoding as in --encoding utf-16le, or import the raw bytes with --exact";
+        let coding = coding.map_err(|what| refused(format!("{what}; {advice}")))?;
         let mut text = Vec::new();
         // An error here means a character cut at the end, or a wrong encoding. That fails again with its line.
         let _cut = Decoded::new(start, coding).read_to_end(&mut text);

@@ -38,7 +38,8 @@ fn import_and_stop(
     random: &mut Random,
 ) -> (u64, ExitStatus) {
     let batch = BATCH.to_string();
-    let mut command = sandbox.pentad(&["--json", "import", "--format", "tsv", "--batch", &batch, "-"]);
+    let mut command =
+        sandbox.pentad(&["--json", "import", "--no-header", "--format", "tsv", "--batch", &batch, "-"]);
     let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
     let mut input = child.stdin.take().unwrap();
     let (at_once, later) = rows.split_at(rows.len() - usize::try_from(held_back).unwrap());

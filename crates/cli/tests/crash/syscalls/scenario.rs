@@ -137,7 +137,8 @@ fn import(stores: &Stores<'_>, name: &'static str, before: Option<&Template>) ->
         rows.extend(batch.iter().map(|(key, value)| (key.clone().into(), value.clone().into())));
         states.push(rows.clone());
     }
-    let arguments = ["--json", "import", "--batch", &BATCH.to_string(), input.to_str().unwrap()];
+    let arguments =
+        ["--json", "import", "--no-header", "--batch", &BATCH.to_string(), input.to_str().unwrap()];
     scenario(name, before, &arguments, states)
 }
 

@@ -112,7 +112,7 @@ fn f25_an_import_terminated_under_load_drains_and_says_what_is_in() {
     for round in 0..5_usize {
         let prefix = format!("round{round}/");
         let mut child = sandbox
-            .pentad(&["import", "--json", "--batch", "50", "--format", "tsv", "-"])
+            .pentad(&["import", "--json", "--batch", "50", "--format", "tsv", "--no-header", "-"])
             .stdin(Stdio::piped())
             .spawn()
             .unwrap();
@@ -165,7 +165,7 @@ fn an_export_to_a_fifo_goes_straight_into_it() {
     sandbox.done(&["put", "k", "v"]);
     make_fifo(&sandbox, "pipe.tsv");
     let child = sandbox.pentad(&["export", "pipe.tsv"]).spawn().unwrap();
-    assert_eq!(fs::read(sandbox.path("pipe.tsv")).unwrap(), b"k\tv\n");
+    assert_eq!(fs::read(sandbox.path("pipe.tsv")).unwrap(), b"key\tvalue\nk\tv\n");
     assert_eq!(Ran::from(child.wait_with_output().unwrap()).code, 0);
 }
 

@@ -99,6 +99,7 @@ fn f47_a_file_with_two_readings_is_refused_and_the_named_option_reads_it() {
         ("in.tsv", "1\t\"black, loose\"\n", "--exact", "1\t\"black, loose\"\n"),
         ("in.tsv", "1\t\"black, loose\"\n", "--format csv --separator tab", "1\tblack, loose\n"),
         ("in.tsv", "key\tvalue\n1\t\"\n2\t\"\n", "--exact --header", "1\t\"\n2\t\"\n"),
+        ("in.csv", "key,value\n tea ,3\n", "--exact", " tea \t3\n"),
         ("in.tsv", "1\t2\t3\n", "--exact", "1\t2\t3\n"),
         ("in.tsv", "1\tC:\\\\temp\n", "--escaped", "1\tC:\\temp\n"),
         ("in.jsonl", "{\"key\":\"phone\",\"value\":null}", "--null none", "phone\tnone\n"),
