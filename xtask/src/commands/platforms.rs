@@ -4,7 +4,7 @@
 //! cargo xtask platforms [PART…] [-- TEST…]
 //! ```
 //!
-//! It needs Debian on x86-64 and `micromamba`. It installs a second toolchain into `target/platforms`, and, as
+//! It needs Debian on x86-64 and `rustup`. It adds four targets to your toolchain, and installs, as
 //! root, Wine, qemu and two linkers. All parts take about an hour on two processors. `.ci/run --slow` runs the
 //! first two.
 //!
@@ -46,7 +46,7 @@ const NEED_THE_KERNEL: &str =
 pub(crate) struct Arguments {
     /// Only these parts
     parts: Vec<Part>,
-    /// Only install the toolchain that the part `compile` needs
+    /// Only install the targets that the part `compile` needs
     #[arg(long, conflicts_with = "parts")]
     install: bool,
     /// Under the emulators, only the tests whose names contain one of these
@@ -82,7 +82,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
     let toolchain = Toolchain::install(workspace)?;
     if arguments.install {
-        return Ok("the toolchain is installed".to_owned());
+        return Ok("the targets are installed".to_owned());
     }
     let parts = if arguments.parts.is_empty() { Part::value_variants() } else { &arguments.parts };
     let notes = parts.iter().map(|part| {

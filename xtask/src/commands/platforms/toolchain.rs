@@ -1,9 +1,6 @@
-//! Installs a compiler and emulators for the other systems, and builds and runs programs with them.
-//!
-//! The compiler comes from conda-forge and stays in `target/platforms`, so the user's toolchain is untouched.
+//! Installs the standard libraries and emulators for the other systems, and builds and runs programs with them.
 
 use std::path::{Path, PathBuf};
-use std::{env, fs};
 
 use super::TESTED;
 use crate::error::{Error, Result};
@@ -18,8 +15,6 @@ pub(super) const ARM: &str = "aarch64-unknown-linux-gnu";
 pub(super) const WINDOWS: &str = "x86_64-pc-windows-gnu";
 pub(super) const WINDOWS_MSVC: &str = "x86_64-pc-windows-msvc";
 
-/// The version is fixed, so that new warnings do not fail an unchanged tree.
-const RUST_VERSION: &str = "1.96";
 const QEMU: &str = "qemu-aarch64";
 
 /// Rust's standard library imports this function, and Wine 8 lacks its library.
@@ -29,64 +24,20 @@ __declspec(dllexport) int ProcessPrng(void *to, unsigned long long count) { retu
 pub(super) struct Toolchain<'a> {
     workspace: &'a Workspace,
     home: PathBuf,
-    prefix: PathBuf,
 }
 
 impl<'a> Toolchain<'a> {
     pub(super) fn install(workspace: &'a Workspace) -> Result<Self> {
-        let home = workspace.target().join("platforms");
-        let prefix = home.join(format!("rust-{RUST_VERSION}"));
-        let complete = prefix.join("complete");
-        if !complete.exists() {
-            Task::program("micromamba", &["--version"]).answer().map_err(|_| Error::Missing {
-                requirement: "micromamba".to_owned(),
-                remedy: "install it; it fetches the standard libraries for macOS and Windows".to_owned(),
-            })?;
-            files::remove(&prefix)?;
-            let packages =
-                ["rust", "rust-src", &format!("rust-std-{MACOS}"), &format!("rust-std-{WINDOWS_MSVC}")]
-                    .map(|package| format!("{package}={RUST_VERSION}"));
-            let mut line = vec!["create", "--quiet", "--yes", "--prefix", text(&prefix)?];
-            line.extend(["--override-channels", "--channel", "conda-forge"]);
-            line.extend(packages.iter().map(String::as_str));
-            Task::program("micromamba", &line).run()?;
-            files::write(&complete, "")?;
-        }
-        Ok(Self { workspace, home, prefix })
+        Task::program("rustup", &["target", "add", MACOS, ARM, WINDOWS, WINDOWS_MSVC]).run()?;
+        Ok(Self { workspace, home: workspace.target().join("platforms") })
     }
 
     pub(super) fn cargo(&self, target: &str, line: &[&str]) -> Result<Task> {
-        let libraries = self.prefix.join("lib/rustlib").join(target).join("lib");
-        if !libraries.exists() {
-            self.build_standard_library(target, &libraries)?;
-        }
-        self.cargo_in(
-            self.workspace.root(),
-            &self.home.join("build"),
-            target,
-            &[line, &["--locked"]].concat(),
-        )
-    }
-
-    fn cargo_in(&self, directory: &Path, build: &Path, target: &str, line: &[&str]) -> Result<Task> {
-        let path = format!("{}/bin:{}", text(&self.prefix)?, env::var("PATH").unwrap_or_default());
-        let line = [&["cargo"], line, &["--target", target, "--target-dir", text(build)?]].concat();
-        let cargo = Task::program("nice", &line).for_cargo().directory(directory).variable("PATH", &path);
+        let build = self.home.join("build");
+        let line =
+            [&["cargo"], line, &["--locked", "--target", target, "--target-dir", text(&build)?]].concat();
+        let cargo = Task::program("nice", &line).for_cargo().directory(self.workspace.root());
         Ok(cargo.variable("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc"))
-    }
-
-    /// conda-forge has only the source for the two emulated targets.
-    fn build_standard_library(&self, target: &str, libraries: &Path) -> Result<()> {
-        let (package, build) = (self.home.join("std"), self.home.join("std/target"));
-        files::remove(&package)?;
-        let manifest = "[workspace]\n[package]\nname = \"empty\"\nedition = \"2024\"\n";
-        files::write(&package.join("Cargo.toml"), manifest)?;
-        files::write(&package.join("src/lib.rs"), "")?;
-        let line = ["build", "--release", "-Zbuild-std=std,panic_unwind,test"];
-        self.cargo_in(&package, &build, target, &line)?.variable("RUSTC_BOOTSTRAP", "1").run()?;
-        fs::create_dir_all(libraries)
-            .and_then(|()| fs::rename(build.join(target).join("release/deps"), libraries))
-            .map_err(|source| Error::File { path: libraries.to_owned(), source })
     }
 
     /// Installs the linker and the emulator of a target.
@@ -95,6 +46,7 @@ impl<'a> Toolchain<'a> {
         let system = Emulated { toolchain: self, target };
         let library = self.home.join("wine/drive_c/windows/system32/bcryptprimitives.dll");
         if target == WINDOWS && !library.exists() {
+            files::create_directory(&self.home)?;
             system.run(Path::new("wineboot"), &["--init"])?.run()?;
             let source = self.home.join("bcryptprimitives.c");
             files::write(&source, PROCESS_PRNG)?;
