@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 180
     # The script installs Debian's packages. Its tests mount file systems and create network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
       volumes: ["/dev:/dev", "/mnt/tmp:/tmp"]
     env:
@@ -40,7 +40,7 @@ jobs:
     if: ${{ !inputs.suite }}
     runs-on: ubuntu-latest
     timeout-minutes: 30
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       - run: cargo install --locked cargo-deny --version '^0.19'
@@ -50,7 +50,7 @@ jobs:
     if: ${{ !inputs.suite }}
     runs-on: ubuntu-latest
     timeout-minutes: 180
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       # Each run takes new seeds, and a repeated attempt takes the same ones.
@@ -66,7 +66,7 @@ jobs:
     timeout-minutes: 180
     # The sanitizers switch off the randomisation of addresses, and stop threads to look for leaks.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5

@@ -113,7 +113,7 @@ mod tests {
             "name":"put","rival":"etcd","goal":{"AtLeast":3.0},"unit":"per_second","ours":4.0,"theirs":2.0}]}]}"#;
         earlier.results = serde_json::from_str(saved).unwrap();
         earlier.save(out.path(), &layout).unwrap();
-        assert!(matches!(report.resume(out.path(), &layout, 1), Err(Error::Usage(_))));
+        std::assert_matches!(report.resume(out.path(), &layout, 1), Err(Error::Usage(_)));
         report.resume(out.path(), &layout, 0).unwrap();
         assert_eq!(report.results.rows[0].ratios().unwrap().median, 2.0);
         assert_eq!(fs::read_to_string(out.path().join("a.md")).unwrap(), report.conditions(|_| true));

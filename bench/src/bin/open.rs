@@ -172,7 +172,7 @@ fn open_and_get(role: &str, dir: &str, gets: u64) -> Result<()> {
     }
     let call_ms = begun.elapsed().as_secs_f64() * 1e3;
     let status = std::fs::read_to_string("/proc/self/status")?;
-    let private = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
+    let private = status.lines().find_map(|line| line.strip_circumfix("RssAnon:", "kB"));
     let private_kib: f64 = private.ok_or("the system reports no private memory")?.trim().parse()?;
     println!("[{call_ms}, {}]", private_kib * 1024.0 / 1e6);
     Ok(store.close()?)

@@ -201,9 +201,9 @@ where
     refused(store.put_batch(&vec![(Bytes::new(), long.value.slice(..HALF_BYTES)); 2]), 2 * HALF_BYTES);
     refused(store.delete_batch(&[key]), KEY_BYTES);
 
-    assert!(matches!(store.set("k", value).await, Err(KvError::ValueTooLarge)));
+    std::assert_matches!(store.set("k", value).await, Err(KvError::ValueTooLarge));
     let swapped = KvBackend::compare_and_swap(store, "k", Some(value), b"v").await;
-    assert!(matches!(swapped, Err(KvError::ValueTooLarge)));
+    std::assert_matches!(swapped, Err(KvError::ValueTooLarge));
 
     refused(ClientApi::put(store, "k", value).await, VALUE_BYTES);
     refused(ClientApi::compare_and_swap(store, "k", Some(value), "v").await, VALUE_BYTES);

@@ -42,7 +42,6 @@ fn is_denied(failure: &Failure) -> bool {
 }
 
 /// Puts a failure into a response. Returns the failure itself if it should become a status instead.
-#[expect(clippy::result_large_err, reason = "every call of a node has this error type")]
 pub(crate) fn in_response(failure: impl Into<Failure>) -> Result<ClientResponse, Failure> {
     let failure = failure.into();
     let would_read_as_success = failure.code == i32::from(ErrorCode::Success);

@@ -52,7 +52,7 @@ impl Compression {
         if self == Self::None || !LENGTHS.contains(&(value.len() as u64)) {
             return None;
         }
-        let stored = lz4_flex::compress_prepend_size(value);
+        let stored = lz4_flex::block::compress_prepend_size(value);
         let saves_an_eighth = stored.len() <= value.len() / 8 * 7;
         saves_an_eighth.then_some(stored)
     }
@@ -104,7 +104,7 @@ pub(crate) fn expand(stored: &[u8], dictionary: &[u8], alignment: u64) -> Option
     // Fails unless the block expands to exactly `length` bytes.
     let decode = |buffer: &mut [u8]| {
         let written = match dictionary {
-            [] => lz4_flex::decompress_into(block, buffer),
+            [] => lz4_flex::block::decompress_into(block, buffer),
             _ => lz4_flex::block::decompress_into_with_dict(block, buffer, dictionary),
         };
         written.ok().filter(|written| *written == length)

@@ -557,7 +557,7 @@ impl<'a> Copier<'a> {
         // The report has fields for file and offset, so the text need not repeat them.
         let text = error.to_string();
         let prefix = format!("{} is damaged at offset {offset}: ", file.display());
-        let what = text.strip_prefix(&prefix).unwrap_or(&text).to_owned();
+        let what = text.trim_prefix(&prefix).to_owned();
         self.report.left_out.push(Damage { file, offset, sequence, key, what });
         Ok(())
     }

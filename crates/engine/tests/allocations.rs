@@ -22,7 +22,7 @@ fn blocking_put(store: &Store, key: [u8; 4]) {
 /// Without threads, the poll leads the group.
 fn future_put(store: &Store, key: [u8; 4]) {
     let commit = pin!(store.submit_with(|batch| _ = batch.put(key, &VALUE)));
-    assert!(matches!(commit.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_))));
+    std::assert_matches!(commit.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_)));
 }
 
 #[test]

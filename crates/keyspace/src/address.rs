@@ -74,7 +74,7 @@ impl Address {
         match url.filter(|(scheme, _)| is_scheme(scheme)) {
             None => Ok(Self::Directory(address.into())),
             Some((scheme, nodes)) if scheme.eq_ignore_ascii_case("pentad") => {
-                let nodes = nodes.strip_suffix('/').unwrap_or(nodes).split(',');
+                let nodes = nodes.trim_suffix('/').split(',');
                 nodes.map(|node| endpoint(node.trim())).collect::<Result<_>>().map(Self::Cluster)
             }
             Some(_) => Ok(Self::Bucket(address.to_string_lossy().into_owned())),

@@ -202,7 +202,7 @@ mod tests {
 
     fn refused(url: &str) -> String {
         let error = Location::of_url(url, &ObjectOptions::new(), IfMissing::Fail).unwrap_err();
-        assert!(matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::StoreNotFound), "{error:?}");
+        std::assert_matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::StoreNotFound, "{error:?}");
         error.to_string()
     }
 

@@ -219,7 +219,7 @@ impl RequestParser {
         let newline_at = self.searched_bytes + offset;
         self.searched_bytes = 0;
         let line = &buffer[..newline_at];
-        Ok(Some((line.strip_suffix(b"\r").unwrap_or(line), newline_at + 1)))
+        Ok(Some((line.trim_suffix(b"\r"), newline_at + 1)))
     }
 }
 

@@ -70,7 +70,7 @@ pub(crate) async fn all_vote(nodes: &[&Node]) {
         eventually("all nodes vote", async || {
             let members = node.members().await.map_err(|error| error.to_string())?.members;
             let voters = members.iter().filter(|member| member.role() != Role::Learner).count();
-            (voters == nodes.len()).then_some(()).ok_or(format!("{members:?}"))
+            (voters == nodes.len()).ok_or(format!("{members:?}"))
         })
         .await;
     }

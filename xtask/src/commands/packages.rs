@@ -112,6 +112,6 @@ mod tests {
     fn a_pre_release_is_found_and_build_metadata_is_not() {
         let package = |version| format!("[[package]]\nname = \"a-b\"\nversion = \"{version}\"\n");
         let found = super::pre_releases(&["1.0.0", "0.10.0-alpha.37", "1.2.0+spec-1"].map(package).concat());
-        assert!(matches!(&found[..], [only] if only.problem.ends_with("a-b 0.10.0-alpha.37")));
+        std::assert_matches!(&found[..], [only] if only.problem.ends_with("a-b 0.10.0-alpha.37"));
     }
 }

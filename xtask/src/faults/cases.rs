@@ -33,7 +33,7 @@ pub(super) fn of_page(tree: &Tree) -> (Vec<Case>, Vec<Finding>) {
 }
 
 fn of_row(text: &str, line: usize) -> Option<Case> {
-    let cells: Vec<&str> = text.strip_prefix('|')?.strip_suffix('|')?.split('|').map(str::trim).collect();
+    let cells: Vec<&str> = text.strip_circumfix('|', '|')?.split('|').map(str::trim).collect();
     let [id, fault, _, open] = cells[..] else { return None };
     let id = id.strip_prefix('F')?.parse().ok()?;
     Some(Case { id, fault: fault.to_owned(), open: open.to_owned(), line })

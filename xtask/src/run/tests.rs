@@ -12,7 +12,7 @@ use crate::error::Error;
 fn a_failing_command_is_an_error_that_names_it() {
     // Asking git for a missing key fails without any output.
     let error = Task::program("git", &["config", "--get", "pentad.unset"]).run().unwrap_err();
-    assert!(matches!(error, Error::Failed { .. }), "{error:?}");
+    std::assert_matches!(error, Error::Failed { .. });
     assert!(error.to_string().starts_with("`git config --get pentad.unset` ended with"), "{error}");
 }
 
@@ -58,14 +58,14 @@ fn ignored_tests_are_mentioned() {
 #[test]
 fn a_run_without_a_test_is_an_error() {
     let error = Task::program("git", &["rev-parse"]).run_tests().unwrap_err();
-    assert!(matches!(error, Error::NoTest { .. }), "{error:?}");
+    std::assert_matches!(error, Error::NoTest { .. });
 }
 
 #[cfg(unix)]
 #[test]
 fn a_program_that_does_not_end_is_stopped() {
     let error = Task::program("sleep", &["600"]).run_with_timeout(Duration::from_millis(50)).unwrap_err();
-    assert!(matches!(error, Error::Timeout { .. }), "{error:?}");
+    std::assert_matches!(error, Error::Timeout { .. });
 }
 
 #[cfg(unix)]

@@ -66,7 +66,7 @@ fn run<V: Deref<Target = [u8]>>(
     };
     let find_all = async |keys: &[Key]| {
         for key in keys {
-            exists(key).await?.then_some(()).ok_or("a key is missing")?;
+            exists(key).await?.ok_or("a key is missing")?;
         }
         Ok(())
     };

@@ -64,7 +64,7 @@ async fn ranges(store: AsyncStore) -> Result<()> {
     assert_eq!(all(store.range("b"..).keys()).await?, ["b", "c", "d"]);
     assert_eq!(snapshot.get_many(&["a", "d"]).await?, [Some("a".into()), None]);
     assert_eq!((snapshot.count("b"..).await?, store.delete_range("b"..).await?), (2, 3));
-    assert!(matches!(watch.try_next().await?, Some(Event::Commit(it)) if Some(it.sequence) == written));
+    std::assert_matches!(watch.try_next().await?, Some(Event::Commit(it)) if Some(it.sequence) == written);
     Ok(())
 }
 

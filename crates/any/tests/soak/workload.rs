@@ -96,7 +96,7 @@ pub(crate) fn measure_calls(store: &Database, news: &mut Watch, measures: &mut M
         let sequence = store.put("news", "none").unwrap().sequence;
         for watch in [&mut new, &mut *news] {
             let event = watch.next_timeout(PATIENCE).unwrap().unwrap();
-            assert!(matches!(&event, Event::Commit(it) if Some(it.sequence) == sequence), "{event:?}");
+            std::assert_matches!(&event, Event::Commit(it) if Some(it.sequence) == sequence);
         }
     });
 }

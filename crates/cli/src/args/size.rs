@@ -22,7 +22,7 @@ const AMBIGUOUS_COMMA: &str = "the comma is ambiguous; leave it out, or write a 
 /// Parses a size, and rounds it down to whole bytes.
 pub(super) fn bytes(text: &str) -> Result<u64, String> {
     let text = text.trim();
-    let text = text.strip_prefix('+').unwrap_or(text);
+    let text = text.trim_prefix('+');
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let number = number.trim_end();
     if matches!(&*unit.to_ascii_lowercase(), "" | "b" | "byte" | "bytes") {

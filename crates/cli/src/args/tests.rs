@@ -21,7 +21,7 @@ fn global_options_stand_on_either_side_of_the_verb() {
         let arguments = Arguments::try_parse_from(line).unwrap();
         assert_eq!(arguments.global.store().unwrap(), Path::new("s"));
         assert!(arguments.global.json && arguments.global.raw);
-        assert!(matches!(arguments.verb, Verb::Get(GetArgs { key, .. }) if key == "k"));
+        std::assert_matches!(arguments.verb, Verb::Get(GetArgs { key, .. }) if key == "k");
     }
 }
 
@@ -41,7 +41,7 @@ fn waiting_for_a_store_is_an_option_of_every_verb_but_serve() {
 fn negative_numbers_and_dashes_are_values() {
     for value in ["-5", "-"] {
         let arguments = Arguments::try_parse_from(["pentad", "put", "k", value, "--store", "s"]).unwrap();
-        assert!(matches!(arguments.verb, Verb::Put(PutArgs { value: Some(given), .. }) if given == value));
+        std::assert_matches!(arguments.verb, Verb::Put(PutArgs { value: Some(given), .. }) if given == value);
     }
 }
 

@@ -45,7 +45,7 @@ fn needs_mark(cell: &[u8]) -> bool {
 /// Whether a spreadsheet would run `cell`. A lone `=`, `@`, `+` or `-` is harmless, and so is a signed
 /// number.
 fn is_formula(cell: &[u8]) -> bool {
-    let cell = cell.strip_suffix(b";").unwrap_or(cell);
+    let cell = cell.trim_suffix(b";");
     // Spreadsheets skip leading spaces and quotes.
     let start = cell.iter().take_while(|byte| byte.is_ascii_whitespace() || **byte == b'"').count();
     match cell[start..].trim_ascii_end() {

@@ -78,7 +78,7 @@ pub(super) fn read(
 pub(crate) fn is_object_of_entries(start: &[u8]) -> bool {
     let (members, result) = json_stream::members(start);
     let names = Vec::from_iter(members.iter().map(|(name, _)| name.trim().to_ascii_lowercase()));
-    let has = |wanted: &str| names.iter().any(|name| name.strip_suffix("_base64").unwrap_or(name) == wanted);
+    let has = |wanted: &str| names.iter().any(|name| name.trim_suffix("_base64") == wanted);
     let is_of_etcd =
         members.iter().any(|(name, json)| name == "header" && json.get().contains("\"revision\""));
     let is_row = is_of_etcd || (has("key") && has("value"));

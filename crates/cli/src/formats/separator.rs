@@ -12,7 +12,7 @@ use crate::formats::Extent;
 use crate::formats::columns::has_key_and_value;
 use crate::formats::records::Records;
 
-const CANDIDATES: [u8; 4] = [b',', b';', b'\t', b'|'];
+const CANDIDATES: [u8; 4] = *b",;\t|";
 /// At most this many rows are examined.
 const ROWS_MAX: usize = 200;
 
@@ -56,7 +56,7 @@ pub(crate) fn separator(start: &[u8], extent: Extent) -> Result<u8, String> {
 pub(super) fn declared(start: &[u8]) -> Option<u8> {
     let line = start.split(|byte| b"\r\n".contains(byte)).next()?;
     // The whole line may stand in quotes.
-    let line = line.strip_prefix(b"\"").and_then(|line| line.strip_suffix(b"\"")).unwrap_or(line);
+    let line = line.strip_circumfix(b"\"", b"\"").unwrap_or(line);
     match line {
         [name @ .., b'=', separator] if name.eq_ignore_ascii_case(b"sep") => Some(*separator),
         _ => None,

@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn a_signal_ends_a_wait_between_two_requests() {
         let is_requested = AtomicBool::new(false);
-        assert!(matches!(wait_unless(&is_requested, async { 7 }), Ok(7)));
+        std::assert_matches!(wait_unless(&is_requested, async { 7 }), Ok(7));
 
         let mut answers = 0;
         let ten_requests = poll_fn(|context| {
@@ -129,7 +129,7 @@ mod tests {
             context.waker().wake_by_ref();
             if answers == 10 { Poll::Ready(()) } else { Poll::Pending }
         });
-        assert!(matches!(wait_unless(&is_requested, ten_requests), Err(Failure::Interrupted)));
+        std::assert_matches!(wait_unless(&is_requested, ten_requests), Err(Failure::Interrupted));
         assert_eq!(answers, 3);
     }
 }

@@ -112,7 +112,7 @@ impl Cluster {
                 states.push(replica::contents(self.pinned(member)).await);
             }
             let are_equal = states.iter().all(|state| state.is_some() && *state == states[0]);
-            are_equal.then_some(()).ok_or_else(|| format!("the nodes differ: {states:?}"))
+            are_equal.ok_or_else(|| format!("the nodes differ: {states:?}"))
         })
         .await;
     }

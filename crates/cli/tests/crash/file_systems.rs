@@ -221,7 +221,7 @@ fn follow_two_writers(path: &Path, options: &Options) {
             let value = format!("{round} {number}").repeat(1_000);
             writer.put("key", value.clone()).unwrap();
             assert!(reader.get("key").unwrap().as_deref() == Some(value.as_bytes()), "{path:?} is stale");
-            assert!(matches!(events.recv_timeout(PATIENCE), Ok(Ok(WatchEvent::Commit(_)))), "{path:?}");
+            std::assert_matches!(events.recv_timeout(PATIENCE), Ok(Ok(WatchEvent::Commit(_))), "{path:?}");
         }
         writer.close().unwrap();
     }

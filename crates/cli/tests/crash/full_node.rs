@@ -104,7 +104,7 @@ fn fill_a_node() {
     until("puts are taken again", || {
         assert!(node.try_wait().unwrap().is_none(), "it runs on");
         let (is_done, said) = ask(&address, &["put", "after", "it"]);
-        is_done.then_some(()).ok_or(said)
+        is_done.ok_or(said)
     });
     println!("\nfinished: a node of a full disk took puts again");
 }

@@ -132,7 +132,7 @@ impl Server {
             let statuses = self.statuses();
             let free = self.metric("pentad_disk_free_bytes");
             let is_reported = statuses == [true; 5] && self.has_logged_a_full_disk();
-            is_reported.then_some(()).ok_or(format!("{statuses:?} with {free} free bytes"))
+            is_reported.ok_or(format!("{statuses:?} with {free} free bytes"))
         });
         assert!(request(&self.etcd, "GET /health?exclude=NOSPACE", "").starts_with("HTTP/1.1 200"));
         assert!(request(&self.http, "GET /readyz", "").starts_with("HTTP/1.1 200"), "deletes must reach it");

@@ -82,7 +82,7 @@ impl Dialer {
             Some(credentials) => {
                 // The connector does the TLS handshake, so the endpoint itself is `http`. The origin gives
                 // the requests the scheme `https`.
-                let authority = address.strip_prefix("https://").unwrap_or(address);
+                let authority = address.trim_prefix("https://");
                 let origin = Uri::try_from(format!("https://{authority}"))
                     .map_err(|error| Failure::invalid(format!("{authority:?} is not an address: {error}")))?;
                 let connector = Connector::new(Arc::clone(credentials), None, CONNECT_TIMEOUT);
@@ -114,7 +114,7 @@ fn endpoint(address: &str, windows: Windows, ping_timeout: Duration) -> Result<E
         let text = format!("{address:?} is not an address: {what}; write host:port");
         Failure::new(FailureKind::InvalidInput, text).with_code(ErrorCode::InvalidAddress)
     };
-    let authority = address.strip_prefix("http://").unwrap_or(address);
+    let authority = address.trim_prefix("http://");
     if authority.starts_with("https://") {
         return Err(invalid("encrypted connections need a directory of certificates"));
     }

@@ -463,7 +463,7 @@ mod tests {
         let write = call::Kind::Write(WriteRequest::default());
         assert!(matching_reply(&write, reply::Kind::Write(Default::default())).is_ok());
         let other = matching_reply(&write, reply::Kind::Get(Default::default()));
-        assert!(matches!(other, Err(Unanswered::NotUnderstood(_))));
+        std::assert_matches!(other, Err(Unanswered::NotUnderstood(_)));
     }
 
     #[test]

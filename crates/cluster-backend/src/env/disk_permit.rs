@@ -96,13 +96,13 @@ impl DiskPermits {
         // The update succeeds if a refusal was left, and uses that refusal up.
         let use_refusal = |left: u32| left.checked_sub(1);
         let follows_read =
-            refusals_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, use_refusal).is_ok();
+            refusals_left.try_update(Ordering::Relaxed, Ordering::Relaxed, use_refusal).is_ok();
         if follows_read || tasks.runtime().metrics().num_workers() < 2 {
             return None;
         }
 
         let take_if_free = |events: u64| if is_permit_taken(events) { None } else { Some(events + 1) };
-        permit_events.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take_if_free).ok()?;
+        permit_events.try_update(Ordering::SeqCst, Ordering::SeqCst, take_if_free).ok()?;
         let permit = DiskPermit(Arc::clone(&self.0));
 
         let was_awake = is_watchdog_awake.swap(true, Ordering::SeqCst);

@@ -179,7 +179,7 @@ impl LogStore {
     /// id.
     pub(super) fn former_clusters(&self) -> Vec<Bytes> {
         let ids = self.log.small(FORMER_CLUSTERS.as_bytes()).unwrap_or_default();
-        ids.chunks_exact(CLUSTER_ID_BYTES).map(|id| ids.slice_ref(id)).collect()
+        ids.as_chunks::<CLUSTER_ID_BYTES>().0.iter().map(|id| ids.slice_ref(id)).collect()
     }
 
     /// Adds the new ids among `ids` to [`LogStore::former_clusters`]. They are durable before any later

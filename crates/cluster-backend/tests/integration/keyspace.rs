@@ -38,7 +38,7 @@ fn exercise(own: &Arc<dyn Keyspace>, name: &str) {
     assert_eq!(rows, [("a".into(), "1".into())]);
     let mut events = std::iter::from_fn(|| wait(watch.next())).map(Result::unwrap);
     let event = events.find(|event| !matches!(event, Event::Progress(_)));
-    assert!(matches!(&event, Some(Event::Commit(commit)) if commit.sequence == first), "{event:?}");
+    std::assert_matches!(&event, Some(Event::Commit(commit)) if commit.sequence == first);
     assert_eq!(watch.resume_at(), first + 1);
     let commits: Vec<_> = wait(wait(keyspace.commits(first)).unwrap().try_collect()).unwrap();
     assert_eq!(Vec::from_iter(commits.iter().map(|commit| commit.sequence)), [first, first + 1]);

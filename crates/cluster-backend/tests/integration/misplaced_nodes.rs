@@ -85,7 +85,7 @@ async fn f23_watches_on_a_leader_that_is_removed_go_on_elsewhere() {
     let client = Client::connect([trio.address(0)]).await.unwrap();
     let mut watches: Vec<_> = (0..6).map(|_| client.watch(WatchFilter::All, WatchFrom::now())).collect();
     for watch in &mut watches {
-        assert!(matches!(watch.next().await, Some(Ok(WatchEvent::Watching(_)))));
+        std::assert_matches!(watch.next().await, Some(Ok(WatchEvent::Watching(_))));
     }
     trio.node(1).remove(1).await.unwrap();
     eventually("the removed node refuses calls", async || {
@@ -96,7 +96,7 @@ async fn f23_watches_on_a_leader_that_is_removed_go_on_elsewhere() {
     set(trio.node(1), "a", "1").await;
     for watch in &mut watches {
         let event = tokio::time::timeout(PATIENCE, watch.next()).await.expect("the commit is reported");
-        assert!(matches!(event, Some(Ok(WatchEvent::Commit(_)))), "{event:?}");
+        std::assert_matches!(event, Some(Ok(WatchEvent::Commit(_))));
     }
 }
 

@@ -77,7 +77,7 @@ async fn f21_a_leader_that_reaches_nobody_commits_nothing_and_the_others_go_on()
     .await;
     assert_eq!(get(trio.node(2), "n").await.as_deref(), Some("after"));
     let led = trio.node(2).status();
-    assert!(matches!(led.leader_id, Some(2 | 3)), "{led:?}");
+    std::assert_matches!(led.leader_id, Some(2 | 3), "{led:?}");
 
     for consistency in [Consistency::Linearizable, Consistency::Lease] {
         let read = match consistency {

@@ -212,8 +212,9 @@ async fn f23_without_a_majority_a_voter_is_not_removed_and_no_write_is_accepted(
     let failure = call_within(1_000, trio.node(0), put("b", "2")).await.unwrap_err();
     assert!(failure.outcome_unknown, "{failure:?}");
     let read = get_at(trio.node(0), "a", Consistency::Lease).await.unwrap_err();
-    assert!(
-        matches!(read.kind(), wire::FailureKind::LeaseNotHeld | wire::FailureKind::NotLeader),
+    std::assert_matches!(
+        read.kind(),
+        wire::FailureKind::LeaseNotHeld | wire::FailureKind::NotLeader,
         "{read:?}"
     );
     assert_eq!(get_at(trio.node(0), "a", Consistency::Eventual).await.unwrap().as_deref(), Some("1"));

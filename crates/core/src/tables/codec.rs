@@ -10,6 +10,9 @@
 //!
 //! Invariant: a value names its own codec, so a table never decodes it with another one.
 
+use std::convert::Infallible;
+
+use postcard::{BufferFull, DecodeError, DeserializerError, SerializerError, UnexpectedEnd};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde::de::value::SeqDeserializer;
@@ -76,8 +79,28 @@ fn encode_postcard<V: Serialize>(value: &V, mut buffer: Vec<u8>) -> Result<Vec<u
     let mut output = Output::new(buffer, VALUE_BYTES_MAX);
     let written = postcard::serialize_with_flavor(value, &mut output);
     let bytes = output.finish()?;
-    written.map_err(|error| format!("cannot be written as postcard: {error}"))?;
+    written.map_err(|error| format!("cannot be written as postcard: {}", why_unwritable(&error)))?;
     Ok(bytes)
+}
+
+/// Postcard itself prints only the names of its errors, such as `Pop`.
+#[cold]
+fn why_unwritable(error: &SerializerError<BufferFull, Infallible>) -> &str {
+    match error {
+        SerializerError::SeqLengthUnknown => "a sequence or a map has no known length, as with `flatten`",
+        SerializerError::Custom(custom) => custom.message().unwrap_or_default(),
+        _ => "it does not fit",
+    }
+}
+
+#[cold]
+fn why_unreadable(error: &DeserializerError<UnexpectedEnd, Infallible>) -> &str {
+    match error {
+        DeserializerError::Decode(DecodeError::Pop(UnexpectedEnd)) => "it ends before its last field",
+        DeserializerError::Decode(_) => "a field has bytes that its type does not allow",
+        DeserializerError::Custom(custom) => custom.message().unwrap_or_default(),
+        _ => "its type needs a format that describes itself, as with `untagged`, `tag` or `flatten`",
+    }
 }
 
 /// Describes the `loss` of the value that `codec` has encoded as `bytes`, and names the remedy.
@@ -107,7 +130,7 @@ pub(super) fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
         [POSTCARD, encoded @ ..] => match postcard::take_from_bytes(encoded) {
             Ok((value, [])) => Ok(value),
             Ok((_, trailing)) => Err(format!("{} bytes follow its last field", trailing.len())),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(why_unreadable(&error).to_owned()),
         },
         _ => json::read(bytes).map_err(|error| error.to_string()),
     }
@@ -134,8 +157,13 @@ mod tests {
         }
 
         // A value that is one byte too short, or one byte too long, is refused.
-        for bytes in [&b"\xf5\xac\x02\x03te"[..], b"\xf5\xac\x02\x03teas"] {
-            assert_eq!(postcard.read_value(b"", bytes).unwrap_err().kind(), ErrorKind::WrongType);
+        for (bytes, why) in [
+            (&b"\xf5\xac\x02\x03te"[..], "ends before its last field"),
+            (b"\xf5\xac\x02\x03teas", "follow its last"),
+        ] {
+            let error = postcard.read_value(b"", bytes).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::WrongType);
+            assert!(error.to_string().contains(why), "{error}");
         }
     }
 

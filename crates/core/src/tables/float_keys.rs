@@ -148,7 +148,7 @@ fn part_length(name: &str, bytes: &[u8]) -> Option<usize> {
         "u64" | "i64" | "f64" => Some(8),
         "u128" | "i128" | "Uuid" => Some(16),
         "str" | "bytes" => Some(bytes.windows(END.len()).position(|pair| pair == END)? + END.len()),
-        _ => name.strip_prefix('[')?.strip_suffix(']')?.parse().ok(),
+        _ => name.strip_circumfix('[', ']')?.parse().ok(),
     }
 }
 

@@ -41,6 +41,6 @@ fn part_text(name: &str, key: &mut &[u8], is_last: bool) -> Option<String> {
     if name == "bytes" {
         return Some(format!("b{}", escape_key(&Vec::read(key, is_last)?)));
     }
-    let length: usize = name.strip_prefix('[')?.strip_suffix(']')?.parse().ok()?;
+    let length: usize = name.strip_circumfix('[', ']')?.parse().ok()?;
     Some(format!("{:?}", key.split_off(..length)?))
 }

@@ -3,8 +3,10 @@
 //! The length of an encoded value is known only at its end. So the buffer refuses the first piece that would
 //! take it past the limit, and never allocates more than the limit.
 
+use std::convert::Infallible;
 use std::io;
 
+use postcard::BufferFull;
 use postcard::ser_flavors::Flavor;
 
 /// A buffer with a limit on its length.
@@ -82,21 +84,23 @@ impl io::Write for Output {
     }
 }
 
-impl Flavor for &mut Output {
+impl Flavor for Output {
     type Output = ();
+    type PushError = BufferFull;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), BufferFull> {
         self.try_extend(&[byte])
     }
 
     #[inline]
-    fn try_extend(&mut self, piece: &[u8]) -> postcard::Result<()> {
-        self.append(piece).ok_or(postcard::Error::SerializeBufferFull)
+    fn try_extend(&mut self, piece: &[u8]) -> Result<(), BufferFull> {
+        self.append(piece).ok_or(BufferFull)
     }
 
     #[inline]
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

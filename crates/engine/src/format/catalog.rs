@@ -132,7 +132,8 @@ impl Catalog {
         put_at(&mut bytes, 216, &self.retention_watermark.0.to_le_bytes());
         put_at(&mut bytes, 224, &self.next_segment.0.to_le_bytes());
         put_at(&mut bytes, 232, &self.history.0.to_le_bytes());
-        for (description, segment) in bytes[HEADER..].chunks_exact_mut(DESCRIPTION).zip(&self.segments) {
+        let (descriptions, _) = bytes[HEADER..].as_chunks_mut::<DESCRIPTION>();
+        for (description, segment) in descriptions.iter_mut().zip(&self.segments) {
             segment.encode(description);
         }
         let sum_at = length - CHECKSUM_BYTES;
@@ -149,10 +150,9 @@ impl Catalog {
         if has_unknown_flags {
             return None;
         }
-        let segments = descriptions
-            .chunks_exact(DESCRIPTION)
-            .map(SegmentDescription::decode)
-            .collect::<Option<Vec<_>>>()?;
+        let (descriptions, _) = descriptions.as_chunks::<DESCRIPTION>();
+        let segments =
+            descriptions.iter().map(|bytes| SegmentDescription::decode(bytes)).collect::<Option<Vec<_>>>()?;
         let catalog = Self {
             generation: u64_at(bytes, 24),
             identity: array_at(bytes, 40),

@@ -393,7 +393,12 @@ impl CoveredSegment {
             last_sequence: u64_at(row, 48),
             slot: u32_at(row, 56),
             starts: u32_at(row, 60),
-            streams: stream_ids.chunks_exact(STREAM_ID_BYTES).map(|id| SegmentId(u64_at(id, 0))).collect(),
+            streams: stream_ids
+                .as_chunks::<STREAM_ID_BYTES>()
+                .0
+                .iter()
+                .map(|id| SegmentId(u64_at(id, 0)))
+                .collect(),
             linked_end: u32_at(row, 68),
         })
     }
@@ -455,10 +460,10 @@ impl Table {
         // The sections are decoded first, because their chunk rows come before the stream ids of the
         // segments.
         let mut table = Self::default();
-        for row in section_rows.chunks_exact(SECTION_ROW_BYTES) {
+        for row in section_rows.as_chunks::<SECTION_ROW_BYTES>().0 {
             table.sections.push(Section::decode(row, &mut unread, bytes)?);
         }
-        for row in segment_rows.chunks_exact(SEGMENT_ROW_BYTES) {
+        for row in segment_rows.as_chunks::<SEGMENT_ROW_BYTES>().0 {
             table.segments.push(CoveredSegment::decode(row, &mut unread)?);
         }
         unread.is_empty().then_some(table)

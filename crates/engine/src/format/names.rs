@@ -175,7 +175,7 @@ fn backed_up_length(name: &str, segment: &SegmentDescription) -> Option<u64> {
 
 /// Whether a backup may have created a file with this name among the segments.
 pub(crate) fn is_backed_up(name: &str) -> bool {
-    let final_name = name.strip_suffix(UNFINISHED).unwrap_or(name);
+    let final_name = name.trim_suffix(UNFINISHED);
     let Some((numbers, extension)) = final_name.split_once('.') else { return false };
     let widths: Vec<usize> = numbers.split('-').map(str::len).collect();
     let has_three_numbers = widths == [ID_DIGITS, NONCE_DIGITS, LENGTH_DIGITS]

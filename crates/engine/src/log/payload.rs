@@ -332,10 +332,8 @@ impl PayloadRef {
         let table = self.bytes(at, chunks * SUM_BYTES as u64)?;
         if self.table_verified.get().is_none() {
             // The checksums and lengths of the chunks combine into the checksum of the whole payload.
-            let sums_and_lengths = table.chunks_exact(SUM_BYTES).zip(0_u64..).map(|(sum_bytes, chunk)| {
-                let sum = u32::from_le_bytes(sum_bytes.try_into().expect("four bytes"));
-                (sum, self.chunk_length(chunk))
-            });
+            let sums = table.as_chunks::<SUM_BYTES>().0.iter().copied().map(u32::from_le_bytes);
+            let sums_and_lengths = sums.zip((0..).map(|chunk| self.chunk_length(chunk)));
             if checksum::combine(sums_and_lengths) != self.checksum {
                 return Err(self.corruption_error(at));
             }

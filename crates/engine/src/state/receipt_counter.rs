@@ -30,6 +30,6 @@ impl ReceiptCounter {
     /// Whether an eviction is due. If so, the count begins again.
     pub(crate) fn take_if_full(&self) -> bool {
         let restart = |bytes| (bytes >= KEPT_BYTES_MIN).then_some(0);
-        self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, restart).is_ok()
+        self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, restart).is_ok()
     }
 }

@@ -120,7 +120,7 @@ fn a_watched_store_notices_a_jump_of_the_clock_without_a_read() {
     let writes = probe.wait_for_sleep();
     probe.jump(2 * HOUR);
     probe.wait_for_writes(writes + 1);
-    assert!(matches!(watch.next(), Some(Ok(WatchEvent::Expired { .. }))));
+    std::assert_matches!(watch.next(), Some(Ok(WatchEvent::Expired { .. })));
 }
 
 /// Every reader beside an idle writer once replayed all commits since the last checkpoint.

@@ -135,7 +135,7 @@ fn an_idle_store_reads_its_runs_in_the_checkpoint_and_still_follows_a_compaction
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
         let ours = maps.lines().filter(|line| line.contains(dir.path().to_str().unwrap()));
         let checkpoints = Vec::from_iter(ours.filter(|line| line.contains(".checkpoint")));
-        assert!(matches!(checkpoints[..], [only] if !only.ends_with("(deleted)")), "{checkpoints:?}");
+        std::assert_matches!(checkpoints[..], [only] if !only.ends_with("(deleted)"), "{checkpoints:?}");
     }
     store.close().unwrap();
     check(&options.open(dir.path()).unwrap());

@@ -346,7 +346,8 @@ fn f14_a_stream_length_in_the_catalog_is_compared_with_the_file() {
     store.close().unwrap();
     let payload = 1u64 << 60;
     forge_catalogs(&disk, |bytes| {
-        let record = bytes[RECORD..].chunks_exact_mut(96).find(|record| record[8] == 2).unwrap();
+        let record =
+            bytes[RECORD..].as_chunks_mut::<96>().0.iter_mut().find(|record| record[8] == 2).unwrap();
         record[16..24].copy_from_slice(&(128 + payload + payload / 65_536 * 4).to_le_bytes());
         record[80..88].copy_from_slice(&payload.to_le_bytes());
     });

@@ -83,9 +83,7 @@ async fn the_transactions_of_kubernetes_work() {
         failure: vec![],
     };
     let removed = kv.txn(remove).await.unwrap().into_inner();
-    assert!(
-        matches!(&removed.responses[0].response, Some(Response::ResponseDeleteRange(gone)) if gone.deleted == 1)
-    );
+    std::assert_matches!(&removed.responses[0].response, Some(Response::ResponseDeleteRange(gone)) if gone.deleted == 1);
     let counted =
         kv.range(RangeRequest { count_only: true, ..prefix("/registry/") }).await.unwrap().into_inner();
     assert_eq!((counted.count, counted.kvs.len()), (0, 0));

@@ -113,7 +113,7 @@ fn f09_a_full_disk_is_named_as_such_in_every_interface_and_deleting_still_works(
     let refused = Refused::writes(&backend, "k", &value);
     assert_eq!(refused.data_store.kind(), ErrorKind::StorageFull, "{}", refused.data_store);
     assert_eq!(refused.client_api.code(), ErrorCode::DiskFull, "{}", refused.client_api);
-    assert!(matches!(refused.kv_backend, KvError::Storage(_)), "{}", refused.kv_backend);
+    std::assert_matches!(refused.kv_backend, KvError::Storage(_), "{}", refused.kv_backend);
     let texts = [
         refused.data_store.to_string(),
         refused.store_engine,
@@ -226,10 +226,7 @@ fn f14_limits_are_reported_in_the_error_type_of_each_interface() {
         // `from_store` does not know the engine's limits, so `KvBackend` reports them as `Storage`.
         let wrapped = LocalBackend::from_store(backend.store().clone());
         let error = wrapped.set("k", b"eleven byte").await.unwrap_err();
-        assert!(
-            matches!(&error, KvError::Storage(text) if text.contains("11") && text.contains("10")),
-            "{error}"
-        );
+        std::assert_matches!(&error, KvError::Storage(text) if text.contains("11") && text.contains("10"), "{error}");
     });
     assert_eq!(backend.current_sequence(), 1);
 }

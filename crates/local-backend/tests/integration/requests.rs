@@ -44,7 +44,7 @@ fn a_repeat_gets_the_first_outcome_after_a_power_cut_whatever_its_steps() {
     let run =
         |store: &Store| batches.each_ref().map(|batch| commit(store, batch).map_err(|error| error.kind()));
     let first = run(&store);
-    assert!(matches!(first, [Ok(Outcome { applied: false, .. }), Err(ErrorKind::ConditionFailed), Ok(_)]));
+    std::assert_matches!(first, [Ok(Outcome { applied: false, .. }), Err(ErrorKind::ConditionFailed), Ok(_)]);
     store.put("later", "").unwrap();
     assert_eq!(run(&store), first);
 

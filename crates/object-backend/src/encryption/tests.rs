@@ -110,7 +110,7 @@ fn equal_bytes_never_look_the_same() {
     for _ in 0..3 {
         put(&encrypted(&stored), "object", &[0; 12_000]);
         // No AES block of 16 bytes repeats, within one object or between the three objects.
-        for block in whole(&stored).unwrap().chunks_exact(16) {
+        for block in whole(&stored).unwrap().as_chunks::<16>().0 {
             let is_new = blocks.insert(block.to_vec());
             assert!(is_new);
         }

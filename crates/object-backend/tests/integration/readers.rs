@@ -30,7 +30,7 @@ fn a_reader_catches_up_for_linearizable_reads_and_is_no_leader() {
     assert_eq!(reader.keyspace().store_id(), writer.store_id());
     assert_ne!(stores.new_store().keyspace().store_id(), writer.store_id());
     reader.close().unwrap();
-    assert!(matches!(wait(reader.get_linearizable("k")), Err(ClientApiError::Network { .. })));
+    std::assert_matches!(wait(reader.get_linearizable("k")), Err(ClientApiError::Network { .. }));
 }
 
 /// The snapshot of a reader once showed the rows of later refreshes under its old sequence.

@@ -92,7 +92,7 @@ fn a_writer_that_takes_over_fences_off_the_first() {
         assert!(error.kind() == ErrorKind::Closed && error.cause::<Fenced>().is_some(), "{error:?}");
         assert!(error.to_string().contains("another writer has opened the store, so"), "{error}");
         let error = block_on(ClientApi::put(&first, "k", "late")).unwrap_err();
-        assert!(matches!(error, ClientApiError::General { .. }), "{error:?}");
+        std::assert_matches!(error, ClientApiError::General { .. });
         let error = first.store().compact().unwrap_err();
         assert!(error.cause::<Fenced>().is_some(), "a later error has lost its cause: {error}");
 
@@ -154,9 +154,7 @@ fn a_closed_store_says_so() {
     assert!(put(&backend, "k", "v").unwrap_err().contains("is closed"));
     let error = backend.store().prune(1).unwrap_err();
     assert!(error.kind() == ErrorKind::Closed && error.cause::<Fenced>().is_none(), "{error:?}");
-    assert!(
-        matches!(block_on(KvBackend::get(&backend, "k")), Err(KvError::Storage(text)) if text.contains("is closed"))
-    );
+    std::assert_matches!(block_on(KvBackend::get(&backend, "k")), Err(KvError::Storage(text)) if text.contains("is closed"));
 }
 
 #[test]

@@ -131,11 +131,11 @@ mod tests {
     #[test]
     fn each_class_of_codes_is_an_error_of_its_own() {
         let error = |kind| ClientApiError::from(Failure::new(kind, "text"));
-        assert!(matches!(error(FailureKind::TimedOut), ClientApiError::Network { .. }));
-        assert!(matches!(error(FailureKind::Mismatch), ClientApiError::Protocol { .. }));
-        assert!(matches!(error(FailureKind::Io), ClientApiError::Storage { .. }));
-        assert!(matches!(error(FailureKind::InvalidInput), ClientApiError::Business { .. }));
-        assert!(matches!(error(FailureKind::Unspecified), ClientApiError::General { .. }));
+        std::assert_matches!(error(FailureKind::TimedOut), ClientApiError::Network { .. });
+        std::assert_matches!(error(FailureKind::Mismatch), ClientApiError::Protocol { .. });
+        std::assert_matches!(error(FailureKind::Io), ClientApiError::Storage { .. });
+        std::assert_matches!(error(FailureKind::InvalidInput), ClientApiError::Business { .. });
+        std::assert_matches!(error(FailureKind::Unspecified), ClientApiError::General { .. });
         // No `ErrorCode` has the number 12.
         let unknown_code = Failure { code: 12, ..Failure::default() };
         assert_eq!(ClientApiError::from(unknown_code).code(), ErrorCode::Uncategorized);
@@ -146,8 +146,9 @@ mod tests {
         let failure =
             Failure { outcome_unknown: true, ..Failure::new(FailureKind::NotLeader, "it went away") };
         let error = ClientApiError::from(failure.clone());
-        assert!(
-            matches!(&error, ClientApiError::Network { code: ErrorCode::ConnectionTimeout, .. }),
+        std::assert_matches!(
+            &error,
+            ClientApiError::Network { code: ErrorCode::ConnectionTimeout, .. },
             "{error}"
         );
         let KvError::Storage(text) = KvError::from(failure) else { panic!("not Storage") };
@@ -175,8 +176,9 @@ mod tests {
     fn shutting_down_is_of_the_network_and_not_leading_is_of_the_business() {
         let error = |failure| ClientApiError::from(pentad_keyspace::Error::from(failure));
         let stopped = error(Failure::new(FailureKind::Stopped, ""));
-        assert!(
-            matches!(stopped, ClientApiError::Network { code: ErrorCode::RetryRequired, .. }),
+        std::assert_matches!(
+            stopped,
+            ClientApiError::Network { code: ErrorCode::RetryRequired, .. },
             "{stopped}"
         );
 

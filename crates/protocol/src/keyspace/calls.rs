@@ -241,6 +241,6 @@ mod tests {
         wait(reads.get(b"k")).unwrap();
         let sent = transport.0.into_inner().unwrap().unwrap();
         assert_eq!(sent.consistency(), wire::Consistency::Eventual);
-        assert!(matches!(sent, call::Kind::Within(within) if within.namespace == "orders"));
+        std::assert_matches!(sent, call::Kind::Within(within) if within.namespace == "orders");
     }
 }

@@ -71,8 +71,8 @@ fn pattern_of(invocation: &Invocation) -> &[u8] {
     match (invocation.command.name, &invocation.arguments[..]) {
         ("keys", [pattern]) => pattern,
         ("scan", [_, options @ ..]) => {
-            let last_match = options.chunks_exact(2).rfind(|option| is(&option[0], "MATCH"));
-            last_match.map_or(b"*", |option| &option[1])
+            let last_match = options.as_chunks().0.iter().rfind(|[name, _]| is(name, "MATCH"));
+            last_match.map_or(b"*", |[_, pattern]| pattern)
         }
         _ => b"*",
     }

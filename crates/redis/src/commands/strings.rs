@@ -184,8 +184,8 @@ pub(super) async fn set_expiring(database: &mut Database, arguments: &[Bytes], n
 /// Runs `MSET key value [key value ...]`.
 pub(super) fn set_many(database: &mut Database, arguments: &[Bytes]) -> Outcome {
     check_pairs(database, arguments, "mset")?;
-    for pair in arguments.chunks_exact(2) {
-        database.put(&pair[0], pair[1].clone(), Expiry::Never, "set");
+    for [key, value] in arguments.as_chunks().0 {
+        database.put(key, value.clone(), Expiry::Never, "set");
     }
     Ok(Reply::OK)
 }
@@ -194,13 +194,13 @@ pub(super) fn set_many(database: &mut Database, arguments: &[Bytes]) -> Outcome 
 pub(super) async fn set_many_if_absent(database: &mut Database, arguments: &[Bytes]) -> Outcome {
     check_pairs(database, arguments, "msetnx")?;
     database.prefetch_info(&Vec::from_iter(arguments.iter().step_by(2).cloned())).await?;
-    for pair in arguments.chunks_exact(2) {
-        if database.info(&pair[0]).await?.is_some() {
+    for [key, _] in arguments.as_chunks().0 {
+        if database.info(key).await?.is_some() {
             return Ok(Reply::yes(false));
         }
     }
-    for pair in arguments.chunks_exact(2) {
-        database.put(&pair[0], pair[1].clone(), Expiry::Never, "set");
+    for [key, value] in arguments.as_chunks().0 {
+        database.put(key, value.clone(), Expiry::Never, "set");
     }
     Ok(Reply::yes(true))
 }
@@ -210,7 +210,7 @@ fn check_pairs(database: &Database, arguments: &[Bytes], name: &str) -> Result<(
     if !arguments.len().is_multiple_of(2) {
         return wrong(format!("wrong number of arguments for '{name}' command"));
     }
-    arguments.chunks_exact(2).try_for_each(|pair| check_length(database, pair[1].len()))
+    arguments.as_chunks().0.iter().try_for_each(|[_, value]| check_length(database, value.len()))
 }
 
 /// Runs `GETSET key value`.

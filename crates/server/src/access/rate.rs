@@ -71,7 +71,7 @@ impl Rate {
             let next_ns = paid_until_ns.max(now_ns).saturating_add(share_ns);
             (next_ns <= latest_ns).then_some(next_ns)
         };
-        match self.paid_until_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance) {
+        match self.paid_until_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, advance) {
             Ok(_) => Ok(()),
             Err(_) => Err(self.calls_per_second),
         }

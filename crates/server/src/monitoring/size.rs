@@ -22,7 +22,7 @@ const ROUNDS_PER_LINE: u64 = 60;
 /// Runs as long as the server.
 pub(crate) async fn monitor_size(service: Arc<Service>) {
     let mut log = SizeLog::default();
-    for round in 0.. {
+    for round in 0..u64::MAX {
         match measure(&service).await {
             Ok(Some(size)) => {
                 log.report_fullness(round, size.why_full, &service.host.telemetry.events);

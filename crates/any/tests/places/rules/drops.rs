@@ -33,7 +33,7 @@ pub(super) fn f31_a_watch_fails_with_its_namespace(case: &Case) {
     let sequence = old.put("t/k", "old").unwrap().sequence.unwrap();
     recreate(case, "watched");
     let event = watch.next_timeout(PATIENCE).unwrap();
-    assert!(matches!(event, Some(Event::Commit(commit)) if commit.sequence == sequence));
+    std::assert_matches!(event, Some(Event::Commit(commit)) if commit.sequence == sequence);
     for _ in 0..2 {
         assert_eq!(kind(watch.next_timeout(PATIENCE)), Some(ErrorKind::KeyNotFound));
     }
@@ -66,5 +66,5 @@ pub(super) fn f47_a_watch_does_not_resume_across_a_drop(case: &Case) {
     assert_eq!(kind(new.watch(case.filter(), resume_at)), Some(ErrorKind::KeyNotFound));
     let mut watch = new.watch(case.filter(), new.entry_info("t/k").unwrap().unwrap().sequence).unwrap();
     let event = watch.next_timeout(PATIENCE).unwrap();
-    assert!(matches!(event, Some(Event::Commit(commit)) if commit.changes[0].key == "t/k"));
+    std::assert_matches!(event, Some(Event::Commit(commit)) if commit.changes[0].key == "t/k");
 }

@@ -246,12 +246,9 @@ mod tests {
         let found: Vec<_> =
             Tree::new(root.clone(), Some(root.join("store")), false).map(|found| found.unwrap()).collect();
         // The walk reports the invalid pattern `[z-a]`, and then finds `.gitignore` and `kept`.
-        assert!(
-            matches!(&found[0], TreeEntry::BadIgnoreFile(problem) if problem.contains("[z-a]")),
-            "{found:?}"
-        );
+        std::assert_matches!(&found[0], TreeEntry::BadIgnoreFile(problem) if problem.contains("[z-a]"), "{found:?}");
         assert_eq!(found.len(), 3, "{found:?}");
-        assert!(matches!(&found[2], TreeEntry::File { key, .. } if key == b"kept"));
+        std::assert_matches!(&found[2], TreeEntry::File { key, .. } if key == b"kept");
     }
 
     #[test]
@@ -292,6 +289,6 @@ mod tests {
         let root = directory.path().canonicalize().unwrap();
         fs::write(root.join(std::ffi::OsStr::from_bytes(b"n\xff")), "").unwrap();
         let found = Tree::new(root.clone(), Some(root.join("store")), false).next().unwrap().unwrap();
-        assert!(matches!(found, TreeEntry::File { key, .. } if key == b"n\xff"));
+        std::assert_matches!(found, TreeEntry::File { key, .. } if key == b"n\xff");
     }
 }

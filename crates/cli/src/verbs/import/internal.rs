@@ -26,7 +26,7 @@ pub(super) fn definition_in(row: &Row) -> Result<Option<Definition>, String> {
     let parts = split_catalog_key(&row.key).filter(|_| is_definition(&row.key, &row.value));
     let (namespace, start) = parts.ok_or("this row of the catalog defines no table")?;
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let name = text(start.strip_suffix(&[0]).unwrap_or(start));
+    let name = text(start.trim_suffix(&[0]));
     Ok(Some(Definition { namespace: namespace.to_owned(), name, key_type: text(&row.value) }))
 }
 

@@ -34,7 +34,7 @@ fn f10_a_command_whose_file_is_cut_says_what_has_happened_and_ends_by_the_signal
     child.stderr.take().unwrap().read_to_string(&mut errors).unwrap();
     let status = child.wait().unwrap();
     // The number of SIGBUS is 7 or 10, depending on the system.
-    assert!(matches!(status.signal(), Some(7 | 10)), "{status:?}: {errors}");
+    std::assert_matches!(status.signal(), Some(7 | 10), "{status:?}: {errors}");
     assert!(
         errors.starts_with("pentad: SIGBUS: a file that is mapped into memory could not be read."),
         "{errors}"
@@ -57,7 +57,7 @@ fn f10_a_signal_that_another_process_sends_is_passed_on_without_a_word() {
         kill_process(Pid::from_child(&child), Signal::BUS).unwrap();
         child.try_wait().unwrap()
     });
-    assert!(matches!(status.signal(), Some(7 | 10)), "{status:?}");
+    std::assert_matches!(status.signal(), Some(7 | 10), "{status:?}");
     let mut errors = String::new();
     child.stderr.take().unwrap().read_to_string(&mut errors).unwrap();
     assert_eq!(errors, "");

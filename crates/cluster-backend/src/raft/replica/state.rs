@@ -185,7 +185,7 @@ impl ReplicaState {
     pub(super) fn saved(&self, bytes: u64) {
         let subtract = |unsaved: u64| Some(unsaved.saturating_sub(bytes));
         // The closure never returns `None`, so this cannot fail.
-        self.unsaved_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract).unwrap_or_default();
+        self.unsaved_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, subtract).unwrap_or_default();
     }
 
     /// Publishes that no more entries will be applied, which ends all waits for entries and commits.

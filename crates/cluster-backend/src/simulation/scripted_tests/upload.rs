@@ -20,7 +20,7 @@ fn an_abandoned_upload_expires_and_a_renewed_one_stays() {
         let stage =
             wire::Stage { upload: vec![id; 16].into(), offset: 0, step: Some(Step::Piece(piece.into())) };
         let write = wire::Write { operations: vec![Kind::Stage(stage).into()], ..Default::default() };
-        assert!(matches!(ask(process, write.into()).await, Some(reply::Kind::Write(_))));
+        std::assert_matches!(ask(process, write.into()).await, Some(reply::Kind::Write(_)));
     };
     let script = async move {
         recover().await;

@@ -142,8 +142,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Probe<'_, V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, input: D) -> Result<V::Value, D::Error> {
-        let inside =
-            self.wanted.strip_prefix("core::option::Option<").and_then(|rest| rest.strip_suffix('>'));
+        let inside = self.wanted.strip_circumfix("core::option::Option<", '>');
         let input = Probe { wanted: inside.ok_or_else(not_plain)?, ..self.wrap(input) };
         self.inner.visit_some(input)
     }

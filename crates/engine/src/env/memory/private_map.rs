@@ -230,8 +230,8 @@ impl ZeroedArena {
         };
         // Relaxed: the modification order of `taken` alone ensures that each byte is given away once, and no
         // data is published with it.
-        let taken = self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, end_after).ok()?;
-        // `fetch_update` has returned the count from before this call.
+        let taken = self.taken.try_update(Ordering::Relaxed, Ordering::Relaxed, end_after).ok()?;
+        // `try_update` has returned the count from before this call.
         let offset = start_after(taken)?;
         // SAFETY: `add` requires a result in the same allocation or at its end. The end of the range was
         // checked to be inside the map, and so is its start.

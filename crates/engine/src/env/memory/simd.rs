@@ -117,7 +117,7 @@ fn match_scalar(words: &[u64; 8], wanted: u16) -> u16 {
     // The last word comes first, so that its bits end up highest.
     for word in words.iter().rev() {
         let field = u16::try_from(word >> (u64::BITS - FIELD_BITS)).expect("thirteen bits");
-        let end_bit = field & field.wrapping_neg();
+        let end_bit = field.isolate_lowest_one();
         let is_match = (field ^ wanted) < 2 * end_bit;
         mask = mask << 2 | if is_match { 0b11 } else { 0 };
     }

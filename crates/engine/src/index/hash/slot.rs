@@ -65,7 +65,7 @@ impl Fingerprint {
     pub(super) fn matches(self, slot: Slot) -> bool {
         let stored = slot.0 >> FINGERPRINT_SHIFT;
         // This isolates the lowest one bit. It is 0 for a slot without an entry, which then never matches.
-        let end_bit = stored & stored.wrapping_neg();
+        let end_bit = stored.isolate_lowest_one();
         // Only the bits above the end bit must agree.
         let differing = stored ^ self.0;
         differing < 2 * end_bit

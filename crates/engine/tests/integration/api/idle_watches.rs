@@ -174,7 +174,7 @@ fn the_last_commit_of_a_burst_wakes_its_watch() {
         }
         store.put("watched", "").unwrap();
         woken.recv_timeout(pentad_testkit::PATIENCE).unwrap();
-        assert!(matches!(watch.poll_next(context), Poll::Ready(Some(_))));
+        std::assert_matches!(watch.poll_next(context), Poll::Ready(Some(_)));
     }
 }
 

@@ -162,14 +162,10 @@ fn keys_of_namespaces_expire_and_watches_report_it() {
     assert_eq!((a.len(), store.len(), rows(&a).len()), (2, 0, 2));
     assert!(store.next_deadline().is_some(), "that of a namespace, too");
     store.put("own", "v").unwrap();
-    assert!(
-        matches!(watch.try_next().unwrap(), Some(WatchEvent::Commit(commit)) if commit.changes.len() == 3)
-    );
-    assert!(
-        matches!(watch.try_next().unwrap(), Some(WatchEvent::Expired { key, .. }) if &key[..] == b"short")
-    );
+    std::assert_matches!(watch.try_next().unwrap(), Some(WatchEvent::Commit(commit)) if commit.changes.len() == 3);
+    std::assert_matches!(watch.try_next().unwrap(), Some(WatchEvent::Expired { key, .. }) if &key[..] == b"short");
     assert!(watch.try_next().unwrap().is_none());
-    assert!(matches!(others.try_next().unwrap(), Some(WatchEvent::Commit(commit)) if commit.sequence.0 == 2));
+    std::assert_matches!(others.try_next().unwrap(), Some(WatchEvent::Commit(commit)) if commit.sequence.0 == 2);
     drop((watch, others));
     store.close().unwrap();
     for _ in 0..2 {

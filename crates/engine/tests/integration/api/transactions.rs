@@ -171,10 +171,10 @@ fn an_error_of_the_caller_rolls_a_transaction_back() {
         })
     };
     buy("first").unwrap();
-    assert!(matches!(buy("second"), Err(Refusal::SoldOut)));
+    std::assert_matches!(buy("second"), Err(Refusal::SoldOut));
     assert_eq!(keys(&store), [&b"count"[..], b"first", b"order", b"stock"]);
     store.close().unwrap();
-    assert!(matches!(buy("third"), Err(Refusal::Store(error)) if error.kind() == ErrorKind::Closed));
+    std::assert_matches!(buy("third"), Err(Refusal::Store(error)) if error.kind() == ErrorKind::Closed);
 }
 
 #[test]

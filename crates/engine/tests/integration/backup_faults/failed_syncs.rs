@@ -41,7 +41,7 @@ fn in_each_setup(test: impl Fn(&dyn Fn() -> Fixture, &str)) {
 fn check_next_backup(fixture: &Fixture, context: &str) {
     let report = fixture.back_up().unwrap_or_else(|error| panic!("{context}: {error}"));
     let is_durable = fixture.is_durable(report.backup.number);
-    assert!(matches!(is_durable, Ok(true)), "{context}: {is_durable:?}");
+    std::assert_matches!(is_durable, Ok(true), "{context}: {is_durable:?}");
 }
 
 /// Makes an attempt with `fault`, whose process is killed after `operations`. Then checks the backup of the next

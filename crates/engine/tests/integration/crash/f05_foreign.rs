@@ -181,7 +181,7 @@ fn f05_store_with_an_altered_identity_is_refused_untouched() {
         let altered = edited(&image, &identity, |bytes| bytes[at] = bytes[at].wrapping_add(1));
         let disk = SimDisk::from_image(1, &altered);
         let Err(error) = world.options_on(&disk).open(STORE) else { panic!("byte {at} does not matter") };
-        assert!(matches!(error.kind(), ErrorKind::NotAStore | ErrorKind::Damaged), "byte {at}: {error}");
+        std::assert_matches!(error.kind(), ErrorKind::NotAStore | ErrorKind::Damaged, "byte {at}: {error}");
         assert_eq!(disk.image(), altered, "byte {at}");
         let mutated = disk.trace().iter().any(|traced| traced.op.is_mutating() && traced.op != Op::SyncDir);
         assert!(!mutated, "byte {at}: {:?}", disk.trace());

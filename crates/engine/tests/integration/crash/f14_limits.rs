@@ -55,7 +55,7 @@ fn f14_values_beyond_the_limit_are_refused() {
     let half = huge.slice(..huge.len() / 2 + 1);
     batch.put("a", half.clone()).put("b", half.clone());
     let error = world.store().commit(batch).unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::LimitExceeded), "{error}");
+    std::assert_matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::LimitExceeded, "{error}");
     world.commit(&Request::put(Durability::Disk, "a", b"fits")).unwrap();
     world.check();
 }

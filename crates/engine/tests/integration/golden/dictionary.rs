@@ -36,7 +36,7 @@ fn an_image_with_a_dictionary_opens_and_agrees_with_the_format_page() {
         assert_eq!(store.verify(&mut |_| {}).unwrap().damage, []);
 
         assert_eq!(image[&Path::new(STORE).join("identity")][40] & 3 << 6, 3 << 6);
-        let mut records = image[&Path::new(STORE).join("catalog.0")][256..].chunks_exact(96);
+        let mut records = image[&Path::new(STORE).join("catalog.0")][256..].as_chunks::<96>().0.iter();
         assert_eq!(records.find(|record| record[8] == 3).unwrap()[80..88], 32_384_u64.to_le_bytes());
         let (_, file) =
             image.iter().find(|(path, _)| path.extension().is_some_and(|it| it == "compacted")).unwrap();

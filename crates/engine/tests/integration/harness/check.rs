@@ -225,7 +225,7 @@ pub(crate) fn check_touched(store: &Store, state: &State, request: &Request, con
 pub(crate) fn check_feature_flags(image: &super::images::Image, context: &str) {
     let file = |name: &str| image.get(&std::path::Path::new(super::world::STORE).join(name));
     let (Some(identity), Some(catalog)) = (file("identity"), file("catalog.0")) else { return };
-    for record in catalog.get(256..).unwrap_or_default().chunks_exact(96) {
+    for record in catalog.get(256..).unwrap_or_default().as_chunks::<96>().0 {
         let id = u64::from_le_bytes(*record.first_chunk().expect("a record begins with its id"));
         let has_dictionary =
             file(&format!("{id:016x}.compacted")).is_some_and(|bytes| bytes.get(128 + 8) == Some(&9));

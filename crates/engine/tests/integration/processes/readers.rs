@@ -64,7 +64,7 @@ fn f29_a_sleeping_watch_gets_commits_and_expiries_of_later_writers() {
         let WatchEvent::Commit(commit) = next().unwrap() else { panic!("a put is a commit") };
         assert_eq!(commit.changes[0].previous.as_deref(), Some((round - 1).to_string().as_bytes()));
         writer.put_expiring("session", "", Duration::from_millis(30)).unwrap();
-        assert!(matches!([next(), next()], [Ok(WatchEvent::Commit(_)), Ok(WatchEvent::Expired { .. })]));
+        std::assert_matches!([next(), next()], [Ok(WatchEvent::Commit(_)), Ok(WatchEvent::Expired { .. })]);
         compact_all(&writer);
     }
     reader.close().unwrap();

@@ -220,10 +220,7 @@ mod tests {
                 }
                 _ => Ok(Reply::OK),
             });
-            assert!(
-                matches!(&outcome, Err(Refusal::Store(error)) if error.kind() == ErrorKind::Unavailable),
-                "{read}: {outcome:?}"
-            );
+            std::assert_matches!(&outcome, Err(Refusal::Store(error)) if error.kind() == ErrorKind::Unavailable, "{read}: {outcome:?}");
         }
     }
 }

@@ -178,7 +178,7 @@ fn f24_an_answer_that_no_message_holds_is_a_failure_of_its_call() {
             kind: Some(reply::Kind::Get(pentad_protocol::wire::GetResponse { value, applied_sequence: 1 })),
         }
     };
-    assert!(matches!(fit_into_message(reply_of(1_000), false).kind, Some(reply::Kind::Get(_))));
+    std::assert_matches!(fit_into_message(reply_of(1_000), false).kind, Some(reply::Kind::Get(_)));
     for is_write in [false, true] {
         let answer = fit_into_message(reply_of(MESSAGE_BYTES_MAX), is_write);
         let Some(reply::Kind::Failure(failure)) = answer.kind else { panic!("it does not fit") };

@@ -79,7 +79,7 @@ async fn f24_what_is_not_understood_is_refused_as_a_whole() {
     answered.sort_by_key(|reply| reply.number);
     let Some(reply::Kind::Failure(failure)) = &answered[0].kind else { panic!("it was answered") };
     assert_eq!(failure.kind(), FailureKind::Unsupported);
-    assert!(matches!(answered[1].kind, Some(reply::Kind::Get(_))), "the call beside it is answered");
+    std::assert_matches!(answered[1].kind, Some(reply::Kind::Get(_)), "the call beside it is answered");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -100,11 +100,9 @@ async fn f24_a_message_beyond_the_limit_is_refused_before_it_is_read() {
     let mut keys = keys.max_encoding_message_size(usize::MAX);
     let key = Bytes::from(vec![0; pentad_client::MESSAGE_BYTES_MAX + 1]);
     let refused = keys.get(GetRequest { key, ..GetRequest::default() }).await.unwrap_err();
-    assert!(
-        matches!(
-            refused.code(),
-            tonic::Code::OutOfRange | tonic::Code::ResourceExhausted | tonic::Code::Unknown
-        ),
+    std::assert_matches!(
+        refused.code(),
+        tonic::Code::OutOfRange | tonic::Code::ResourceExhausted | tonic::Code::Unknown,
         "{refused:?}"
     );
     server.client().await.put("k", "v").await.unwrap();

@@ -137,5 +137,5 @@ impl Backend for Local {
 
 /// Decrements `count` if it is above 0, and returns whether it was.
 fn count_down(count: &AtomicU32) -> bool {
-    count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
+    count.try_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
 }

@@ -19,7 +19,7 @@ use super::watches::next_event;
 /// Asserts that `watch` has begun before the first commit of the store, and reports that commit.
 async fn assert_reports_first_commit(watch: &mut Watch) {
     assert_eq!(next_event(watch).await, WatchEvent::Watching(1));
-    assert!(matches!(next_event(watch).await, WatchEvent::Commit(commit) if commit.sequence == 1));
+    std::assert_matches!(next_event(watch).await, WatchEvent::Commit(commit) if commit.sequence == 1);
 }
 
 /// Regression: a watch began at its first poll, so the changes between a list and that poll were lost.
@@ -35,7 +35,7 @@ async fn f12_a_watch_has_every_change_after_a_later_list() {
     server.local.store.put_expiring("service/a", "up", Duration::from_millis(1)).unwrap();
     eventually("the key expires", async || server.local.store.is_empty()).await;
     assert_reports_first_commit(&mut watch).await;
-    assert!(matches!(next_event(&mut watch).await, WatchEvent::Expired(_)));
+    std::assert_matches!(next_event(&mut watch).await, WatchEvent::Expired(_));
 }
 
 /// `put_batch` blocks the only thread of the test's runtime, so the task that opens the watch cannot run

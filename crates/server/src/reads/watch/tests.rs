@@ -75,11 +75,9 @@ fn a_watch_of_what_is_there_ends_with_how_far_it_is() {
         let request = WatchRequest { from: Some(1), until_now: true, ..WatchRequest::default() };
         let events: Vec<_> = watch(&store, request).await.unwrap().collect().await;
         let kinds: Vec<_> = events.into_iter().map(|event| event.unwrap().event.unwrap()).collect();
-        assert!(
-            matches!(
-                &kinds[..],
-                [Event::WatchingFrom(1), Event::Commit(_), Event::Commit(_), Event::ToldBefore(3)]
-            ),
+        std::assert_matches!(
+            &kinds[..],
+            [Event::WatchingFrom(1), Event::Commit(_), Event::Commit(_), Event::ToldBefore(3)],
             "{kinds:?}"
         );
     });
@@ -349,7 +347,7 @@ async fn only_the_last_message_of_a_range_delete_ends_the_commit() {
     let first = messages.next().await.unwrap().unwrap();
     assert!(first.iter().all(|message| matches!(message, Event::Commit(part) if part.is_continued)));
     let last = messages.next().await.unwrap().unwrap();
-    assert!(matches!(&last[..], [Event::Commit(part), Event::ToldBefore(2)] if !part.is_continued));
+    std::assert_matches!(&last[..], [Event::Commit(part), Event::ToldBefore(2)] if !part.is_continued);
 }
 
 /// The ports of protocols bound their memory with parts. The program that runs the server has a `Keyspace`,

@@ -237,7 +237,7 @@ mod tests {
             ("stale read", vec![append_to_both(1), at(1, &[(0, &[])], &[])]),
             ("read of the future", vec![at(0, &[(0, &[1])], &[(0, 1)])]),
         ] {
-            assert!(matches!(check_list_append(&history), Err(Anomaly::Cycle(_))), "{name}");
+            std::assert_matches!(check_list_append(&history), Err(Anomaly::Cycle(_)), "{name}");
         }
     }
 

@@ -150,8 +150,8 @@ mod tests {
             {"increment": "n", "ttl": "1h"}
         "#;
         let steps = batch_of(&text[..], Limits::COMMIT).unwrap().steps;
-        assert!(matches!(steps[0], Step::Put { expiry: Expiry::Keep, .. }), "{steps:?}");
-        assert!(matches!(steps[1], Step::Increment { expiry: Expiry::After(_), .. }), "{steps:?}");
+        std::assert_matches!(steps[0], Step::Put { expiry: Expiry::Keep, .. }, "{steps:?}");
+        std::assert_matches!(steps[1], Step::Increment { expiry: Expiry::After(_), .. }, "{steps:?}");
     }
 
     #[test]

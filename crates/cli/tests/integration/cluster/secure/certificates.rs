@@ -38,7 +38,7 @@ fn f28_three_nodes_change_their_ca_as_documented_and_none_is_cut_off() {
         until("it writes", || {
             let put = nodes[number].pentad(&["put", "k", "v"]);
             let logs = || nodes.iter().map(|node| node.nodes[0].log()).collect::<String>();
-            put.status.success().then_some(()).ok_or_else(|| format!("{}{}", errors(&put), logs()))
+            put.status.success().ok_or_else(|| format!("{}{}", errors(&put), logs()))
         });
     };
     let files = || {

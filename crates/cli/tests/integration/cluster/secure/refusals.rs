@@ -53,8 +53,9 @@ async fn f25_idle_connections_on_any_listener_leave_descriptors_for_the_files_of
         let last = idle.last_mut().unwrap();
         last.set_read_timeout(Some(PATIENCE)).unwrap();
         let read = last.read(&mut [0]).map_err(|error| error.kind());
-        assert!(
-            matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)),
+        std::assert_matches!(
+            read,
+            Ok(0) | Err(ErrorKind::ConnectionReset),
             "{address} closes the last one: {read:?}"
         );
 
@@ -106,9 +107,6 @@ async fn f24_refusals_are_counted_by_reason_and_do_not_flood_the_log() {
 
     let log = served.cluster.nodes[0].log();
     let lines: Vec<_> = log.lines().filter(|line| line.contains("not_permitted")).collect();
-    assert!(
-        matches!(lines[..], [line] if line.contains("\"shop\" is good for") && line.contains("from=127.0.0.1:")),
-        "{log}"
-    );
+    std::assert_matches!(lines[..], [line] if line.contains("\"shop\" is good for") && line.contains("from=127.0.0.1:"), "{log}");
     assert!(!log.contains("hunter2") && !log.contains(&token[24..40]), "{log}");
 }

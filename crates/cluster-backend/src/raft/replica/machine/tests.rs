@@ -290,7 +290,7 @@ fn f14_f24_a_write_whose_answer_no_message_holds_is_refused_and_changes_nothing(
         // The message names the limit of a response, which is 256 KiB less than 64 MiB.
         assert!(failure.message.contains("66846720"), "{failure}");
         let repeated = apply_request(number, operations, true);
-        assert!(matches!(repeated, command_result::Result::Failure(_)), "a repetition gets the same");
+        std::assert_matches!(repeated, command_result::Result::Failure(_), "a repetition gets the same");
     }
 
     // Both keys still exist, and can be deleted one at a time.

@@ -61,9 +61,9 @@ impl LineStarts {
         }
         let mut starts = Self::EMPTY;
         let mut offset = page_offset + BITMAP_BYTES;
-        for line in 0..LINES {
+        for (line, slot) in starts.0[..LINES].iter_mut().enumerate() {
             let start = LineStart::at(offset)?;
-            starts.0[line] = if page.is_closed(line) { start.closed() } else { start };
+            *slot = if page.is_closed(line) { start.closed() } else { start };
             offset += ENTRY_BYTES * page.entry_count(line);
         }
         starts.0[LINES] = LineStart::at(offset)?;

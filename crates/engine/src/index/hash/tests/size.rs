@@ -54,7 +54,7 @@ fn a_million_insertions_need_little_memory_and_few_reads_of_the_log() {
     // The probe in two steps, which batch reads use, finds a candidate for every seventh key.
     for key in (1..=KEYS).step_by(7) {
         let first = table.first_from(&table.start_ahead(spread(key)));
-        assert!(matches!(first, Probe::At(_)));
+        std::assert_matches!(first, Probe::At(_));
     }
 }
 

@@ -156,10 +156,10 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
     for value in 0..20 {
         fill(&store, 3000..3200, value);
     }
-    assert!(matches!(
+    std::assert_matches!(
         store.locked().maintenance.choose(GarbageLimit::Idle, &Default::default()),
         Choice::Roll | Choice::Part(_)
-    ));
+    );
     compact_parts(&store);
     let remaining = compacted_ids(&store);
     assert!(cold.iter().all(|id| remaining.contains(id)), "of {cold:?} only {remaining:?} is left");
@@ -407,9 +407,9 @@ fn a_commit_right_after_the_roll_does_not_hold_back_the_sealed_segments() {
     delete(&store, 50..60);
     maintenance.release_old_versions();
     let damaged = Default::default();
-    assert!(matches!(maintenance.choose(GarbageLimit::Idle, &damaged), Choice::Roll));
+    std::assert_matches!(maintenance.choose(GarbageLimit::Idle, &damaged), Choice::Roll);
     let choice = maintenance.choose_after_roll(GarbageLimit::Idle, &damaged);
-    assert!(matches!(choice, Choice::Part(_)), "{choice:?}");
+    std::assert_matches!(choice, Choice::Part(_));
 }
 
 /// A compaction remembers the garbage that it has left, so that the next one does not try the same again.

@@ -437,7 +437,7 @@ fn loom_f25_a_leader_that_panics_leaves_nobody_waiting() {
             assert_eq!(submit(queue, leader, PANICKING, ONE_BYTE), Ok(None))
         });
         let result = queue.run(1, ONE_BYTE, &*leader).unwrap();
-        assert!(matches!(result, None | Some(2)), "led alone or in the group of 13");
+        std::assert_matches!(result, None | Some(2), "led alone or in the group of 13");
         second.join().unwrap();
         third.join().unwrap();
     });

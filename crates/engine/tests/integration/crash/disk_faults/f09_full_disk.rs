@@ -313,7 +313,7 @@ fn f09_disk_that_reserves_no_blocks_fills_up_and_is_emptied() {
     world.disk.set_capacity(Some(512 << 10));
     world.disk.set_reserving(false);
     world.open().unwrap();
-    for value in [b'1', b'2'] {
+    for value in *b"12" {
         let (count, stop) = fill(&mut world, value);
         assert_eq!(stop.kind, Some(ErrorKind::DiskFull), "{stop}");
         assert!(!world.store().stats().poisoned);

@@ -120,7 +120,7 @@ fn both_sides_of_a_cut_are_read() -> bool {
     assert_eq!(count("ALTERED"), 0, "{output}");
     assert!(!output.contains("read all"), "values that are gone were read: {output}");
     // The number of SIGBUS is 7 or 10, depending on the system.
-    assert!(matches!(status.signal(), Some(7 | 10)), "it ended by itself, by SIGBUS: {status:?}");
+    std::assert_matches!(status.signal(), Some(7 | 10), "it ended by itself, by SIGBUS: {status:?}");
 
     verify_finds_damage_in(&dir, &log);
     assert_eq!(Store::open(&dir).unwrap_err().kind(), ErrorKind::Damaged);

@@ -117,7 +117,11 @@ pub(crate) fn bit_flips(seed: u64) {
         match world.options(&disk).create(false).open(LOG) {
             Ok(log) => assert_eq!(shown(&log, &what), held, "{what}"),
             Err(error) => {
-                assert!(matches!(error.kind(), ErrorKind::Damaged | ErrorKind::NotAStore), "{what}: {error}");
+                std::assert_matches!(
+                    error.kind(),
+                    ErrorKind::Damaged | ErrorKind::NotAStore,
+                    "{what}: {error}"
+                );
                 assert!(error.to_string().contains(LOG), "{what}: {error}");
                 assert_eq!(disk.image(), before, "{what}: a refused open changed something");
             }
