@@ -64,7 +64,7 @@ fn write(store: &Store, seed: u64, round: u64, thread: u64) {
         eprintln!("thread {thread}, step {number}: {error}");
         std::process::exit(1)
     };
-    for number in 1.. {
+    for number in 1..=u64::MAX {
         let step = Step::of(seed, round, thread, number);
         let outcome = step.batch(store).and_then(|batch| store.commit(batch));
         let outcome = outcome.unwrap_or_else(|error| stop(number, error));
