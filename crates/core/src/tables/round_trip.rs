@@ -20,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::parts::{Digest, Sink, mix, walk};
+use self::probe::Written;
 use super::codec::{Codec, decode};
 
 /// Mixed into the root of a type that is not plain. The result is stored like a proven path, and saves further probes.
@@ -36,7 +37,7 @@ pub(super) enum Loss {
 /// The check for one type. It holds the decoders, so that a write needs no bound but `Serialize`.
 pub(super) struct RoundTrip<V> {
     decode: fn(&[u8]) -> Result<V, String>,
-    fields_of_plain: fn(&[u8]) -> Option<u64>,
+    names_of_plain: fn(&[u8]) -> Option<u64>,
 }
 
 // A derived `Clone` would require the type of the values to be `Clone` as well.
@@ -50,7 +51,7 @@ impl<V> Copy for RoundTrip<V> {}
 
 impl<V: DeserializeOwned> RoundTrip<V> {
     pub(super) const fn new() -> Self {
-        Self { decode: decode::<V>, fields_of_plain: probe::fields_of_plain::<V> }
+        Self { decode: decode::<V>, names_of_plain: probe::names_of_plain::<V> }
     }
 }
 
@@ -60,7 +61,7 @@ impl<V: Serialize> RoundTrip<V> {
     pub(super) fn check(self, codec: Codec, value: &V, bytes: &[u8]) -> Result<(), Loss> {
         // The address stands for the type. Two types may have one name, but they share this function only if they
         // decode alike.
-        let root = mix(self.fields_of_plain as *const () as u64, codec as u64);
+        let root = mix(self.names_of_plain as *const () as u64, codec as u64);
         let mut search = Search { last_path: root, are_all_proven: true };
         if walk(codec, root, value, &mut search).is_ok() && search.are_all_proven {
             return Ok(());
@@ -70,28 +71,29 @@ impl<V: Serialize> RoundTrip<V> {
 
     #[inline(never)]
     fn try_and_remember(self, codec: Codec, root: u64, value: &V, bytes: &[u8]) -> Result<(), Loss> {
-        let digest = self.trial(codec, value, bytes)?;
+        self.trial(codec, value, bytes)?;
         let not_plain = mix(root, NOT_PLAIN);
         if proven::contains(not_plain) {
             return Ok(());
         }
-        // The two sides of a plain type also name the same fields, in the same order.
-        if (self.fields_of_plain)(bytes) != Some(digest.fields) {
+        let mut written = Written(Some(0));
+        walk(codec, root, value, &mut written).map_err(Loss::Unreadable)?;
+        if written.0.is_none() || written.0 != (self.names_of_plain)(bytes) {
             proven::insert(not_plain);
             return Ok(());
         }
         walk(codec, root, value, &mut Prove).map_err(Loss::Unreadable)
     }
 
-    /// Decodes `bytes`, and compares the copy with `value`. Returns the digest that both have.
-    fn trial(self, codec: Codec, value: &V, bytes: &[u8]) -> Result<Digest, Loss> {
+    /// Decodes `bytes`, and compares the copy with `value`.
+    fn trial(self, codec: Codec, value: &V, bytes: &[u8]) -> Result<(), Loss> {
         let copy = (self.decode)(bytes).map_err(Loss::Unreadable)?;
         let digest = Digest::of(codec, value).map_err(Loss::Unreadable)?;
         let is_equal = Digest::of(codec, &copy).map_err(Loss::Unreadable)? == digest;
         // Two untagged variants may have the same parts. A `Cow` always comes back owned, and is equal all the same.
         let is_same_variant =
             discriminant(value) == discriminant(&copy) || type_name::<V>().starts_with("alloc::borrow::Cow<");
-        if is_equal && is_same_variant { Ok(digest) } else { Err(Loss::Changed) }
+        if is_equal && is_same_variant { Ok(()) } else { Err(Loss::Changed) }
     }
 }
 

@@ -4,6 +4,7 @@
 //! It has a *path* and a *content*, which are hashes. The path covers the kinds, variants and fields on the way
 //! from the root. It leaves out the position in a sequence or a map, because the copy of a hash set has another order.
 
+use std::any::type_name;
 use std::convert::identity;
 
 use serde::Serialize;
@@ -18,9 +19,13 @@ pub(super) trait Sink {
     /// Takes a part. `content` computes the hash of its content.
     fn part(&mut self, path: u64, content: impl FnOnce() -> u64);
 
-    /// Takes the [`field_hash`] of a field, also if it is skipped.
+    /// Takes the [`type_hash`] of a container, or the [`field_hash`] of a field, also of a skipped one.
     #[inline]
-    fn field(&mut self, _hash: u64) {}
+    fn name(&mut self, _hash: u64) {}
+
+    /// Takes the Rust type of a value within a container.
+    #[inline]
+    fn inner_type(&mut self, _name: &'static str) {}
 }
 
 /// Gives the parts of `value` to `sink`. Their paths begin with `root`. Fails only if the type's own code does.
@@ -48,12 +53,16 @@ pub(super) fn field_hash(position: u64, name: &str) -> u64 {
     mix(xxh3_64(name.as_bytes()), position)
 }
 
-/// Sums of hashes, which are equal for values with the same parts in any order.
+/// A hash of the name that a struct or an enum gives to serde.
+#[inline]
+pub(super) fn type_hash(name: &str) -> u64 {
+    xxh3_64(name.as_bytes())
+}
+
+/// A sum of hashes, which is equal for values with the same parts in any order.
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Digest {
     parts: u64,
-    /// The sum of [`field_hash`] over all fields.
-    pub(super) fields: u64,
 }
 
 impl Digest {
@@ -68,11 +77,6 @@ impl Sink for Digest {
     #[inline]
     fn part(&mut self, path: u64, content: impl FnOnce() -> u64) {
         self.parts = self.parts.wrapping_add(mix(path, content()));
-    }
-
-    #[inline]
-    fn field(&mut self, hash: u64) {
-        self.fields = self.fields.wrapping_add(hash);
     }
 }
 
@@ -99,10 +103,18 @@ impl<S: Sink> Walker<'_, S> {
         Self { path: mix(self.path, step), ..self }
     }
 
-    /// Extends the path by the name of a type or a variant.
+    /// Extends the path by the name of a type.
     #[inline(always)]
     fn named(self, name: &str) -> Self {
-        self.then(xxh3_64(name.as_bytes()))
+        let hash = type_hash(name);
+        self.sink.name(hash);
+        self.then(hash)
+    }
+
+    #[inline(always)]
+    fn enter<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
+        self.sink.inner_type(type_name::<T>());
+        value.serialize(self)
     }
 
     #[inline(always)]
@@ -116,14 +128,14 @@ impl<S: Sink> Walker<'_, S> {
     fn element<T: Serialize + ?Sized>(&mut self, step: u64, value: &T) -> Result<(), Error> {
         self.position += 1;
         let path = mix(self.path, step);
-        value.serialize(Walker { sink: &mut *self.sink, codec: self.codec, path, position: 0 })
+        Walker { sink: &mut *self.sink, codec: self.codec, path, position: 0 }.enter(value)
     }
 
     /// Notes the next field of this struct, and returns its step.
     #[inline(always)]
     fn field(&mut self, name: &str) -> u64 {
         let hash = field_hash(self.position, name);
-        self.sink.field(hash);
+        self.sink.name(hash);
         hash
     }
 
@@ -216,7 +228,7 @@ impl<S: Sink> Serializer for Walker<'_, S> {
         name: &'static str,
         value: &T,
     ) -> Result<(), Error> {
-        value.serialize(self.named(name))
+        self.named(name).enter(value)
     }
 
     // Two variants may be renamed alike, and postcard ignores the names. So the path has both the index and the name.
@@ -238,7 +250,7 @@ impl<S: Sink> Serializer for Walker<'_, S> {
         variant: &'static str,
         value: &T,
     ) -> Result<(), Error> {
-        value.serialize(self.serialize_tuple_variant(name, index, variant, 1)?)
+        self.serialize_tuple_variant(name, index, variant, 1)?.enter(value)
     }
 
     #[inline]
@@ -249,7 +261,7 @@ impl<S: Sink> Serializer for Walker<'_, S> {
         variant: &'static str,
         _: usize,
     ) -> Result<Self, Error> {
-        Ok(self.then(index.into()).named(name).named(variant))
+        Ok(self.then(index.into()).named(name).then(xxh3_64(variant.as_bytes())))
     }
 
     #[inline]

@@ -1,6 +1,7 @@
-//! Finds out whether a value has only *plain* types, whose decoding does not depend on their contents.
+//! Finds out whether a value has only *plain* types, whose encoding and decoding do not depend on their contents.
 //!
-//! `Probe` wraps the codec's deserializer, and everything that passes between it and the type. It fails at any of these:
+//! `Written` looks at the encoding, and `Probe` wraps the codec's deserializer and everything that passes between it
+//! and the type. A value is not plain at any of these:
 //!
 //! | sign | cause |
 //! | --- | --- |
@@ -8,9 +9,11 @@
 //! | The visitor makes another type than is wanted. | `with`, `from`, `try_from` |
 //! | The type lets the input decide, or ignores some of it. | `untagged`, `tag`, `flatten`, `skip_deserializing` |
 //! | A struct or a variant has several unnamed fields. | Nothing shows which of them either side skips. |
+//! | A field is written through serde's wrapper for a function. | `serialize_with` |
+//! | The two sides name other types or fields. | `into`, `rename` for one side |
 //!
-//! The first two signs rest on the names of types, which the compiler does not promise. An unexpected name fails the
-//! probe, and that only costs a trial at each put.
+//! Some signs rest on the names of Rust types, which the compiler does not promise. The tests notice a change. Nothing
+//! shows a `Serialize` by hand that gives the same names as the derived `Deserialize` of its type.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -21,21 +24,36 @@ use serde::de::{
     Visitor,
 };
 
-use super::parts::field_hash;
+use super::parts::{Sink, field_hash, type_hash};
 use crate::tables::codec::POSTCARD;
 
-/// Decodes a stored value, and returns the sum of [`field_hash`] over the fields that its structs ask for. `None` if the
-/// value is not plain.
-pub(super) fn fields_of_plain<V: DeserializeOwned>(bytes: &[u8]) -> Option<u64> {
-    let fields = Cell::new(0);
-    let root = Probe { inner: (), wanted: type_name::<V>(), fields: &fields };
+/// The sum of the hashes of all names that a value writes. `None` if the value is not plain.
+pub(super) struct Written(pub(super) Option<u64>);
+
+impl Sink for Written {
+    fn part(&mut self, _path: u64, _content: impl FnOnce() -> u64) {}
+
+    fn name(&mut self, hash: u64) {
+        self.0 = self.0.map(|sum| sum.wrapping_add(hash));
+    }
+
+    fn inner_type(&mut self, name: &'static str) {
+        self.0.take_if(|_| name.contains("::__SerializeWith"));
+    }
+}
+
+/// Decodes a stored value, and returns the sum of the hashes of all names that it asks for. `None` if the value is not
+/// plain.
+pub(super) fn names_of_plain<V: DeserializeOwned>(bytes: &[u8]) -> Option<u64> {
+    let names = Cell::new(0);
+    let root = Probe { inner: (), wanted: type_name::<V>(), names: &names };
     let is_plain = match bytes {
         [POSTCARD, encoded @ ..] => {
             V::deserialize(root.wrap(&mut postcard::Deserializer::from_bytes(encoded))).is_ok()
         }
         _ => V::deserialize(root.wrap(&mut serde_json::Deserializer::from_slice(bytes))).is_ok(),
     };
-    is_plain.then(|| fields.get())
+    is_plain.then(|| names.get())
 }
 
 /// Wraps a deserializer, a visitor, a seed, or the access to a container.
@@ -43,12 +61,12 @@ struct Probe<'f, T> {
     inner: T,
     /// The name of the type that the deserializer must make.
     wanted: &'static str,
-    fields: &'f Cell<u64>,
+    names: &'f Cell<u64>,
 }
 
 impl<'f, T> Probe<'f, T> {
     fn wrap<U>(&self, inner: U) -> Probe<'f, U> {
-        Probe { inner, wanted: self.wanted, fields: self.fields }
+        Probe { inner, wanted: self.wanted, names: self.names }
     }
 
     /// Wraps the seed of an element, whose type is then the wanted one.
@@ -64,10 +82,12 @@ impl<'f, T> Probe<'f, T> {
         if (is_of_serde || is_derived) && makes_wanted { Ok(()) } else { Err(not_plain()) }
     }
 
-    fn note_fields(&self, names: &[&str]) {
-        for (position, name) in (0..).zip(names) {
-            self.fields.set(self.fields.get().wrapping_add(field_hash(position, name)));
-        }
+    fn note(&self, hash: u64) {
+        self.names.set(self.names.get().wrapping_add(hash));
+    }
+
+    fn note_fields(&self, fields: &[&str]) {
+        (0..).zip(fields).for_each(|(position, name)| self.note(field_hash(position, name)));
     }
 }
 
@@ -75,7 +95,8 @@ fn not_plain<E: Error>() -> E {
     E::custom("the type is not plain")
 }
 
-/// Implements methods of `Deserializer`. A `leaf` passes its visitor on, a `container` wraps it, and `refused` fails.
+/// Implements methods of `Deserializer`. A `leaf` passes its visitor on, and a `container` wraps it. `named` also notes
+/// the name of the container, and `refused` fails.
 macro_rules! methods {
     ($treatment:ident: $($method:ident($($name:ident: $type:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $($name: $type,)* visitor: V) -> Result<V::Value, D::Error> {
@@ -90,6 +111,10 @@ macro_rules! methods {
         let visitor = $probe.wrap($visitor);
         $probe.inner.$method($($name,)* visitor)
     }};
+    (@named $probe:ident, $method:ident, $visitor:ident, $type_name:ident $(, $name:ident)*) => {{
+        $probe.note(type_hash($type_name));
+        methods!(@container $probe, $method, $visitor, $type_name $(, $name)*)
+    }};
     (@refused $probe:ident, $method:ident, $visitor:ident, $($name:ident),*) => {{
         drop($visitor);
         Err(not_plain())
@@ -103,10 +128,12 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Probe<'_, D> {
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128() deserialize_f32()
         deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_i128() deserialize_f64()
         deserialize_bool() deserialize_char() deserialize_str() deserialize_string() deserialize_identifier()
-        deserialize_bytes() deserialize_byte_buf() deserialize_unit() deserialize_unit_struct(name: &'static str)
+        deserialize_bytes() deserialize_byte_buf() deserialize_unit()
     }
     methods! { container:
         deserialize_option() deserialize_seq() deserialize_map() deserialize_tuple(length: usize)
+    }
+    methods! { named:
         deserialize_newtype_struct(name: &'static str)
         deserialize_enum(name: &'static str, variants: &'static [&'static str])
     }
@@ -122,7 +149,17 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Probe<'_, D> {
     ) -> Result<V::Value, D::Error> {
         self.admit::<V, _>()?;
         self.note_fields(fields);
-        methods!(@container self, deserialize_struct, visitor, name, fields)
+        methods!(@named self, deserialize_struct, visitor, name, fields)
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, D::Error> {
+        self.admit::<V, _>()?;
+        self.note(type_hash(name));
+        self.inner.deserialize_unit_struct(name, visitor)
     }
 
     fn is_human_readable(&self) -> bool {
@@ -206,9 +243,9 @@ impl<'de, 'f, A: EnumAccess<'de>> EnumAccess<'de> for Probe<'f, A> {
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self::Variant), A::Error> {
         let seed = self.seed(seed);
-        let Self { inner, wanted, fields } = self;
+        let Self { inner, wanted, names } = self;
         let (name, inner) = inner.variant_seed(seed)?;
-        Ok((name, Probe { inner, wanted, fields }))
+        Ok((name, Probe { inner, wanted, names }))
     }
 }
 

@@ -151,6 +151,29 @@ fn f47_an_enum_keeps_its_variant() {
     assert_eq!(outcomes(Codec::Json, &[Beside::Text("tea".to_owned())]), "+");
 }
 
+/// A put of 0 spared all later values their trial, and 500 came back as 5.
+#[test]
+fn f47_code_that_only_writes_sees_every_value() {
+    fn euros<S: serde::Serializer>(cents: &u64, output: S) -> Result<S::Ok, S::Error> {
+        output.serialize_u64(cents / 100)
+    }
+    types! {
+        struct Field { #[serde(serialize_with = "euros")] cents: u64 }
+        struct Newtype(#[serde(serialize_with = "euros")] u64);
+        enum Variant { Cents(#[serde(serialize_with = "euros")] u64) }
+        #[derive(Clone)] #[serde(into = "u64")] struct Converted(u64);
+    }
+    impl From<Converted> for u64 {
+        fn from(Converted(cents): Converted) -> Self {
+            cents / 100
+        }
+    }
+    expect(&[0, 500].map(|cents| Field { cents }), "+-", "+-");
+    expect(&[0, 500].map(|cents| vec![Newtype(cents)]), "+-", "+-");
+    expect(&[0, 500].map(Variant::Cents), "+-", "+-");
+    expect(&[0, 500].map(Converted), "+-", "+-");
+}
+
 #[test]
 fn f47_the_code_of_a_type_sees_every_value() {
     fn clamp<'de, D: Deserializer<'de>>(input: D) -> Result<u8, D::Error> {
