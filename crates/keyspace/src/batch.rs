@@ -280,6 +280,7 @@ pub struct Batch {
     /// The id under which a client may repeat this batch. A repeat gets the first outcome and changes
     /// nothing. A directory remembers the id for ten minutes, and a bucket for an hour. A server or a
     /// cluster refuses the batch, because its clients repeat their writes under ids of their own.
+    /// If a new table overtakes a range delete of the batch, the commit fails with [`ErrorKind::Conflict`].
     ///
     /// A directory reads an id of 24 bytes as two parts: 16 bytes that name the client, and a rising
     /// big-endian number. It may forget such a request after about 500,000 newer ones; a repeat then fails

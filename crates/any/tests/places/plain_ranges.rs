@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use pentad_any::keyspace::wait;
-use pentad_any::{AsyncStore, ErrorKind, Store, TableDefinition};
+use pentad_any::{AsyncStore, Batch, ErrorKind, Store, TableDefinition};
 use pentad_client::security::Scope;
 use pentad_testkit::skip;
 
@@ -30,6 +30,34 @@ fn f47_a_waiting_delete_spares_the_table_that_overtakes_it() {
     assert!(delete.as_mut().now_or_never().is_none());
     creation.commit().unwrap();
     assert_eq!(wait(delete).unwrap(), 1);
+    assert_eq!(store.table(USERS).get(1).unwrap(), Some(1));
+}
+
+/// Such a batch had no guard, and deleted the rows.
+#[test]
+fn f47_a_delete_with_a_request_id_fails_if_a_table_overtakes_it() {
+    let store = Store::in_memory().unwrap();
+    store.table(ORDERS).put(1, 1).unwrap();
+    store.put("user:1", "a cached page").unwrap();
+    let mut creation = store.begin_write().unwrap();
+    creation.table(USERS).put(1, 1).unwrap();
+    let delete_as = |id: &'static str| {
+        let mut batch = Batch::new();
+        batch.delete_prefix("user").request = Some(id.into());
+        batch
+    };
+
+    let rival = AsyncStore::new(Arc::clone(store.keyspace()));
+    let mut delete = pin!(rival.commit(delete_as("first")));
+    assert!(delete.as_mut().now_or_never().is_none());
+    creation.commit().unwrap();
+    assert_eq!(wait(delete).unwrap_err().kind(), ErrorKind::Conflict);
+    assert!(store.contains_key("user:1").unwrap());
+
+    for _repeat in 0..2 {
+        assert!(store.commit(delete_as("second")).unwrap().applied);
+    }
+    assert!(!store.contains_key("user:1").unwrap());
     assert_eq!(store.table(USERS).get(1).unwrap(), Some(1));
 }
 

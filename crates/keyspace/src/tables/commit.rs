@@ -2,7 +2,8 @@
 //!
 //! 1. The commit lists the tables in the deleted ranges, and adds those that the batch itself defines.
 //! 2. It replaces each plain delete by the deletes of its parts between these tables.
-//! 3. It adds the condition that the catalog has gained no table there. If that fails, it begins again.
+//! 3. It adds the condition that the catalog has gained no table there. If that fails, it begins again. A batch
+//!    with a request id fails instead, because its repeat would get the first answer.
 //!
 //! A store without a catalog gets the batch as it is. No condition can name a missing namespace, so the very first
 //! table of a store is not safe from a delete that has already looked for the catalog.
@@ -66,6 +67,10 @@ async fn commit_around_tables(keyspace: &dyn Keyspace, batch: Batch, style: Call
         if newer_listings == listings {
             // The tables are the same, so one of the caller's own conditions has failed.
             return result;
+        }
+        if batch.request.is_some() {
+            let text = "a table was created in the deleted range; nothing was written, try again with a new request id";
+            return Err(Error::new(ErrorKind::Conflict, text));
         }
         listings = newer_listings;
     }
@@ -143,14 +148,11 @@ fn cut(batch: &Batch, own_namespace: &str, listings: &Listings) -> Batch {
             cut.push(step.clone());
         }
     }
-    // The repeat of a request would get the first answer again, so such a batch must not fail for our sake.
-    if batch.request.is_none() {
-        cut.in_namespace(CATALOG);
-        for (namespace, (range, tables)) in listings {
-            // Only the number of definitions matters. A table that changes its key type keeps its keys.
-            let any_commit = u64::MAX;
-            cut.when_range(definitions_in(namespace, range), tables.entries_read(), any_commit);
-        }
+    cut.in_namespace(CATALOG);
+    for (namespace, (range, tables)) in listings {
+        // Only the number of definitions matters. A table that changes its key type keeps its keys.
+        let any_commit = u64::MAX;
+        cut.when_range(definitions_in(namespace, range), tables.entries_read(), any_commit);
     }
     cut
 }
