@@ -14,7 +14,7 @@ mod wait;
 
 pub use files::{copy_tree, files_below, read_tree};
 pub use ports::{free_address, free_port};
-pub use process::{Process, this_program};
+pub use process::{Process, built_program, this_program};
 pub use random::{Random, spread};
 pub use skip::skip;
 pub use wait::{Attempt, PATIENCE, until, until_within};

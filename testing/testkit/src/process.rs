@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead as _, BufReader};
 use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 /// A command that starts the running test program again. qemu cannot start a program without a second qemu.
@@ -11,6 +12,13 @@ pub fn this_program() -> Command {
     let mut command = Command::new(emulator);
     command.arg(program);
     command
+}
+
+/// The path of a program that cargo builds beside the tests, such as `pentad` or `examples/anywhere`.
+pub fn built_program(name: &str) -> PathBuf {
+    // The running test is `PROFILE/build/PACKAGE/HASH/out/NAME`.
+    let test = std::env::current_exe().unwrap();
+    test.ancestors().nth(5).unwrap().join(name)
 }
 
 /// A child process. Dropping it kills the process, also after a failed assertion.

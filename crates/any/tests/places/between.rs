@@ -78,8 +78,7 @@ fn an_address_without_a_place_is_refused_and_creates_nothing() {
 
 /// Runs the example of the README twice on `address`. Cargo builds it beside the tests.
 pub(crate) fn run_example(address: &str, variables: &[(&str, &str)]) {
-    let test = std::env::current_exe().unwrap();
-    let example = test.parent().unwrap().with_file_name("examples/anywhere");
+    let example = pentad_testkit::built_program("examples/anywhere");
     for _ in 0..2 {
         let output = Command::new(&example).arg(address).envs(variables.iter().copied()).output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);

@@ -14,7 +14,7 @@ use crate::setup::{ENCRYPTION, KEY_BYTE};
 use crate::site::Site;
 
 pub(crate) fn path() -> PathBuf {
-    std::env::current_exe().unwrap().parent().unwrap().with_file_name("pentad")
+    pentad_testkit::built_program("pentad")
 }
 
 pub(super) fn pentad(arguments: &[&str]) -> Command {
