@@ -215,6 +215,8 @@ fn spool_streams(site: &mut Site, numbers: Range<u64>) {
     let in_memory = spend_stream_budget(&**site.store().keyspace());
     site.staged.extend(in_memory);
     finish_streams(site, numbers);
+    // A bucket writes the streams with its next commit, or else after a timer that only the larger pile may reach.
+    site.store().put("visitor", "ada").unwrap();
 }
 
 fn put_pack(site: &mut Site, numbers: Range<u64>) {
