@@ -49,6 +49,7 @@ pub(super) fn read(
     let shape = match format {
         Format::Etcd => Shape::Etcd,
         _ if dialect.members => Shape::Members,
+        Format::Jsonl => Shape::Lines,
         _ => Shape::Sequence,
     };
     json_stream::split(input, shape, &mut |line, name, json| {

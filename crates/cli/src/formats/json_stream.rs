@@ -18,6 +18,8 @@ use crate::formats::{RowError, undecodable};
 pub(super) enum Shape {
     /// They follow each other, or are the elements of one array.
     Sequence,
+    /// The same, but the text may be empty, as in JSON Lines.
+    Lines,
     /// They are the members of one object.
     Members,
     /// They are the elements of the member `kvs` of one object, as in an answer of etcd.
@@ -42,14 +44,14 @@ struct Progress {
 pub(super) fn split(input: &mut dyn BufRead, shape: Shape, visit: VisitRow<'_>) -> Result<(), RowError> {
     let progress = Progress::default();
     let mut input = Counted { input: BufReader::new(input), progress: &progress };
-    let is_array = input.first_byte()? == Some(b'[');
+    let is_lines = input.first_byte()?.map_or(shape == Shape::Lines, |first| first != b'[');
     let mut text = Deserializer::from_reader(input);
     let mut rows = Rows { shape, visit, progress: &progress };
     let result = match shape {
-        Shape::Sequence if !is_array => {
+        Shape::Lines | Shape::Sequence if is_lines => {
             text.into_iter::<Box<RawValue>>().try_for_each(|row| rows.pass(None, &row?))
         }
-        Shape::Sequence => text.deserialize_seq(&mut rows).and_then(|()| text.end()),
+        Shape::Lines | Shape::Sequence => text.deserialize_seq(&mut rows).and_then(|()| text.end()),
         Shape::Members | Shape::Etcd => text.deserialize_map(&mut rows).and_then(|()| text.end()),
     };
     result.map_err(|error| {

@@ -115,15 +115,39 @@ impl Sink for File {}
 
 impl Sink for io::StdoutLock<'_> {}
 
-impl Sink for GzEncoder<File> {
+/// A gzip stream that gets its trailer only on request, so that an abandoned export does not look complete.
+struct Gzipped(GzEncoder<Box<dyn Write>>);
+
+impl Write for Gzipped {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+impl Sink for Gzipped {
     fn write_trailer(&mut self) -> io::Result<()> {
-        self.try_finish()
+        self.0.try_finish()
+    }
+}
+
+impl Drop for Gzipped {
+    fn drop(&mut self) {
+        // The encoder writes a missing trailer when it is dropped.
+        *self.0.get_mut() = Box::new(io::sink());
     }
 }
 
 /// Wraps `file` in a buffer, and in a compressor if the final `path` has the name of a gzip file.
 fn file_stream(path: &Path, file: File) -> BufWriter<Box<dyn Sink>> {
-    if gzip::is_named(path) { buffered(GzEncoder::new(file, Compression::default())) } else { buffered(file) }
+    if gzip::is_named(path) {
+        buffered(Gzipped(GzEncoder::new(Box::new(file), Compression::default())))
+    } else {
+        buffered(file)
+    }
 }
 
 fn buffered(stream: impl Sink + 'static) -> BufWriter<Box<dyn Sink>> {
@@ -149,6 +173,17 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"row");
         // No partial file is left beside the output.
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    /// The reader of a FIFO got a valid file with a part of the rows.
+    #[test]
+    fn f47_an_abandoned_gzip_stream_has_no_trailer() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut stream = file_stream(Path::new("out.gz"), file.reopen().unwrap());
+        stream.write_all(b"row").unwrap();
+        drop(stream);
+        let error = io::copy(&mut gzip::Decoder::new(file), &mut io::sink()).unwrap_err();
+        assert!(error.to_string().contains("is truncated"), "{error}");
     }
 
     #[test]

@@ -79,6 +79,13 @@ impl Source {
         let format = row_format(arguments, &name)?;
         check_options(arguments, Some(format))?;
         let options = row_options(arguments, format);
+        if gzip::is_named(&name) && length.is_some_and(|length| length < gzip::MAGIC.len() as u64) {
+            return Err(Failure::Usage(format!(
+                "cannot import {}: {}",
+                name.display(),
+                gzip::Broken::Truncated
+            )));
+        }
         // With `--exact`, rows may begin with any bytes, also with those of gzip. So the file name decides.
         let gzip =
             if arguments.exact && !gzip::is_named(&arguments.path) { Gzip::Keep } else { Gzip::Unpack };

@@ -309,7 +309,7 @@ fn f21_a_minority_is_read_when_that_is_asked_for() {
     let eventual =
         |arguments: &[&str]| done(pentad_at(alone, &[arguments, &["--consistency", "eventual"]].concat()));
     assert_eq!(eventual(&["get", "inner", "--namespace", "n"]), "w");
-    assert_eq!(eventual(&["export", "-", "--format", "jsonl"]).lines().count(), 1);
-    assert!(eventual(&["export", "-", "--format", "jsonl", "--all-namespaces"]).contains("inner"));
+    assert_eq!(eventual(&["export", "-", "--format", "jsonl", "--no-namespaces"]).lines().count(), 1);
+    assert!(eventual(&["export", "-", "--format", "jsonl"]).contains("inner"));
     assert_eq!(pentad_at(alone, &["get", "k"]).status.code(), Some(3));
 }

@@ -14,7 +14,7 @@ fn f47_one_refusal_names_all_options_before_the_first_write() {
     let sandbox = Sandbox::new();
     let store = pentad_engine::Store::open(sandbox.path("store")).unwrap();
     let mut batch = pentad_engine::Batch::new();
-    batch.put_hashed(7, "no key").put(".gitignore", "*.log\r").put("a.log", "=1+1");
+    batch.put_hashed(7, "no key").put(".gitignore", "*.log\n#\r").put("a.log", "=1+1");
     store.commit(batch).unwrap();
     store.close().unwrap();
     for line in ["put session v --ttl 1h", "put k v --namespace n", "put --table t --key-type u8 1 2"] {

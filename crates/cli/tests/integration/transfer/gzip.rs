@@ -74,6 +74,23 @@ fn truncated_and_damaged_gzip_is_refused() {
     }
 }
 
+/// A failed program leaves such a file, and its import succeeded with no rows.
+#[test]
+fn f47_an_empty_file_is_no_gzip_and_no_json() {
+    let sandbox = Sandbox::new();
+    for (name, bytes, reason) in [
+        ("a.jsonl.gz", &b""[..], "is truncated"),
+        ("b.txt.gz", b"\x1f", "is truncated"),
+        ("c.json", b"\n", "not JSON"),
+    ] {
+        sandbox.write(name, bytes);
+        let ran = sandbox.run(&["import", name]);
+        assert!(ran.code == 2 && ran.errors.contains(reason), "{ran:?}");
+    }
+    assert_eq!(sandbox.run(&["import", "c.json", "--format", "consul"]).code, 2);
+    sandbox.done(&["import", "c.json", "--format", "jsonl"]);
+}
+
 /// The check for other compressors refused these exports of existing scripts.
 #[test]
 fn a_named_format_and_a_directory_are_exported_despite_their_extensions() {
