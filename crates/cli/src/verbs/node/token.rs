@@ -37,6 +37,10 @@ pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
         match &arguments.verb {
             TokenVerb::Create { name, scope, prefix, ttl, out, certificate } => {
                 let prefix = prefix.as_deref().map(|prefix| global.bytes("prefix", prefix)).transpose()?;
+                if prefix.as_ref().is_some_and(|prefix| prefix.is_empty()) {
+                    let text = "an empty --prefix would grant the whole keyspace; for that, pass only --namespace ''";
+                    return Err(Failure::Usage(text.to_owned()));
+                }
                 let namespace = match global.namespace() {
                     Some(namespace) => Some(namespace.to_owned()),
                     // A prefix belongs to one keyspace, and the empty name stands for the main keyspace.
