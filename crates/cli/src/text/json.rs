@@ -33,6 +33,21 @@ pub(crate) fn write_row(
     out.write_all(b"}\n")
 }
 
+/// Like [`write_row`], for a terminal. It also escapes the control characters that JSON permits in a string.
+pub(crate) fn show_row(
+    out: &mut dyn Write,
+    key: &[u8],
+    value: Option<&[u8]>,
+    deadline: Option<Timestamp>,
+) -> io::Result<()> {
+    let mut row = Vec::new();
+    write_row(&mut row, key, value, deadline)?;
+    String::from_utf8_lossy(&row).chars().try_for_each(|character| match character {
+        '\u{7f}'..='\u{9f}' => write!(out, "\\u{:04x}", u32::from(character)),
+        _ => write!(out, "{character}"),
+    })
+}
+
 /// Writes the fields of one entry, without braces and without a newline. A deadline becomes `expires_ns`,
 /// in nanoseconds since 1970.
 pub(crate) fn write_fields(

@@ -66,9 +66,11 @@ fn f47_get_sends_no_control_sequence_to_a_terminal() {
     assert_eq!(screen("get k --raw"), value);
     assert_eq!(screen("get k | cat"), value);
 
-    let json = screen("get k --json");
-    assert!(!json.trim_end().contains(char::is_control), "{json:?}");
-    assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["value"], value);
+    for line in ["get k --json", "scan --prefix k --json"] {
+        let json = screen(line);
+        assert!(!json.trim_end().contains(char::is_control), "{json:?}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["value"], value);
+    }
 }
 
 #[test]

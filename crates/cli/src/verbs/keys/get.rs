@@ -2,9 +2,6 @@
 //!
 //! Invariant: without `--raw`, a terminal gets no control character but newlines and tabs.
 
-use std::io::{self, Write};
-
-use pentad_engine::Timestamp;
 use pentad_keyspace::{Blocking, Bytes, Lookup, escape_key, wait};
 
 use super::tables::{Table, marker_length};
@@ -14,7 +11,7 @@ use crate::place::session;
 use crate::terminal;
 use crate::terminal::output::{Output, warn};
 use crate::text::escape::readable;
-use crate::text::json::write_row;
+use crate::text::json::{show_row, write_row};
 use crate::text::table_keys::KeyParts;
 
 pub(crate) fn run(global: &Global, arguments: &GetArgs) -> Result<()> {
@@ -79,19 +76,4 @@ fn show(pieces: impl Iterator<Item = Result<Bytes>>, mut output: Output) -> Resu
         warn(r"unprintable bytes are shown as \xNN; a pipe, a file and --raw get the exact bytes");
     }
     Ok(())
-}
-
-/// Like [`write_row`], for a terminal. It also escapes the control characters that JSON permits in a string.
-fn show_row(
-    out: &mut dyn Write,
-    key: &[u8],
-    value: Option<&[u8]>,
-    deadline: Option<Timestamp>,
-) -> io::Result<()> {
-    let mut row = Vec::new();
-    write_row(&mut row, key, value, deadline)?;
-    String::from_utf8_lossy(&row).chars().try_for_each(|character| match character {
-        '\u{7f}'..='\u{9f}' => write!(out, "\\u{:04x}", u32::from(character)),
-        _ => write!(out, "{character}"),
-    })
 }

@@ -18,7 +18,7 @@ use crate::place::session;
 use crate::terminal;
 use crate::terminal::output::Output;
 use crate::text::escape::{escape, write_escaped};
-use crate::text::json::write_row;
+use crate::text::json::{show_row, write_row};
 
 pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
     let bounds @ [prefix, from, to] =
@@ -34,9 +34,16 @@ pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
             None => plain_range,
         };
         let view = &*place.plain_view(&range)?;
-        let columns = if arguments.full || global.raw { None } else { terminal::columns() };
-        let mut printer =
-            Printer { output: Output::new(), raw: global.raw, json: global.json, table, columns };
+        let width = if global.raw { None } else { terminal::columns() };
+        let (is_for_person, columns) = (width.is_some(), width.filter(|_| !arguments.full));
+        let mut printer = Printer {
+            output: Output::new(),
+            raw: global.raw,
+            json: global.json,
+            is_for_person,
+            table,
+            columns,
+        };
 
         if arguments.estimate {
             place.needs(place.capabilities().estimates, "--estimate")?;
@@ -72,6 +79,8 @@ struct Printer {
     /// Whether keys and values are printed without escapes.
     raw: bool,
     json: bool,
+    /// Whether the output is a terminal, and may not get control characters.
+    is_for_person: bool,
     /// The table of `--table`, which turns its stored keys into text.
     table: Option<Table>,
     /// The width of the terminal, to which values are shortened. `None` prints them in full.
@@ -88,7 +97,8 @@ impl Printer {
             None => (stored_key, stored_value),
         };
         if self.json {
-            return self.output.with(|out| write_row(out, key, value, None));
+            let write = if self.is_for_person { show_row } else { write_row };
+            return self.output.with(|out| write(out, key, value, None));
         }
         if let (Some(columns), Some(value)) = (self.columns, value) {
             let key_text = table_key.clone().unwrap_or_else(|| escape(key));
