@@ -376,7 +376,7 @@ impl<'a> EntryHeader<'a> {
     }
 
     /// The length of the header in bytes: fixed part, optional fields and key.
-    #[cfg(any(test, feature = "fuzz"))]
+    #[cfg(any(all(test, not(loom)), feature = "fuzz"))]
     pub(crate) fn header_length(&self) -> u64 {
         let key = match self.subject {
             Subject::Key(key) => key.len() as u64,
@@ -402,7 +402,7 @@ impl<'a> EntryHeader<'a> {
     }
 
     /// The layout of the entry if it starts at `start` of its segment.
-    #[cfg(any(test, feature = "fuzz"))]
+    #[cfg(any(all(test, not(loom)), feature = "fuzz"))]
     pub(crate) fn layout(&self, start: u64, alignment: u64) -> Layout {
         let length = match self.place {
             Place::Inline { length, .. } | Place::Compressed { length, .. } => length,
