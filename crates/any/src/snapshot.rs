@@ -224,7 +224,8 @@ impl Snapshot {
         self.0.iter().into_blocking()
     }
 
-    /// The namespace `name` in this snapshot, if it exists.
+    /// The namespace `name` in this snapshot, if it exists. As with `Transaction::in_namespace`, the name is one of the
+    /// whole store, whichever namespace the snapshot shows.
     pub fn namespace(&self, name: &str) -> Result<Option<Self>> {
         Ok(wait(self.0.namespace(name))?.map(Self))
     }
