@@ -40,6 +40,7 @@ SPELLINGS = {
     "crate.open Store.open Store.open_with Options.new Options.open": "open",
     "Store.in_memory": "in_memory",
     "Store.to_async Store.to_blocking": "aio.Store",
+    "BackupOptions.hard_links": "Store.backup.hard_links",
     "Options.encryption_key": ".encryption_key_file",
     "Options.change_encryption_key": "change_encryption_key",
     "Options.retention": ".keep_commits",

@@ -187,7 +187,7 @@ impl Run {
         let imported = self.new_path();
         let file = format!("{imported}.jsonl");
         let is_whole = self.random.percent(50);
-        let mut export = vec!["export", &file];
+        let mut export = vec!["export", &file, "--skip-hashed"];
         if !is_whole {
             export.push("--no-namespaces");
         }
