@@ -78,7 +78,7 @@ pub(in crate::env) fn is_unlinked(file: &fs::File) -> io::Result<bool> {
     let buffer = (&raw mut info).cast();
     // SAFETY: the function requires an open handle, and a buffer of this length with the type of the class.
     checked(unsafe { GetFileInformationByHandleEx(file.as_raw_handle(), FileStandardInfo, buffer, length) })?;
-    Ok(info.DeletePending || info.NumberOfLinks == 0)
+    Ok(info.DeletePending != 0 || info.NumberOfLinks == 0)
 }
 
 /// The free bytes that this user may use in the file system of `dir`.
