@@ -38,7 +38,7 @@ use std::ptr::NonNull;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use memmap2::{MmapOptions, MmapRaw};
 
 use super::copies::Copies;
@@ -387,7 +387,13 @@ impl StoreMap {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn share(&self, start: u64, length: u64) -> Bytes {
         match (usize::try_from(start), usize::try_from(start.saturating_add(length))) {
-            (Ok(start), Ok(end)) if end <= self.whole.len() => self.whole.slice(start..end),
+            (Ok(start), Ok(end)) if end <= self.whole.len() => {
+                // Unlike `Bytes::slice`, these steps are inlined.
+                let mut part = self.whole.clone();
+                part.advance(start);
+                part.truncate(end - start);
+                part
+            }
             _ => self.share_copy(start, length),
         }
     }
