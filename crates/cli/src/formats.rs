@@ -39,4 +39,5 @@ pub(crate) use json_rows::is_object_of_entries;
 pub(crate) use lines::key_of_line;
 pub(crate) use rows::{Choice, Dialect, Item, ROW_VALUE_BYTES_MAX, Row, RowError, read, shown, undecodable};
 pub(crate) use separator::separator;
+pub(crate) use table::is_numbered;
 pub(crate) use writer::{Entry, Writer};

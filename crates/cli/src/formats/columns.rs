@@ -73,7 +73,7 @@ impl Layout {
         let (key, value) = (field(layout.key), field(layout.value.unwrap_or(layout.key)));
         let has_names = is_name(key) && !key.iter().any(|byte| b":@".contains(byte)) && is_name(value);
         // The names of the members depend on the answer, so `--row-as-json` takes no risk.
-        let could_be_header = has_names || choice.row_as_json;
+        let could_be_header = (has_names && !dialect.is_numbered) || choice.row_as_json;
         if !has_header && dialect.header.is_none() && could_be_header {
             return Err(format!(
                 "the row of {} may be a header or an entry; add --header or --no-header",

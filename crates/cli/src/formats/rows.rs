@@ -115,6 +115,8 @@ pub(crate) struct Dialect {
     pub(crate) null: Option<String>,
     /// The JSON text is one object, whose members are the entries, as in `{"tea": 3}`.
     pub(crate) members: bool,
+    /// The first two rows of a table begin with names that differ only in their digits, so neither is a header.
+    pub(crate) is_numbered: bool,
 }
 
 impl Dialect {

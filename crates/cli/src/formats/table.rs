@@ -62,6 +62,18 @@ pub(super) fn read(
     Ok(())
 }
 
+/// Whether the first two rows of `text` begin with fields that differ only in their digits, such as `user1` and `user2`.
+pub(crate) fn is_numbered(text: &[u8], separator: u8) -> bool {
+    let mut records = Records::new(text, separator);
+    // The reader reports a malformed row.
+    let mut first_field =
+        || records.advance().is_ok_and(|has_row| has_row).then(|| records.field(0).bytes.to_vec());
+    let (Some(first), Some(second)) = (first_field(), first_field()) else { return false };
+    let stem = |field: &[u8]| Vec::from_iter(field.iter().copied().filter(|byte| !byte.is_ascii_digit()));
+    // The header `user` may stand above `user1`.
+    first.iter().any(u8::is_ascii_digit) && first != second && stem(&first) == stem(&second)
+}
+
 impl Reader<'_, '_> {
     fn malformed(&self, what: String) -> RowError {
         RowError::Malformed { line: self.records.line(), what }

@@ -1,7 +1,7 @@
 //! Decides how to read the rows of an import, from the user's options and the first bytes of the input.
 //!
-//! The options may leave three things open: the encoding, the separator of csv, and whether a JSON text is one
-//! object of entries.
+//! The options may leave four things open: the encoding, the separator of csv, whether a table has a header, and
+//! whether a JSON text is one object of entries.
 
 use std::io::{BufRead, Read as _};
 use std::path::Path;
@@ -10,7 +10,9 @@ use encoding_rs::Encoding;
 
 use crate::error::{Failure, Result};
 use crate::formats::decode::{Coding, Decoded};
-use crate::formats::{self, Dialect, Extent, Format, Item, RowError, input, is_object_of_entries, separator};
+use crate::formats::{
+    self, Dialect, Extent, Format, Item, RowError, input, is_numbered, is_object_of_entries, separator,
+};
 use crate::terminal::interrupt;
 use crate::text::human::count;
 
@@ -49,6 +51,8 @@ impl RowOptions {
         if format == Format::Csv && dialect.separator.is_none() {
             dialect.separator = Some(separator(&text, extent).map_err(refused)?);
         }
+        dialect.is_numbered = matches!(format, Format::Csv | Format::Tsv)
+            && is_numbered(&text, dialect.separator.unwrap_or(b'\t'));
         dialect.members = format == Format::Json && !dialect.choice.is_made() && is_object_of_entries(&text);
         Ok(Plan { format, dialect, coding })
     }

@@ -150,6 +150,7 @@ fn row_options(arguments: &ImportArgs, format: Format) -> RowOptions {
         choice,
         null: arguments.null.clone(),
         members: false,
+        is_numbered: false,
     };
     RowOptions { format, dialect, encoding: arguments.encoding }
 }

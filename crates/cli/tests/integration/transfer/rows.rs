@@ -227,3 +227,20 @@ fn an_endless_row_is_refused_under_a_memory_cap() {
         assert!(output.status.code() == Some(2) && message.contains("for a value in a row"), "{message}");
     }
 }
+
+#[test]
+fn numbered_keys_need_no_word_about_the_header() {
+    for (name, text, code) in [
+        ("a.tsv", "user1\tAda\nuser2\tBob\n", 0),
+        ("b.csv", "user1;Ada\nuser10;Bob\n", 0),
+        ("c.csv", "user,name\nuser1,Ada\n", 2),
+        ("d.csv", "iso3166,name\nDE,Germany\n", 2),
+    ] {
+        let sandbox = Sandbox::new();
+        sandbox.write(name, text);
+        assert_eq!(sandbox.run(&["import", name]).code, code, "{name}");
+        if code == 0 {
+            assert_eq!(sandbox.done(&["get", "user1"]).text(), "Ada");
+        }
+    }
+}
