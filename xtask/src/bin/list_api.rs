@@ -70,6 +70,9 @@ fn declaration(item: &PublicItem, own_crate: &str) -> String {
             text += word;
         } else if is_crate && ![own_crate, "core", "alloc"].contains(&word) {
             text += &format!("{word}::");
+        } else if is_crate && word != own_crate && tokens.peek().is_some_and(|next| next.text() == "io") {
+            // `core` and `alloc` define these types, but programs know them from `std::io`.
+            text += "std::";
         }
         is_crate = !is_module;
     }
