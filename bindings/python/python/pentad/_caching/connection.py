@@ -392,7 +392,6 @@ def _identity(path: Path) -> _Identity:
     """The inode tells a store from its copy, and the id from a later store in the same directory."""
     try:
         status = path.stat()
-        with (path / "identity").open("rb") as file:
-            return status.st_dev, status.st_ino, file.read(_STORE_ID.stop)[_STORE_ID]
+        return status.st_dev, status.st_ino, (path / "identity").read_bytes()[_STORE_ID]
     except (FileNotFoundError, NotADirectoryError):
         return None
