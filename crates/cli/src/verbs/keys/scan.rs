@@ -35,7 +35,8 @@ pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
         };
         let view = &*place.plain_view(&range)?;
         let width = if global.raw { None } else { terminal::columns() };
-        let (is_for_person, columns) = (width.is_some(), width.filter(|_| !arguments.full));
+        let is_for_person = width.is_some();
+        let columns = if arguments.full { None } else { width };
         let mut printer = Printer {
             output: Output::new(),
             raw: global.raw,
