@@ -130,11 +130,17 @@ impl CompactionState {
     }
 
     /// Records the garbage that a compaction under `limit` could not free, from the garbage `before` and
-    /// `after` it. A requested compaction has no limit. Its result counts for both a busy and an idle store,
-    /// as does the result under `Scarce`.
-    pub(super) fn record_unfreed(&mut self, before: Garbage, after: Garbage, limit: Option<GarbageLimit>) {
+    /// `after` it, and the bytes that were `written` meanwhile. A requested compaction has no limit. Its result counts
+    /// for both a busy and an idle store, as does the result under `Scarce`.
+    pub(super) fn record_unfreed(
+        &mut self,
+        before: Garbage,
+        after: Garbage,
+        written: u64,
+        limit: Option<GarbageLimit>,
+    ) {
         // Entries that have died during the compaction are new garbage, which the next one can free.
-        let new_bytes = before.live_bytes.saturating_sub(after.live_bytes);
+        let new_bytes = (before.live_bytes + written).saturating_sub(after.live_bytes);
         let old_bytes = after.bytes().saturating_sub(new_bytes);
         let unfreed = |tolerated| if after.exceeds(tolerated) { old_bytes } else { 0 };
         if limit != Some(GarbageLimit::Idle) {
@@ -500,4 +506,24 @@ fn rank_candidates(compacted: &[Arc<Segment>], logs: &[Arc<Segment>], limit: Gar
 fn best_prefix(logs: &[Arc<Segment>]) -> Option<Candidate> {
     let prefixes = (1..=logs.len()).map(|count| Candidate::new(logs[..count].to_vec()));
     prefixes.max_by(Candidate::compare_dead_share)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CompactionState, Garbage, GarbageLimit};
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn overwrites_during_a_compaction_do_not_count_as_garbage_that_cannot_be_freed() {
+        let garbage =
+            Garbage { live_bytes: 8 * MIB, dead_bytes: 4 * MIB, segment_bytes: MIB, ..Garbage::default() };
+        let unfreed_after = |written| {
+            let mut state = CompactionState::default();
+            state.record_unfreed(garbage, garbage, written, Some(GarbageLimit::Idle));
+            state.unfreed_bytes(GarbageLimit::Idle)
+        };
+        assert_eq!(unfreed_after(0), 4 * MIB);
+        assert_eq!(unfreed_after(4 * MIB), 0);
+    }
 }

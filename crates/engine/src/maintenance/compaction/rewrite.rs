@@ -109,6 +109,7 @@ impl Maintenance {
         self.sweep_ranges();
 
         let garbage_before = self.garbage();
+        let tail_before = state.published.tail();
         let result = work();
 
         // A deleted key may be a secret, so a requested compaction erases it from the index too. Otherwise
@@ -133,7 +134,9 @@ impl Maintenance {
             context.reserve.replenish();
         }
         if result.is_ok() {
-            compaction_state.record_unfreed(garbage_before, self.garbage(), limit);
+            let garbage_after = self.garbage();
+            let written = state.published.tail().0 - tail_before.0;
+            compaction_state.record_unfreed(garbage_before, garbage_after, written, limit);
             // A failure here is harmless: a remaining range tombstone costs a lookup at open, and a later
             // compaction tries again.
             state.background_errors.record("removing range tombstones", self.retire_ranges());
