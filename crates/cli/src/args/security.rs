@@ -170,6 +170,9 @@ pub(crate) enum TokenVerb {
         /// Only keys with this prefix, outside of namespaces unless --namespace names one
         #[arg(long, value_name = "P")]
         prefix: Option<OsString>,
+        /// Only the keys outside of namespaces
+        #[arg(long)]
+        no_namespaces: bool,
         /// Let the token expire after this time, as in 90d
         #[arg(long, value_name = "TIME", value_parser = entries::parse_duration)]
         ttl: Option<Duration>,

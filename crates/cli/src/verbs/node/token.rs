@@ -35,16 +35,20 @@ pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
     runtime.block_on(async {
         let client = global.client().connect(endpoints.iter().cloned()).await?;
         match &arguments.verb {
-            TokenVerb::Create { name, scope, prefix, ttl, out, certificate } => {
+            TokenVerb::Create { name, scope, prefix, no_namespaces, ttl, out, certificate } => {
                 let prefix = prefix.as_deref().map(|prefix| global.bytes("prefix", prefix)).transpose()?;
-                if prefix.as_ref().is_some_and(|prefix| prefix.is_empty()) {
-                    let text = "an empty --prefix would grant the whole keyspace; for that, pass only --namespace ''";
+                // An unset variable in a script must not widen a token.
+                if prefix.as_ref().is_some_and(|prefix| prefix.is_empty()) || global.namespace() == Some("") {
+                    let text = "--prefix and --namespace cannot be empty; --no-namespaces grants the whole main keyspace";
                     return Err(Failure::Usage(text.to_owned()));
                 }
                 let namespace = match global.namespace() {
+                    Some(_) if *no_namespaces => {
+                        return Err(Failure::Usage("pass either --namespace or --no-namespaces".to_owned()));
+                    }
                     Some(namespace) => Some(namespace.to_owned()),
                     // A prefix belongs to one keyspace, and the empty name stands for the main keyspace.
-                    None if prefix.is_some() => Some(String::new()),
+                    None if prefix.is_some() || *no_namespaces => Some(String::new()),
                     // The token reaches all namespaces.
                     None => None,
                 };
@@ -74,7 +78,7 @@ async fn create(
 ) -> Result<()> {
     let is_limited = grant.namespace.is_some() || !grant.prefix.is_empty();
     if grant.scopes.contains(&Scope::Admin) && is_limited {
-        let text = "an admin token cannot be limited: omit --prefix and --namespace, or the scope admin";
+        let text = "an admin token cannot be limited: omit --prefix, --namespace and --no-namespaces, or the scope admin";
         return Err(Failure::Usage(text.to_owned()));
     }
     match (certificate, out) {

@@ -37,10 +37,12 @@ fn three_nodes_encrypt_and_clients_do_what_their_tokens_allow() {
 
     // A node's certificate gives the rights of an administrator, who can create the first token.
     let create = |arguments: &[&str]| cluster.pentad(&[&["token", "create"], arguments].concat());
-    let unset = create(&["--scope", "read", "--prefix", ""]);
-    assert!(unset.status.code() == Some(2) && unset.stdout.is_empty(), "{unset:?}");
+    for option in ["--prefix", "--namespace"] {
+        let unset = create(&["--scope", "read", option, ""]);
+        assert!(unset.status.code() == Some(2) && unset.stdout.is_empty(), "{unset:?}");
+    }
     let shop = certs.keep("shop", &create(&["--name", "shop", "--scope", "read,write", "--prefix", "shop:"]));
-    let reader = certs.keep("reader", &create(&["--scope", "read"]));
+    let reader = certs.keep("reader", &create(&["--scope", "read", "--no-namespaces"]));
     let admin = certs.keep("admin", &create(&["--scope", "admin"]));
     let short = certs.keep("short", &create(&["--scope", "read", "--ttl", "1s"]));
     let with = |token: &str, arguments: &[&str]| {
