@@ -82,7 +82,9 @@ with_blocking!(
         pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
             #[cfg(feature = "directory")]
             if let Some(snapshot) = engine_snapshot(&*self.view) {
-                return Ok(snapshot.get(key).map_err(pentad_local_backend::keyspace_error)?.map(Bytes::from));
+                return snapshot.get_bytes_then(key.as_ref(), |result| {
+                    result.map_err(pentad_local_backend::keyspace_error)
+                });
             }
             self.view.get(Lookup::Key(key.as_ref())).await
         }

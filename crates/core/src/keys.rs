@@ -8,7 +8,7 @@ use crate::limits::clip_key;
 /// alone.
 ///
 /// Source: <https://github.com/Cyan4973/xxHash>, XXH3_64bits.
-#[inline]
+#[inline(always)]
 pub fn key_hash(key: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(key)
 }

@@ -134,8 +134,8 @@ pub(crate) use fs::takeover_guard::TakeoverGuard;
 pub use memory::allocator::give_back_freed_memory;
 pub(crate) use memory::large_vec::{advise_large, large_vec, push_in_place, reserve_large};
 pub(crate) use memory::limit::{StoreBytes, memory_limit};
+pub(crate) use memory::mapping::{HeldBytes, StoreMap, WeakStoreMap, zeroed_words};
 pub use memory::mapping::{Map, WeakMap};
-pub(crate) use memory::mapping::{StoreMap, WeakStoreMap, zeroed_words};
 pub(crate) use memory::page_cache::{EXTENT_BYTES, Pages, extents};
 pub(crate) use memory::prefetch::{BURST, prefetch, prefetch_all, prefetch_bytes};
 pub(crate) use memory::preload::Preload;
@@ -144,7 +144,8 @@ pub use memory::private_map::PrivateMap;
 pub(crate) use memory::private_map::ZeroedArena;
 pub(crate) use memory::private_map::{Slab, Word};
 pub(crate) use memory::read_ahead::{
-    if_reading_from_disk, will_read, will_read_entry, will_read_now, will_read_value,
+    if_reading_from_disk, ignores_hint, will_read, will_read_entry, will_read_long, will_read_now,
+    will_read_value,
 };
 pub use memory::region::Region;
 pub use memory::scratch::ScratchMap;
@@ -153,6 +154,9 @@ pub(crate) use memory::scratch::{DamageListener, Scratch, default_index_memory};
 pub(crate) use memory::simd::matching_fields;
 pub(crate) use memory::spill_vec::SpillVec;
 pub use random::{OsRandom, Random};
+#[doc(hidden)]
+pub use threads::boxed_call::boxed_call;
+pub(crate) use threads::lender::{Lender, Loan, enrol_for_loans};
 pub(crate) use threads::parallel::Helpers;
 pub(crate) use threads::pool::{Lane, Task};
 pub(crate) use threads::proven::Proven;

@@ -91,7 +91,7 @@ pub(crate) use gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet, SpanSet};
 pub(crate) use hash::Probe;
 pub(crate) use hash::{BucketEntry, GroupBuilder, Groups, TableHeader};
 pub(crate) use key::{Change, IndexKey, KeyBuffer};
-pub(crate) use lookup_fast_path::{Newest, PendingLookup, UserKey};
+pub(crate) use lookup_fast_path::{Newest, PendingLookup, UserKey, are_equal};
 pub(crate) use ordered::{Direction, LONG_KEY_BYTES, Run, Runs, sort_positions};
 pub(crate) use rebuild::{ScannedEntries, ScannedEntry};
 pub(crate) use relocate::Move;

@@ -29,4 +29,14 @@ macro_rules! likely_ok {
     };
 }
 
-pub(crate) use {likely_ok, likely_some};
+/// Returns `None` unless a condition holds, which it nearly always does.
+macro_rules! require {
+    ($condition:expr) => {
+        if !$condition {
+            std::hint::cold_path();
+            return None;
+        }
+    };
+}
+
+pub(crate) use {likely_ok, likely_some, require};

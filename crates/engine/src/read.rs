@@ -3,7 +3,7 @@
 //! A read takes a view, asks the index for the version that the view sees, and reads that entry from its
 //! segment. It does not wait for the commit queue. Begin with [`get`].
 //!
-//! - Point reads: [`get`] has the fast path and [`lookup`] the general path. [`unpinned`] retries a read that
+//! - Point reads: [`get`] has the short path, and [`lookup`] ends the general path. [`unpinned`] retries a read that
 //!   races with garbage collection or compaction. [`entry`] finds the value and the metadata of a version,
 //!   and [`value_reader`] reads a long value in pieces.
 //! - Many rows: [`snapshot`] pins a view. [`range`] iterates over it in key order, and [`newest_first`] in

@@ -6,25 +6,48 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 
-use crate::env::StoreMap;
+use crate::env::{HeldBytes, StoreMap};
 
 /// A value in place, borrowed from the memory map of the store without a copy.
 ///
 /// It stays valid, with the same bytes, after its key is overwritten or deleted, after a compaction and after
 /// the store is closed. The disk space of its segment is freed when the last value in that segment is
-/// dropped. Converts to [`Bytes`] at no cost. A value that was stored compressed has memory of its own.
+/// dropped. Converts to [`Bytes`] without a copy. A value that was stored compressed has memory of its own.
 #[derive(Clone)]
 pub struct Value {
-    bytes: Bytes,
+    bytes: Memory,
     /// The hash of the key. The constructors leave it 0, and every public read sets it with `with_key_hash`.
     key_hash: u64,
+}
+
+#[derive(Clone)]
+enum Memory {
+    Shared(Bytes),
+    /// Cheaper to make and to drop, but not to convert.
+    Held(HeldBytes),
 }
 
 impl Value {
     /// The bytes `[start, start + length)` of `map`, which must be published.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn new(map: &StoreMap, start: u64, length: u64) -> Self {
-        Self { bytes: map.share(start, length), key_hash: 0 }
+        Self::of(map.share(start, length))
+    }
+
+    /// [`Self::new`] for bytes that [`StoreMap::lend`] has returned, and that will probably not become [`Bytes`].
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn held(map: &StoreMap, start: u64, length: u64) -> Self {
+        match map.hold(start, length) {
+            Some(held) => Self { bytes: Memory::Held(held), key_hash: 0 },
+            // Only a simulated disk lends copies.
+            None if cfg!(any(test, feature = "sim")) => Self::new(map, start, length),
+            None => unreachable!("the bytes were lent in place"),
+        }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn of(bytes: Bytes) -> Self {
+        Self { bytes: Memory::Shared(bytes), key_hash: 0 }
     }
 
     /// A value with memory of its own. Copies the bytes if their address is not a multiple of `alignment`,
@@ -34,14 +57,14 @@ impl Value {
         // The distance to the next aligned address is the negated address modulo `alignment`.
         let padding_for = |memory: &[u8]| memory.as_ptr().addr().wrapping_neg() & (alignment - 1);
         if padding_for(&bytes) == 0 {
-            return Self { bytes: bytes.into(), key_hash: 0 };
+            return Self::of(bytes.into());
         }
         // The capacity covers any padding, so the vector never moves to another address.
         let mut memory = Vec::with_capacity(bytes.len() + alignment);
         let start = padding_for(&memory);
         memory.resize(start, 0);
         memory.extend_from_slice(&bytes);
-        Self { bytes: Bytes::from(memory).slice(start..), key_hash: 0 }
+        Self::of(Bytes::from(memory).slice(start..))
     }
 
     #[cfg_attr(optimized, inline(always))]
@@ -52,7 +75,10 @@ impl Value {
     /// The bytes of the value, without a copy.
     #[inline]
     pub fn as_slice(&self) -> &[u8] {
-        &self.bytes
+        match &self.bytes {
+            Memory::Shared(bytes) => bytes,
+            Memory::Held(held) => held.as_slice(),
+        }
     }
 
     /// The [hash](crate::key_hash) of the value's key, or the hash under which it was stored without a key.
@@ -94,7 +120,7 @@ impl Deref for Value {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        &self.bytes
+        self.as_slice()
     }
 }
 
@@ -114,7 +140,10 @@ impl fmt::Debug for Value {
 impl From<Value> for Bytes {
     #[inline]
     fn from(value: Value) -> Self {
-        value.bytes
+        match value.bytes {
+            Memory::Shared(bytes) => bytes,
+            Memory::Held(held) => held.into_bytes(),
+        }
     }
 }
 

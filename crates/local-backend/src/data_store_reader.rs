@@ -9,7 +9,10 @@
 
 use std::fmt;
 use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::task::Poll;
 
+use pentad_engine::env::boxed_call;
 use pentad_engine::{Error, Value, escape_key, key_hash};
 use pentad_traits::{AsyncDataStoreReader, EntryMetadata, async_trait};
 
@@ -21,7 +24,20 @@ impl LocalBackend {
     fn read_error<'a>(&'a self, what: impl fmt::Display + 'a) -> impl FnOnce(Error) -> io::Error + 'a {
         move |error| io_error(format_args!("cannot read {what} in {}", self.store.path().display()), error)
     }
+
+    #[cold]
+    fn key_error(&self, key: &[u8], error: Error) -> io::Error {
+        self.read_error(key_text(key))(error)
+    }
+
+    #[cold]
+    fn hash_error(&self, hash: u64, error: Error) -> io::Error {
+        self.read_error(hash_text(hash))(error)
+    }
 }
+
+/// The future of an `async fn` of the trait. The point reads build it themselves, which saves its allocation.
+type Boxed<'f, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'f>>;
 
 #[async_trait]
 impl AsyncDataStoreReader for LocalBackend {
@@ -29,20 +45,44 @@ impl AsyncDataStoreReader for LocalBackend {
     /// close.
     type EntryHandleType = Value;
 
-    async fn exists(&self, key: &[u8]) -> io::Result<bool> {
-        self.store.contains_with_hashed(key).map_err(self.read_error(key_text(key)))
+    #[inline]
+    fn exists<'a: 'f, 'k: 'f, 'f>(&'a self, key: &'k [u8]) -> Boxed<'f, bool> {
+        boxed_call(
+            #[inline(always)]
+            move || {
+                Poll::Ready(self.store.contains_with_hashed(key).map_err(|error| self.key_error(key, error)))
+            },
+        )
     }
 
-    async fn exists_with_key_hash(&self, prehashed_key: u64) -> io::Result<bool> {
-        self.store.contains_hash(prehashed_key).map_err(self.read_error(hash_text(prehashed_key)))
+    #[inline]
+    fn exists_with_key_hash<'a: 'f, 'f>(&'a self, hash: u64) -> Boxed<'f, bool> {
+        boxed_call(
+            #[inline(always)]
+            move || Poll::Ready(self.store.contains_hash(hash).map_err(|error| self.hash_error(hash, error))),
+        )
     }
 
-    async fn read(&self, key: &[u8]) -> io::Result<Option<Value>> {
-        self.store.get_with_hashed(key).map_err(self.read_error(key_text(key)))
+    #[inline]
+    fn read<'a: 'f, 'k: 'f, 'f>(&'a self, key: &'k [u8]) -> Boxed<'f, Option<Value>> {
+        boxed_call(
+            #[inline(always)]
+            move || {
+                self.store.get_with_hashed_then(
+                    key,
+                    #[inline(always)]
+                    move |result| Poll::Ready(result.map_err(|error| self.key_error(key, error))),
+                )
+            },
+        )
     }
 
-    async fn read_with_key_hash(&self, prehashed_key: u64) -> io::Result<Option<Value>> {
-        self.store.get_hashed(prehashed_key).map_err(self.read_error(hash_text(prehashed_key)))
+    #[inline]
+    fn read_with_key_hash<'a: 'f, 'f>(&'a self, hash: u64) -> Boxed<'f, Option<Value>> {
+        boxed_call(
+            #[inline(always)]
+            move || Poll::Ready(self.store.get_hashed(hash).map_err(|error| self.hash_error(hash, error))),
+        )
     }
 
     async fn read_last_entry(&self) -> io::Result<Option<Value>> {

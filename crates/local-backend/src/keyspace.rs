@@ -79,10 +79,24 @@ impl Directory {
     #[doc(hidden)]
     #[inline]
     pub fn value(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        match self.store.get(key) {
-            Ok(Some(value)) => Ok(Some(value.into())),
-            Ok(None) => self.no_value(None),
-            Err(error) => self.no_value(Some(error)),
+        self.store.get_bytes_then(
+            key,
+            #[inline(always)]
+            move |result| match result {
+                Ok(Some(value)) => Ok(Some(value)),
+                Ok(None) => self.no_value(None),
+                Err(error) => self.no_value(Some(error)),
+            },
+        )
+    }
+
+    /// Whether [`Keyspace::info`] would find `key`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn contains(&self, key: &[u8]) -> Result<bool> {
+        match self.store.contains_key(key) {
+            Ok(true) => Ok(true),
+            other => self.no_value(other.err()).map(|_| false),
         }
     }
 

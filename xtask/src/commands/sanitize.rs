@@ -56,7 +56,7 @@ struct Sanitizer {
     /// Tests that cannot run under this sanitizer.
     skip: &'static [&'static str],
     /// The unit tests to run; empty for all.
-    unit: &'static str,
+    unit: &'static [&'static str],
 }
 
 const THREAD: Sanitizer = Sanitizer {
@@ -67,7 +67,7 @@ const THREAD: Sanitizer = Sanitizer {
     tests: &["concurrency::", "cancellation::"],
     long: &[],
     skip: &[],
-    unit: "write::",
+    unit: &["write::", "env::threads::lender", "env::threads::boxed_call"],
 };
 
 const ADDRESS: Sanitizer = Sanitizer {
@@ -79,7 +79,7 @@ const ADDRESS: Sanitizer = Sanitizer {
     long: &["crash::"],
     // The test waits until its child process dies by SIGBUS, which the sanitizer intercepts.
     skip: &["f10_reading_a_file_that_was_cut"],
-    unit: "",
+    unit: &[],
 };
 
 /// Runs the tests under the selected tool.
@@ -105,8 +105,8 @@ impl Sanitizer {
         let seconds = if quick { "4" } else { "60" };
         let whole = self.cargo(workspace, &line)?.variable("PENTAD_STRESS_SECONDS", seconds).run_tests()?;
         line.clear();
-        line.extend(["--lib", self.unit, "--", "--skip", "planted_"]);
-        line.retain(|word| !word.is_empty());
+        line.extend(["--lib", "--", "--skip", "planted_"]);
+        line.extend(self.unit);
         let unit = self.cargo(workspace, &line)?.run_tests()?;
         let skipped = [whole.skipped, unit.skipped].concat();
         let (passed, ignored) = (whole.passed + unit.passed, whole.ignored + unit.ignored);

@@ -22,6 +22,8 @@ pub(crate) const ALLOWED: &[&str] = &[
     "crates/engine/src/env/memory/prefetch.rs",
     "crates/engine/src/env/memory/private_map.rs",
     "crates/engine/src/env/memory/simd.rs",
+    "crates/engine/src/env/threads/boxed_call.rs",
+    "crates/engine/src/env/threads/lender.rs",
     "crates/engine/src/env/threads/proven.rs",
     "crates/engine/src/env/uptime.rs",
     "crates/engine/src/env/windows/system.rs",

@@ -50,6 +50,10 @@ with_blocking!(
         /// assert!(store.contains_key("tea").await?);
         /// assert!(!store.contains_key("coffee").await?);
         pub async fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+            #[cfg(feature = "directory")]
+            if let Some(directory) = &self.directory {
+                return directory.contains(key.as_ref());
+            }
             Ok(self.entry_info(key).await?.is_some())
         }
 

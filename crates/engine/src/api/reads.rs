@@ -19,9 +19,10 @@ use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
 
+use super::handle::Handle;
 use super::store::Store;
 use crate::error::Result;
-use crate::format::keyspace::{bounds_of, prefix_bounds};
+use crate::format::keyspace::{Keyspace, bounds_of, prefix_bounds};
 use crate::read::entry::EntryInfo;
 use crate::read::get::PointReader;
 use crate::read::lookup::Target;
@@ -39,9 +40,13 @@ impl Store {
     ///
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when the value fails its checksum. An altered value
     /// is never returned.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        PointReader::now(&self.state(), self.keyspace).get(Target::Key(key.as_ref()))
+        let key = key.as_ref();
+        self.read_point(
+            #[inline(always)]
+            move |reader| reader.get(Target::Key(key)),
+        )
     }
 
     /// Estimates the bytes that a read of `keys` returns. `None` if the read would fail, or would first have
@@ -70,9 +75,13 @@ impl Store {
     /// # Errors
     ///
     /// As [`Store::get`].
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub fn with_value<R>(&self, key: impl AsRef<[u8]>, read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
-        PointReader::now(&self.state(), self.keyspace).with_value(key.as_ref(), read)
+        let key = key.as_ref();
+        self.read_point(
+            #[inline(always)]
+            move |reader| reader.with_value(key, read),
+        )
     }
 
     /// The values of `keys`, in their order, all from one consistent view.
@@ -102,8 +111,13 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) if a damaged key leaves the answer unknown.
+    #[cfg_attr(optimized, inline(always))]
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        PointReader::now(&self.state(), self.keyspace).contains(Target::Key(key.as_ref()))
+        let key = key.as_ref();
+        self.read_point(
+            #[inline(always)]
+            move |reader| reader.contains(Target::Key(key)),
+        )
     }
 
     /// A reader of the value of `key` that verifies piece by piece, for values of any length.
@@ -131,9 +145,12 @@ impl Store {
     /// # Errors
     ///
     /// As [`Store::get`].
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub fn get_hashed(&self, hash: u64) -> Result<Option<Value>> {
-        PointReader::now(&self.state(), self.keyspace).get(Target::Hash(hash))
+        self.read_point(
+            #[inline(always)]
+            move |reader| reader.get(Target::Hash(hash)),
+        )
     }
 
     /// [`Store::get_hashed`] for each of `hashes`, in their order, all from one consistent view.
@@ -151,8 +168,12 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) if a damaged key leaves the answer unknown.
+    #[cfg_attr(optimized, inline(always))]
     pub fn contains_hash(&self, hash: u64) -> Result<bool> {
-        PointReader::now(&self.state(), self.keyspace).contains(Target::Hash(hash))
+        self.read_point(
+            #[inline(always)]
+            move |reader| reader.contains(Target::Hash(hash)),
+        )
     }
 
     /// The value of `key` or the value stored under its hash alone, whichever is newer.
@@ -160,9 +181,13 @@ impl Store {
     /// # Errors
     ///
     /// As [`Store::get`].
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub fn get_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        PointReader::now(&self.state(), self.keyspace).get(Target::KeyOrHash(key.as_ref()))
+        let key = key.as_ref();
+        self.read_point(
+            #[inline(always)]
+            move |reader| reader.get(Target::KeyOrHash(key)),
+        )
     }
 
     /// For `pentad-local-backend`, which copies an entry into `target`: the value of
@@ -202,8 +227,13 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) if a damaged key leaves the answer unknown.
+    #[cfg_attr(optimized, inline(always))]
     pub fn contains_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        PointReader::now(&self.state(), self.keyspace).contains(Target::KeyOrHash(key.as_ref()))
+        let key = key.as_ref();
+        self.read_point(
+            #[inline(always)]
+            move |reader| reader.contains(Target::KeyOrHash(key)),
+        )
     }
 
     /// The metadata of the entry that [`Store::get_with_hashed`] reads.
@@ -324,6 +354,49 @@ impl Store {
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn snapshot(&self) -> Result<Snapshot> {
         Snapshot::now(&self.state(), self.keyspace)
+    }
+
+    /// Passes the result of [`Store::get`] to `finish`, as [`Bytes`]. A conversion there saves copies of the result.
+    #[doc(hidden)]
+    #[cfg_attr(optimized, inline(always))]
+    pub fn get_bytes_then<R>(&self, key: &[u8], finish: impl FnOnce(Result<Option<Bytes>>) -> R) -> R {
+        self.read_point(
+            #[inline(always)]
+            move |reader| reader.get_bytes_then(key, finish),
+        )
+    }
+
+    /// Passes the result of [`Store::get_with_hashed`] to `finish`.
+    #[doc(hidden)]
+    #[cfg_attr(optimized, inline(always))]
+    pub fn get_with_hashed_then<R>(&self, key: &[u8], finish: impl FnOnce(Result<Option<Value>>) -> R) -> R {
+        self.read_point(
+            #[inline(always)]
+            move |reader| reader.get_then(Target::KeyOrHash(key), finish),
+        )
+    }
+
+    /// Calls `read` with a reader of the present state.
+    #[cfg_attr(optimized, inline(always))]
+    fn read_point<T>(&self, read: impl FnOnce(PointReader<'_>) -> T) -> T {
+        if let Handle::Locked(store) = &**self.handle
+            && self.keyspace.is_own()
+        {
+            return read(PointReader::now(&store.state, Keyspace::OWN));
+        }
+        std::hint::cold_path();
+        // With a closure of its own, only this branch has to put the arguments into memory.
+        #[expect(clippy::redundant_closure, reason = "see above")]
+        self.read_any_point(
+            #[inline(always)]
+            move |reader| read(reader),
+        )
+    }
+
+    /// A function of its own, so that only followers and namespaces pay for their further steps.
+    #[inline(never)]
+    fn read_any_point<T>(&self, read: impl FnOnce(PointReader<'_>) -> T) -> T {
+        read(PointReader::now(&self.state(), self.keyspace))
     }
 }
 

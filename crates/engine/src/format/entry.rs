@@ -21,9 +21,11 @@
 //!
 //! Invariant: a header whose fields contradict each other does not decode.
 
+mod outline;
 mod packed;
 mod plain;
 
+pub(crate) use self::outline::{Naming, Outline};
 use self::packed::{Packed, Packing};
 pub(crate) use self::plain::{Plain, PlainHeader, PlainName};
 use super::bytes::{array_at, put_at, u16_at, u32_at, u64_at};

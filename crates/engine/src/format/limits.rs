@@ -29,6 +29,7 @@ pub enum Alignment {
 
 impl Alignment {
     /// The alignment in bytes.
+    #[inline]
     pub fn bytes(self) -> u64 {
         match self {
             Self::Compact => 8,

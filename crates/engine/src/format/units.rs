@@ -18,6 +18,7 @@ pub(crate) const CHUNK_SIZE: usize = 64 << 10;
 pub(crate) const NUMBERS_END: u64 = 1 << 62;
 
 /// `value` rounded up to a multiple of `unit`, a power of two.
+#[inline]
 pub(crate) const fn align_up(value: u64, unit: u64) -> u64 {
     (value + unit - 1) & !(unit - 1)
 }

@@ -21,6 +21,7 @@
 //! | function | returns | serves a caller that |
 //! | --- | --- | --- |
 //! | `first_candidate` | the first candidate | compares the key |
+//! | `first_candidate_in_memory` | the same, or gives up | is the short path of reads |
 //! | `candidate_after_others` | the first that may have the key | could not use the first candidate |
 //! | `only_candidate` | a candidate that has no rival | has only a hash, and no key to compare |
 //!
@@ -81,21 +82,25 @@ impl<'k> UserKey<'k> {
 /// Compares two keys. For the usual lengths it avoids a call of `memcmp`, which would cost more than the
 /// comparison.
 #[cfg_attr(optimized, inline(always))]
-fn are_equal(left: &[u8], right: &[u8]) -> bool {
-    /// Compares the first and the last `N` bytes. Together they cover a key of `N` to `2 * N` bytes.
+pub(crate) fn are_equal(left: &[u8], right: &[u8]) -> bool {
+    /// Compares the `N` bytes from `at` on.
     #[cfg_attr(optimized, inline(always))]
-    fn have_equal_ends<const N: usize>(left: &[u8], right: &[u8]) -> bool {
-        (left.first_chunk::<N>() == right.first_chunk()) & (left.last_chunk::<N>() == right.last_chunk())
+    fn agree<const N: usize>(left: &[u8], right: &[u8], at: usize) -> bool {
+        left[at..at + N] == right[at..at + N]
     }
 
+    // The first and the last `N` bytes together cover a key of `N` to `2 * N` bytes.
     match left.len() {
         length if length != right.len() => {
             std::hint::cold_path();
             false
         }
-        8..=16 => have_equal_ends::<8>(left, right),
-        17..=32 => have_equal_ends::<16>(left, right),
-        _ => left == right,
+        length @ 8..=16 => agree::<8>(left, right, 0) && agree::<8>(left, right, length - 8),
+        length @ 17..=32 => agree::<16>(left, right, 0) && agree::<16>(left, right, length - 16),
+        _ => {
+            std::hint::cold_path();
+            left == right
+        }
     }
 }
 
@@ -163,6 +168,20 @@ impl<E: Entries> Index<E> {
             Probe::Absent if self.buckets.may_have(hash) => Probe::Unsure,
             first => first,
         }
+    }
+
+    /// [`Self::first_candidate`] without a call. The result is unsure if the page is only in the checkpoint.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn first_candidate_in_memory(&self, hash: u64) -> Probe {
+        match self.slots.first_in_memory(hash) {
+            Probe::Absent if self.buckets.may_have(hash) => Probe::Unsure,
+            first => first,
+        }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn entries(&self) -> &E {
+        &self.entries
     }
 
     /// Whether an entry with a key may have this hash. Returns `false` if the hash has no entry, or only a
@@ -256,8 +275,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The only entry that may have this hash. The result is unsure if there is none, or if there are
-    /// several.
+    /// The only entry that may have this hash. The result is unsure if there are several.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn only_candidate(&self, hash: u64) -> Probe {
         let mut count = 0;
@@ -269,8 +287,10 @@ impl<E: Entries> Index<E> {
         let only = if count > 1 { self.only_among_several(hash) } else { last };
         match only {
             // The other keys of the hash may have moved into a collision bucket.
-            Some(address) if !self.buckets.may_have(hash) => Probe::At(address),
-            _ => Probe::Unsure,
+            _ if self.buckets.may_have(hash) => Probe::Unsure,
+            Some(address) => Probe::At(address),
+            None if count == 0 => Probe::Absent,
+            None => Probe::Unsure,
         }
     }
 

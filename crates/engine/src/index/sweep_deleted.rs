@@ -127,6 +127,12 @@ impl<E: Entries> Index<E> {
         self.ranges.now()
     }
 
+    /// Whether [`Self::range_tombstones`] has any.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn has_range_tombstones(&self) -> bool {
+        self.ranges.has_any()
+    }
+
     /// Adds the range tombstone of a commit, with the totals that it deletes. The caller must call
     /// [`Index::apply`] next, which counts them together with the rest of the commit.
     pub(crate) fn delete_range(&self, tombstone: RangeTombstone, deleted: DeletedTotals) {

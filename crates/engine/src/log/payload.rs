@@ -24,20 +24,18 @@
 //! Invariant: no byte is returned before it has been verified since the store was opened, unless
 //! [`VerifyReads`] says otherwise.
 
-mod stored_checksum;
-
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use self::stored_checksum::stored_checksum;
 use super::frame_lookup::sequence_at;
 use super::segment::Segment;
 use super::segment::verified_values::SHORT_BYTES;
 use crate::compression;
 use crate::env::lock::OnceLock;
-use crate::env::{StoreMap, will_read_now, will_read_value};
+use crate::env::{StoreMap, will_read_long, will_read_now, will_read_value};
 use crate::error::{Error, Result, escape_key};
+use crate::format::segment_header::SegmentKind;
 use crate::format::{CHUNK_BYTES, CHUNKED_ABOVE, checksum};
 use crate::likely::likely_some;
 use crate::numbers::Sequence;
@@ -168,7 +166,7 @@ fn expand(segment: &Segment, stored: &[u8], alignment: u64) -> Option<Value> {
 /// Verifies a value, and remembers that for `part` of the segment.
 #[inline(never)]
 fn verify_and_remember(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> bool {
-    let is_valid = stored_checksum(with_read_ahead(bytes)) == checksum;
+    let is_valid = checksum::plain(with_read_ahead(segment, bytes)) == checksum;
     if is_valid {
         segment.verified_values().insert(part);
     }
@@ -179,15 +177,17 @@ fn verify_and_remember(segment: &Segment, bytes: &[u8], checksum: u32, part: Ran
 fn chunk_is_valid(chunk: &[u8], table: &[u8], index: usize) -> bool {
     let at = index * SUM_BYTES;
     let recorded_sum = table.get(at..at + SUM_BYTES);
-    let actual_sum = stored_checksum(chunk).to_le_bytes();
+    let actual_sum = checksum::plain(chunk).to_le_bytes();
     recorded_sum == Some(&actual_sum[..])
 }
 
 /// Returns `bytes`. If they are long, first requests all their pages from the disk at once, because page
 /// faults would read them one by one.
-fn with_read_ahead(bytes: &[u8]) -> &[u8] {
+fn with_read_ahead<'b>(segment: &Segment, bytes: &'b [u8]) -> &'b [u8] {
     if bytes.len() >= LONG_BYTES {
-        will_read_now(bytes);
+        // This process has written the rest of the log, or has read it at the open. So that is usually cached.
+        let is_new = segment.kind == SegmentKind::Log && !segment.is_covered();
+        if is_new { will_read_long(bytes) } else { will_read_now(bytes) }
     }
     bytes
 }
@@ -284,7 +284,7 @@ impl PayloadRef {
             let index = usize::try_from(chunk).unwrap_or(usize::MAX);
             // A stream segment has no kept map, and the system reads ahead in it by itself.
             let is_stream = self.segment.kept_map().is_none();
-            let bytes = if is_stream { bytes } else { with_read_ahead(bytes) };
+            let bytes = if is_stream { bytes } else { with_read_ahead(&self.segment, bytes) };
             if !chunk_is_valid(bytes, table, index) {
                 return Err(self.corruption_error(offset));
             }
@@ -307,8 +307,11 @@ impl PayloadRef {
         if !self.must_verify(part.clone()) || self.table_verified.get().is_some() {
             return Ok(());
         }
-        let bytes = with_read_ahead(self.bytes(self.start, self.length)?);
-        if stored_checksum(bytes) != self.checksum {
+        let bytes = with_read_ahead(
+            self.linked.as_ref().unwrap_or(&self.segment),
+            self.bytes(self.start, self.length)?,
+        );
+        if checksum::plain(bytes) != self.checksum {
             return Err(self.corruption_error(self.start));
         }
         // The bitmap takes memory, and only this policy reads it. Compaction, for example, reads each value

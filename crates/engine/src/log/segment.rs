@@ -323,6 +323,7 @@ impl Segment {
     }
 
     /// Which keys are verified; `None` if the segment is not covered, so that all keys are verified.
+    #[inline]
     pub(super) fn verified_keys(&self) -> Option<&VerifiedKeys> {
         self.verified_keys.as_ref()
     }
@@ -440,6 +441,7 @@ impl Segment {
     }
 
     /// The highest commit sequence in the segment.
+    #[inline]
     pub(crate) fn last_sequence(&self) -> u64 {
         self.last_sequence.load(Ordering::Relaxed)
     }

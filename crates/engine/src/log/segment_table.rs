@@ -19,7 +19,7 @@ use arc_swap::{ArcSwap, Guard};
 
 use super::segment::Segment;
 use crate::env::lock::Mutex;
-use crate::env::{StoreBytes, Trigger, memory_limit};
+use crate::env::{Lender, Loan, StoreBytes, Trigger, memory_limit};
 use crate::format::address::SLOTS;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
@@ -142,6 +142,8 @@ impl Table {
 #[derive(Debug, Default)]
 pub(crate) struct SegmentTable {
     current: ArcSwap<Table>,
+    /// The same table, for the short path of reads. A thread has only one loan at a time, so others cannot use it.
+    lender: Lender<Table>,
     /// The number of replacements, from which a reader learns whether its table is current.
     changes: AtomicU64,
     /// Held while a new table is built.
@@ -158,6 +160,18 @@ impl SegmentTable {
     #[inline]
     pub(crate) fn now(&self) -> Guard<Arc<Table>> {
         self.current.load()
+    }
+
+    /// The current segments, for one read; see [`Lender::lend`].
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn lend(&self) -> Option<Loan<'_, Table>> {
+        self.lender.lend()
+    }
+
+    fn publish(&self, table: Table) {
+        let table = Arc::new(table);
+        self.lender.replace(Arc::clone(&table));
+        self.current.store(table);
     }
 
     /// The current segments, for any length of time. Removed segments stay mapped until the result is
@@ -202,7 +216,7 @@ impl SegmentTable {
         let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut table = Table::clone(&self.current.load());
         table.next_slot = usize::try_from(slot % SLOTS).expect("20 bits");
-        self.current.store(Arc::new(table));
+        self.publish(table);
     }
 
     /// Replaces all segments by copies without a map, for a closed store. A value that a caller still holds
@@ -224,7 +238,7 @@ impl SegmentTable {
         }
         let mapped = table.all().filter(|segment| segment.kept_map().is_some());
         self.bytes.set(mapped.map(|segment| segment.end()).sum());
-        self.current.store(Arc::new(table));
+        self.publish(table);
         // Addresses may refer to a new segment only after this increment, so a reader of such an address sees
         // the new count.
         self.changes.fetch_add(1, Ordering::Release);

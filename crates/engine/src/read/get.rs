@@ -1,30 +1,30 @@
 //! Point reads, in any keyspace, now or in a snapshot. `Store` and `Snapshot` call [`PointReader`].
 //!
-//! A read names a [`Target`]: a key, a hash, or a key that a hash-only entry may answer for. Most reads first
-//! try the fast path, which takes no lock:
+//! A read names a [`Target`]: a key, a hash, or a key that a hash-only entry may answer for. It takes the first of
+//! these steps that can answer. The last two are the *general path*.
 //!
-//! 1. It asks the hash index for a candidate: the newest entry of a key whose hash may match.
-//! 2. It decodes that entry in the mapped segment, and compares its key or hash with the target.
-//! 3. It checks that the view of the read sees the entry.
-//! 4. It passes the entry to the caller's function, which may verify and take the value.
+//! | step | answers |
+//! | --- | --- |
+//! | the [`short`] path | nearly all reads |
+//! | `decode_candidate` | compressed values, rival candidates, range tombstones, unverified keys, and reads from a disk |
+//! | `lookup.rs` | older versions, expired keys, long values, several entries with one hash, and damage |
 //!
-//! The fast path answers only if the view sees the newest entry and the value lies in one piece. The general
-//! path (`lookup.rs`) answers everything else: older versions, expired keys, long values, several entries
-//! with one hash, and damage.
-//!
-//! `fast_path` takes steps 1 and 2 for a plain entry. If the first candidate is anything else,
-//! `second_attempt` repeats them. Both end in `answer`. A read is *by hash* if an entry without its key may
-//! answer it: the target is a hash, or it is a `KeyOrHash` in a store that has had hash-only entries. Such a
-//! read needs extra checks.
+//! A read is *by hash* if an entry without its key may answer it: the target is a hash, or it is a `KeyOrHash` in a
+//! store that has had hash-only entries. Such a read needs extra checks.
 //!
 //! Invariant: a read without a snapshot returns a state that was published at some moment during the call.
-//! The fast path holds the segment table while it lends a value, so a compaction cannot unmap the bytes.
+//! A read holds the segment table while it lends a value, so a compaction cannot unmap the bytes.
 
+mod short;
+
+use bytes::Bytes;
+
+use self::short::{Answer, Found, Need};
 use super::entry::EntryInfo;
 use super::lookup::{Hit, Target};
 use super::snapshot::PinnedView;
 use super::value_reader::ValueReader;
-use crate::env::{StoreMap, will_read_entry};
+use crate::env::{StoreMap, enrol_for_loans, will_read_entry};
 use crate::error::Result;
 use crate::format::keyspace::Keyspace;
 use crate::index::Probe;
@@ -34,22 +34,21 @@ use crate::index::{
 };
 use crate::likely::likely_some;
 use crate::log::segment::Segment;
-use crate::log::segment_table::Table;
 use crate::numbers::{Sequence, Timestamp};
-use crate::state::log_entries::{plain_entry, reach_entry, reach_key, readable_entry};
+use crate::state::log_entries::{plain_entry, reach_entry, readable_entry};
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
 /// How many keys to look up together: a few more than the cache misses that a processor can overlap.
 const LOOKUPS_AT_ONCE: usize = 32;
 
-/// The outcome of the fast path.
+/// The outcome of a step that may give up.
 ///
 /// | value | meaning |
 /// | --- | --- |
 /// | `Some(Some(_))` | the target exists, and this was read from its entry |
 /// | `Some(None)` | the target is absent |
-/// | `None` | the general path must decide |
+/// | `None` | the next step must decide |
 type FastAnswer<T> = Option<Option<T>>;
 
 /// Reads single keys of one keyspace.
@@ -59,17 +58,6 @@ pub(crate) struct PointReader<'a> {
     keyspace: Keyspace,
     /// A pinned view; `None` for the published state.
     view: Option<&'a View>,
-}
-
-/// The part of an entry that a lookup needs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Need {
-    /// Any entry with the key or the hash of the target will do.
-    Existence,
-    /// The metadata of the right entry, such as its deadline or its length.
-    Header,
-    /// The value too, so the fast path prefetches it.
-    Value,
 }
 
 #[derive(Debug)]
@@ -119,10 +107,48 @@ impl<'a> PointReader<'a> {
 
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn get(self, target: Target<'_>) -> Result<Option<Value>> {
-        self.read_one(
+        self.get_then(target, std::convert::identity)
+    }
+
+    /// Passes the result of [`Self::get`] to `finish`, which converts it without a copy in between.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn get_then<R>(
+        self,
+        target: Target<'_>,
+        finish: impl FnOnce(Result<Option<Value>>) -> R,
+    ) -> R {
+        let key_hash = target.hash();
+        self.short_path(
             target,
+            key_hash,
+            Need::Value,
             #[inline(always)]
-            |found| found.into_value(),
+            move |answer| match answer {
+                Answer::Live(found) => finish(Ok(Some(
+                    Value::held(found.map, found.start, found.length).with_key_hash(key_hash),
+                ))),
+                Answer::Absent => finish(Ok(None)),
+                Answer::Unsure => self.cold_call(target, move |reader, target| finish(reader.value(target))),
+            },
+        )
+    }
+
+    /// [`Self::get_then`] for a caller that wants [`Bytes`].
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn get_bytes_then<R>(self, key: &[u8], finish: impl FnOnce(Result<Option<Bytes>>) -> R) -> R {
+        let target = Target::Key(key);
+        self.short_path(
+            target,
+            target.hash(),
+            Need::Value,
+            #[inline(always)]
+            move |answer| match answer {
+                Answer::Live(found) => finish(Ok(Some(found.map.share_lent(found.start, found.length)))),
+                Answer::Absent => finish(Ok(None)),
+                Answer::Unsure => self.cold_call(target, move |reader, target| {
+                    finish(reader.value(target).map(|value| value.map(Bytes::from)))
+                }),
+            },
         )
     }
 
@@ -135,24 +161,42 @@ impl<'a> PointReader<'a> {
     /// Lends the value of `key` to `read`.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn with_value<R>(self, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
-        self.read_one(Target::Key(key), |found| read(found.bytes()))
+        let target = Target::Key(key);
+        self.short_path(
+            target,
+            target.hash(),
+            Need::Value,
+            #[inline(always)]
+            move |answer| match answer {
+                Answer::Live(found) => Ok(Some(read(found.bytes))),
+                Answer::Absent => Ok(None),
+                Answer::Unsure => self.cold_call(target, move |reader, target| {
+                    Ok(reader.value(target)?.map(|value| read(&value)))
+                }),
+            },
+        )
     }
 
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn contains(self, target: Target<'_>) -> Result<bool> {
-        let Some(found) = self.fast_path(target, target.hash(), Need::Existence, |_| Some(())) else {
-            // The reader is built again inside the cold call, so that the fast path need not keep it in
-            // memory.
-            let Self { state, keyspace, view } = self;
-            return target
-                .cold_call(move |target| Self { state, keyspace, view }.contains_by_general_path(target));
-        };
-        // Checked last, because a close may have released the index meanwhile.
-        self.state.lifecycle.check_open().map(|()| found.is_some())
+        self.short_path(
+            target,
+            target.hash(),
+            Need::Header,
+            #[inline(always)]
+            move |answer| match answer {
+                Answer::Live(_) => Ok(true),
+                Answer::Absent => Ok(false),
+                Answer::Unsure => self.cold_call(target, Self::contains_by_general_path),
+            },
+        )
     }
 
     /// Whether a target exists, by the general path.
     fn contains_by_general_path(self, target: Target<'_>) -> Result<bool> {
+        if let Some(found) = self.decode_candidate(target, Need::Header, |_| Some(())) {
+            return self.state.lifecycle.check_open().map(|()| found.is_some());
+        }
         Ok(self.general_path(target, |hit| self.check_readable(hit))?.is_some())
     }
 
@@ -165,7 +209,10 @@ impl<'a> PointReader<'a> {
     /// The length of the value of `key`, or 0 if the key is absent. The value is not read.
     pub(crate) fn length_hint(self, key: &[u8]) -> Result<u64> {
         let target = Target::Key(key);
-        match self.fast_path(target, target.hash(), Need::Header, |entry| entry.value?.length_hint()) {
+        let answer = self.short_header(target, |found| found.length);
+        match answer
+            .or_else(|| self.decode_candidate(target, Need::Header, |entry| entry.value?.length_hint()))
+        {
             Some(length) => Ok(length.unwrap_or(0)),
             None => Ok(self.info(target)?.map_or(0, |info| info.length)),
         }
@@ -196,8 +243,16 @@ impl<'a> PointReader<'a> {
         )
     }
 
-    /// A value, by the general path alone. `get` gives the same result, and tries the fast path first.
-    pub(crate) fn value(self, target: Target<'_>) -> Result<Option<Value>> {
+    /// A value, by the general path alone. `get` gives the same result, and tries the short path first.
+    #[inline(never)]
+    fn value(self, target: Target<'_>) -> Result<Option<Value>> {
+        self.state.lifecycle.check_open()?;
+        let read = |entry: &Entry<'_>| Some(self.verified(entry, target.hash())?.into_value());
+        match self.decode_candidate(target, Need::Value, read) {
+            Some(Some(value)) => return Ok(Some(value)),
+            Some(None) => return self.absent(),
+            None => {}
+        }
         self.general_path(target, |hit| self.state.value_of(hit))
     }
 
@@ -206,20 +261,22 @@ impl<'a> PointReader<'a> {
         self.general_path(target, |hit| self.state.info_of(hit))
     }
 
-    /// The value of a live entry and its deadline, if the fast path finds them. `None` says nothing about the
+    /// The value of a live entry and its deadline, if `decode_candidate` finds them. `None` says nothing about the
     /// entry.
     pub(crate) fn short_entry(self, target: Target<'_>) -> Option<(Value, Option<Timestamp>)> {
         self.state.lifecycle.check_open().ok()?;
         let key_hash = target.hash();
         let read =
             |entry: &Entry<'_>| Some((self.verified(entry, key_hash)?.into_value(), entry.kind.deadline()));
-        self.fast_path(target, key_hash, Need::Value, read).flatten()
+        self.decode_candidate(target, Need::Value, read).flatten()
     }
 
     /// The deadline of a live key. Unlike [`Self::info`], this searches no frame.
     pub(crate) fn deadline(self, key: &[u8]) -> Result<Option<Timestamp>> {
         let target = Target::Key(key);
-        let answer = self.fast_path(target, target.hash(), Need::Header, |entry| Some(entry.kind.deadline()));
+        let answer = self.short_header(target, |found| found.deadline);
+        let answer = answer
+            .or_else(|| self.decode_candidate(target, Need::Header, |entry| Some(entry.kind.deadline())));
         if let Some(found) = answer {
             // An absent key and a key without a deadline both give `None`.
             return self.state.lifecycle.check_open().map(|()| found.flatten());
@@ -251,122 +308,68 @@ impl<'a> PointReader<'a> {
         }
     }
 
-    /// Passes the value of a target to `read`. Tries the fast path, and then the general path.
+    /// A part of the header of a target, by the short path.
     #[cfg_attr(optimized, inline(always))]
-    fn read_one<R>(self, target: Target<'_>, read: impl FnOnce(VerifiedValue<'_>) -> R) -> Result<Option<R>> {
-        self.state.lifecycle.check_open()?;
-        // `read` can be called only once. The fast path takes it if it has a verified value, and otherwise
-        // leaves it to the general path.
-        let mut read = Some(read);
-        let key_hash = target.hash();
-        let answer = self.fast_path(
-            target,
-            key_hash,
-            Need::Value,
-            #[inline(always)]
-            |entry| {
-                let found = likely_some!(self.verified(entry, key_hash));
-                Some(read.take()?(found))
-            },
-        );
-        match answer {
-            Some(Some(result)) => return Ok(Some(result)),
-            Some(None) => return self.absent(),
-            None => {}
-        }
-        let read = read.expect("the fast path answers if it has lent a value");
-        let Self { state, keyspace, view } = self;
-        let value = target.cold_call(move |target| Self { state, keyspace, view }.value(target))?;
-        Ok(value.map(VerifiedValue::Owned).map(read))
+    fn short_header<T>(self, target: Target<'_>, part: impl FnOnce(Found<'_>) -> T) -> FastAnswer<T> {
+        self.short_path(target, target.hash(), Need::Header, |answer| match answer {
+            Answer::Live(found) => Some(Some(part(found))),
+            Answer::Absent => Some(None),
+            Answer::Unsure => None,
+        })
     }
 
-    /// Passes the live entry of a target to `read_entry`. If `read_entry` returns `None`, the general path
-    /// must decide.
+    /// Makes a call of the general path. The reader is built again inside it, so that the short path need not keep
+    /// it in memory.
     #[cfg_attr(optimized, inline(always))]
-    fn fast_path<T>(
+    fn cold_call<T>(self, target: Target<'_>, call: impl FnOnce(Self, Target<'_>) -> T) -> T {
+        let Self { state, keyspace, view } = self;
+        target.cold_call(move |target| call(Self { state, keyspace, view }, target))
+    }
+
+    /// The first step of the general path, which needs no lock either. It decodes a candidate of any form, and passes
+    /// it to `read_entry` if it is the live entry of the target. If that returns `None`, the index must decide.
+    #[cfg_attr(optimized, inline(always))]
+    fn decode_candidate<T>(
         self,
         target: Target<'_>,
-        key_hash: u64,
         need: Need,
         read_entry: impl FnOnce(&Entry<'_>) -> Option<T>,
     ) -> FastAnswer<T> {
+        enrol_for_loans();
         let StoreState { index, log, .. } = self.state;
         // An unpinned read by hash is valid only if no commit is published during it, so each answer compares
         // this value again. For all other reads it is `None`, and the comparison always holds.
         let sequence_before = self.guard_sequence(target);
-        // The index mixes the keyspace into each hash.
-        let hash = self.keyspace.mixed(key_hash);
         let range_deletes = index.range_tombstones();
-        let address = match index.first_candidate(hash) {
-            Probe::At(address) => address,
-            Probe::Absent => return (sequence_before == self.guard_sequence(target)).then_some(None),
-            Probe::Unsure => {
-                std::hint::cold_path();
-                return None;
-            }
-        };
-
-        let table = log.segments.now();
-        let segment: &Segment = likely_some!(table.in_slot(address.segment_slot()));
-        // Prefetches as much of the entry as the read needs.
-        if need == Need::Value {
-            prefetch_from_disk(segment, address.offset());
-            reach_entry(segment, address.offset());
-        } else {
-            reach_key(segment, address.offset());
-        }
-        // A read by hash needs the newest of all entries with that hash, so the candidate must be the only
-        // one.
-        let is_candidate_decisive = need == Need::Existence
-            || !self.is_by_hash(target)
-            || matches!(index.only_candidate(hash), Probe::At(only) if only == address);
-        let alignment = log.identity.alignment.bytes();
-        if is_candidate_decisive
-            && let Some(entry) = plain_entry(segment, address.offset(), alignment)
-            && self.is_target(target, &entry)
-        {
-            return self.answer(target, &entry, &range_deletes, sequence_before, read_entry);
-        }
-
-        // The first candidate belongs to another key, or needs the full decoder.
-        std::hint::cold_path();
-        self.second_attempt(target, &table, &range_deletes, sequence_before, read_entry)
-    }
-
-    /// Continues the fast path after its first candidate has failed: searches the hash index again, and
-    /// decodes an entry of any form.
-    #[cfg_attr(optimized, inline(always))]
-    fn second_attempt<T>(
-        self,
-        target: Target<'_>,
-        table: &Table,
-        range_deletes: &RangeTombstoneSet,
-        sequence_before: Option<Sequence>,
-        read_entry: impl FnOnce(&Entry<'_>) -> Option<T>,
-    ) -> FastAnswer<T> {
-        let Self { state, keyspace, view } = self;
-        let address = match target.cold_call(move |target| Self { state, keyspace, view }.search(target)) {
-            Probe::At(address) => address,
-            Probe::Absent => return (sequence_before == self.guard_sequence(target)).then_some(None),
-            Probe::Unsure => return None,
-        };
-        let mut key_buffer = KeyBuffer::default();
-        let segment = table.in_slot(address.segment_slot())?;
-        let alignment = state.log.identity.alignment.bytes();
-        let entry = readable_entry(segment, address, alignment, &mut key_buffer)?;
-        if !self.is_target(target, &entry) && !self.is_hash_only_for(target, &entry) {
-            return None;
-        }
-        self.answer(target, &entry, range_deletes, sequence_before, read_entry)
-    }
-
-    /// Finds a candidate for the target after the first candidate has failed. Skips the entries of other keys
-    /// and hashes.
-    fn search(self, target: Target<'_>) -> Probe {
         let hash = self.hash_of(target);
-        match self.key_of(target) {
-            Some(key) if !self.is_by_hash(target) => self.state.index.candidate_after_others(key, hash),
-            _ => self.state.index.only_candidate(hash),
+        // A read by hash needs the newest of all entries with that hash, so its candidate must be the only one.
+        let mut key_to_seek = self.key_of(target).filter(|_| !self.is_by_hash(target));
+        let mut probe =
+            if key_to_seek.is_some() { index.first_candidate(hash) } else { index.only_candidate(hash) };
+        loop {
+            let address = match probe {
+                Probe::At(address) => address,
+                Probe::Absent => return (sequence_before == self.guard_sequence(target)).then_some(None),
+                Probe::Unsure => return None,
+            };
+            let table = log.segments.now();
+            let segment: &Segment = table.in_slot(address.segment_slot())?;
+            if need == Need::Value {
+                prefetch_from_disk(segment, address.offset());
+                reach_entry(segment, address.offset());
+            } else {
+                segment.before_read(address.offset());
+            }
+            let mut key_buffer = KeyBuffer::default();
+            let alignment = log.identity.alignment.bytes();
+            let entry = match plain_entry(segment, address.offset(), alignment) {
+                Some(entry) => entry,
+                None => readable_entry(segment, address, alignment, &mut key_buffer)?,
+            };
+            if self.is_target(target, &entry) || self.is_hash_only_for(target, &entry) {
+                return self.answer(target, &entry, &range_deletes, sequence_before, read_entry);
+            }
+            probe = index.candidate_after_others(key_to_seek.take()?, hash);
         }
     }
 
@@ -388,7 +391,7 @@ impl<'a> PointReader<'a> {
             && entry.hash() == self.hash_of(target)
     }
 
-    /// Ends the fast path with the entry that it has found. The caller took `range_deletes` and
+    /// Ends `decode_candidate` with the entry that it has found. The caller took `range_deletes` and
     /// `sequence_before` before it looked the entry up.
     #[cfg_attr(optimized, inline(always))]
     fn answer<T>(
@@ -428,7 +431,7 @@ impl<'a> PointReader<'a> {
 
     /// The published sequence for a read by hash without a pinned view; `None` for other reads.
     ///
-    /// Such a read looks at several slots one after the other. So the fast path compares this result before
+    /// Such a read looks at several slots one after the other. So each step compares this result before
     /// and after the lookup, and answers only if no commit was published meanwhile.
     #[cfg_attr(optimized, inline(always))]
     fn guard_sequence(self, target: Target<'_>) -> Option<Sequence> {

@@ -1,5 +1,5 @@
 //! The general path of point reads: from a key or a hash to the version that a view sees, and to its value.
-//! `get.rs` falls back on it when its fast path cannot answer.
+//! `get.rs` falls back on it when it cannot answer from the newest entry.
 //!
 //! A read has two steps:
 //!

@@ -165,10 +165,16 @@ impl Lifecycle {
         }
     }
 
+    /// Whether [`Self::check_open`] succeeds.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn is_open(&self) -> bool {
+        !self.closed.load(Ordering::Acquire)
+    }
+
     /// Fails if the store is closed, failed or suspended.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn check_open(&self) -> Result<()> {
-        if self.closed.load(Ordering::Acquire) {
+        if !self.is_open() {
             std::hint::cold_path();
             return Err(self.closed_error());
         }

@@ -13,7 +13,6 @@
 //! | function | the caller reads | hints at a read from the disk |
 //! | --- | --- | --- |
 //! | `reach_entry`, `reach_in` | the whole entry, at once | no |
-//! | `reach_key` | a short key, at once | only for the preload of the segment |
 //! | `fetch_in` | a row of a range, soon | yes |
 //! | `PinnedReader::fetch_key` | a key, soon | yes |
 //!
@@ -284,9 +283,6 @@ fn revision_in(table: &Table, address: Address) -> Option<KeyRevision> {
     Some(implied_revision(table.in_slot(address.segment_slot())?, address.offset()))
 }
 
-/// The header and the key of a typical entry end within this many bytes, in its first or second cache line.
-const SHORT_HEADER_BYTES: u64 = 48;
-
 /// Cache lines to prefetch per entry: enough for all of a short entry, wherever it begins in its first line.
 const LINES_AHEAD: usize = 3;
 /// Cache lines to prefetch per row of a range, whose key may have several parts. Its first read verifies the
@@ -310,15 +306,6 @@ pub(crate) fn reach_entry(segment: &Segment, offset: u64) {
     if let Some(map) = segment.kept_map() {
         map.prefetch::<LINES_AHEAD>(offset);
         segment.verified_values().prefetch(offset);
-    }
-}
-
-/// Prefetches the entry at `offset` for a caller that reads only a short key and no value.
-#[cfg_attr(optimized, inline(always))]
-pub(crate) fn reach_key(segment: &Segment, offset: u64) {
-    if let Some(map) = segment.kept_map() {
-        segment.before_read(offset);
-        map.prefetch::<1>(offset + SHORT_HEADER_BYTES - 1);
     }
 }
 
@@ -455,10 +442,6 @@ pub(crate) fn readable_entry<'a>(
     alignment: u64,
     key_buffer: &'a mut KeyBuffer,
 ) -> Option<Entry<'a>> {
-    segment.before_read(address.offset());
-    if let Some(entry) = plain_entry(segment, address.offset(), alignment) {
-        return Some(entry);
-    }
     let (entry_header, layout) = any_header(segment, address, alignment)?;
     Some(entry_of(segment, IndexKey::encode(entry_header.subject, key_buffer), &entry_header, &layout))
 }

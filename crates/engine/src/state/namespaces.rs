@@ -158,10 +158,13 @@ impl Namespaces {
     /// The commit that dropped a keyspace. It may not be published yet.
     #[inline]
     pub(crate) fn dropped_by(&self, keyspace: Keyspace) -> Option<Sequence> {
-        if keyspace.is_own() || !self.any_dropped.load(Ordering::Acquire) {
-            return None;
-        }
-        self.look_up_drop(keyspace)
+        if self.may_be_dropped(keyspace) { self.look_up_drop(keyspace) } else { None }
+    }
+
+    /// Only `false` is certain. Takes no lock.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn may_be_dropped(&self, keyspace: Keyspace) -> bool {
+        !keyspace.is_own() && self.any_dropped.load(Ordering::Acquire)
     }
 
     #[cold]

@@ -38,6 +38,13 @@ impl Published {
         LogOffset(self.tail.load(Ordering::Acquire))
     }
 
+    /// Whether the entry at this offset of the log is visible. Also `false` while a commit is being published.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn includes(&self, offset: LogOffset) -> bool {
+        // The tail is stored before the sequence, which must not lag behind a value that was returned.
+        offset < self.tail() && self.version.load(Ordering::Acquire).is_multiple_of(2)
+    }
+
     /// The last visible commit, and the end of the log after it.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn both(&self) -> (Sequence, LogOffset) {

@@ -47,7 +47,10 @@ use super::page_cache::{self, Pages, extents};
 use super::prefetch::{CACHE_LINE_BYTES, prefetch_at};
 use super::read_ahead;
 use crate::env::{ParentOnly, Region};
-use crate::likely::likely_some;
+use crate::likely::{likely_some, require};
+
+/// Whether [`StoreMap::lend`] also serves the simulated disk, so that the simulations test its callers.
+const LENDS_COPIES: bool = cfg!(any(test, feature = "sim"));
 
 /// A read-only map of the beginning of a file. Clones share it, and the memory is released with the last one.
 #[derive(Clone, Debug)]
@@ -220,9 +223,26 @@ pub(in crate::env) fn explain_refusal(error: io::Error) -> io::Error {
 #[derive(Clone)]
 pub(crate) struct StoreMap {
     map: Map,
-    /// All bytes that can be lent in place. [`StoreMap::share`] cuts values from it without an allocation. It
-    /// spans bytes that are not written yet, so nobody may read it as a whole.
-    whole: Bytes,
+    whole: Arc<Whole>,
+}
+
+/// All bytes of a map that can be lent in place. Values are cut from it without an allocation.
+#[derive(Default)]
+struct Whole {
+    /// It spans bytes that are not written yet, so nobody may read it as a whole.
+    bytes: Bytes,
+    address: usize,
+}
+
+impl Whole {
+    /// Unlike `Bytes::slice`, these steps are inlined.
+    #[cfg_attr(optimized, inline(always))]
+    fn cut(&self, start: usize, length: usize) -> Bytes {
+        let mut part = self.bytes.clone();
+        part.advance(start);
+        part.truncate(length);
+        part
+    }
 }
 
 impl fmt::Debug for StoreMap {
@@ -251,7 +271,7 @@ impl StoreMap {
     ///
     /// While a slice from [`StoreMap::slice`] lives, neither the creator of this map nor any holder of a
     /// clone may write to the bytes of the slice in the file. The same holds for a result of
-    /// [`StoreMap::share`], and for the whole map during this call.
+    /// [`StoreMap::share`] or [`StoreMap::hold`], and for the whole map during this call.
     pub(crate) unsafe fn new(map: Map) -> Self {
         Self::with_owner(map)
     }
@@ -261,11 +281,12 @@ impl StoreMap {
     fn with_owner(map: Map) -> Self {
         let length = map.lent as u64;
         if length == 0 {
-            return Self { map, whole: Bytes::new() };
+            return Self { map, whole: Arc::default() };
         }
         // The owner only needs `slice`, which works without a `whole` of its own.
-        let owner_map = Self { map: map.clone(), whole: Bytes::new() };
-        let whole = Bytes::from_owner(Part { map: owner_map, start: 0, length });
+        let owner_map = Self { map: map.clone(), whole: Arc::default() };
+        let bytes = Bytes::from_owner(Part { map: owner_map, start: 0, length });
+        let whole = Arc::new(Whole { bytes, address: map.start.addr().get() });
         Self { map, whole }
     }
 
@@ -362,13 +383,21 @@ impl StoreMap {
     /// mapped.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn slice(&self, start: u64, length: u64) -> Option<&[u8]> {
+        // Either this map lends nothing and the call makes a copy, or the range leaves the map and the call
+        // returns `None`.
+        self.in_place(start, length).or_else(|| self.map.slice(start, length))
+    }
+
+    /// [`Self::slice`] for a caller that has another way to read a map that cannot lend. It makes no call.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn lend(&self, start: u64, length: u64) -> Option<&[u8]> {
+        if LENDS_COPIES { self.slice(start, length) } else { self.in_place(start, length) }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn in_place(&self, start: u64, length: u64) -> Option<&[u8]> {
         let end = likely_some!(start.checked_add(length));
-        if end > self.map.lent as u64 {
-            std::hint::cold_path();
-            // Either this map lends nothing and the call makes a copy, or the range leaves the map and the
-            // call returns `None`.
-            return self.map.slice(start, length);
-        }
+        require!(end <= self.map.lent as u64);
         let start = usize::try_from(start).ok()?;
         let length = usize::try_from(length).ok()?;
         // SAFETY: `from_raw_parts` requires initialised bytes in one allocation that do not change while the
@@ -386,16 +415,29 @@ impl StoreMap {
     /// If the bytes are not all mapped.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn share(&self, start: u64, length: u64) -> Bytes {
-        match (usize::try_from(start), usize::try_from(start.saturating_add(length))) {
-            (Ok(start), Ok(end)) if end <= self.whole.len() => {
-                // Unlike `Bytes::slice`, these steps are inlined.
-                let mut part = self.whole.clone();
-                part.advance(start);
-                part.truncate(end - start);
-                part
-            }
-            _ => self.share_copy(start, length),
+        match self.in_place(start, length) {
+            Some(_) => self.share_in_place(start, length),
+            None => self.share_copy(start, length),
         }
+    }
+
+    /// [`Self::share`] for bytes that [`Self::lend`] has returned.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn share_lent(&self, start: u64, length: u64) -> Bytes {
+        if LENDS_COPIES { self.share(start, length) } else { self.share_in_place(start, length) }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    #[expect(clippy::cast_possible_truncation, reason = "the bytes are in memory")]
+    fn share_in_place(&self, start: u64, length: u64) -> Bytes {
+        self.whole.cut(start as usize, length as usize)
+    }
+
+    /// Like [`Self::share`], in a third of the instructions. `None` unless the bytes are in place.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn hold(&self, start: u64, length: u64) -> Option<HeldBytes> {
+        let bytes = NonNull::from(likely_some!(self.in_place(start, length)));
+        Some(HeldBytes { bytes, whole: Arc::clone(&self.whole) })
     }
 
     /// [`Self::share`] for bytes that cannot be lent in place.
@@ -407,6 +449,32 @@ impl StoreMap {
     /// See [`Map::downgrade`].
     pub(crate) fn downgrade(&self) -> WeakStoreMap {
         WeakStoreMap { map: self.map.downgrade() }
+    }
+}
+
+/// Bytes that a [`StoreMap`] has lent in place, and that keep it alive.
+// In this order, an enum of this type and `Bytes` finds the slice of either at the same place.
+#[derive(Clone)]
+#[repr(C)]
+pub(crate) struct HeldBytes {
+    bytes: NonNull<[u8]>,
+    whole: Arc<Whole>,
+}
+
+// SAFETY: as for `Map`.
+unsafe impl Send for HeldBytes {}
+// SAFETY: as for `Map`.
+unsafe impl Sync for HeldBytes {}
+
+impl HeldBytes {
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn as_slice(&self) -> &[u8] {
+        // SAFETY: this is a result of `StoreMap::in_place`, whose map `whole` keeps.
+        unsafe { self.bytes.as_ref() }
+    }
+
+    pub(crate) fn into_bytes(self) -> Bytes {
+        self.whole.cut(self.bytes.addr().get() - self.whole.address, self.bytes.len())
     }
 }
 

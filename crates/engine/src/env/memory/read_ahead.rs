@@ -18,7 +18,7 @@
 //!   grows.
 //! - [`will_read_entry`] requests all pages of one entry at once, and guesses its length from the last
 //!   values. [`will_read_value`] then fetches the rest of a longer value.
-//! - [`will_read`] requests exactly the given items. [`will_read_now`] does so even without credit,
+//! - [`will_read`] and [`will_read_long`] request exactly the given items. [`will_read_now`] does so even without credit,
 //!   for example for the first read of a long value.
 //! - `if_reading_from_disk` requests nothing. It uses the credit only as a sign that the thread needs the
 //!   disk, and then lets its caller test the page cache for `preload.rs`.
@@ -224,6 +224,13 @@ pub(crate) fn will_read_value(value: &[u8]) {
     }
 }
 
+/// [`will_read`] for many pages. Each counts as a hint, so that a thread soon notices if they are not cached.
+pub(crate) fn will_read_long(bytes: &[u8]) {
+    let pages = u32::try_from(bytes.len() / page_bytes()).unwrap_or(u32::MAX);
+    PAUSE.set(PAUSE.get().saturating_sub(pages));
+    will_read(bytes);
+}
+
 /// Requests bytes that are read only once, with a system call each time.
 pub(crate) fn will_read_now(bytes: &[u8]) {
     if !bytes.is_empty() {
@@ -235,10 +242,15 @@ pub(crate) fn will_read_now(bytes: &[u8]) {
 /// any.
 #[inline]
 fn hint(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
-    match PAUSE.get() {
-        0 => apply_hint(wanted),
-        pause => PAUSE.set(pause - 1),
+    if !ignores_hint() {
+        apply_hint(wanted);
     }
+}
+
+/// Counts a hint during a pause. Returns `false` if there is no pause, so that the caller has to give a real hint.
+#[cfg_attr(optimized, inline(always))]
+pub(crate) fn ignores_hint() -> bool {
+    PAUSE.get().checked_sub(1).map(|pause| PAUSE.set(pause)).is_some()
 }
 
 /// Renews the credit if it has run out. With credit, calls `wanted` and requests its addresses. Without

@@ -4,8 +4,9 @@
 
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 
-use super::{EntryFault, EntryHeader, KeyRevision, Moved, Place, Plain, Subject};
+use super::{EntryFault, EntryHeader, KeyRevision, Moved, Naming, Outline, Place, Plain, Subject};
 use crate::format::NUMBERS_END;
+use crate::format::bytes::{u32_at, u64_at};
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 
 /// The offset of the first entry and the alignment of values, for the tests that do not vary them.
@@ -30,10 +31,47 @@ fn number(bits: u32) -> impl Strategy<Value = u64> {
     (0..1_u64 << bits, 0..=bits).prop_map(|(number, shift)| number >> shift)
 }
 
-/// Checks the fast decoder against `header`, whose encoded `bytes` lie at `start`. It must accept exactly the
+/// Checks the outline of the encoded `bytes` against `header`. It may decline an entry, but must not disagree.
+fn check_outline(bytes: &[u8], header: &EntryHeader<'_>) {
+    let outline = Outline::of(bytes);
+    let at = |offset: u64| usize::try_from(offset).unwrap();
+    for naming in [Naming::Key, Naming::NamespaceAndKey, Naming::Hash] {
+        let Some(name_at) = outline.name_at(naming) else { continue };
+        let name = &bytes[at(name_at)..];
+        let (subject, key_length) = match naming {
+            Naming::Key => (Subject::Key(name), name.len()),
+            Naming::NamespaceAndKey => (Subject::Named(name), name.len() - 4),
+            Naming::Hash => (Subject::Hash(u64_at(name, 0)), 0),
+        };
+        let value = Place::Inline {
+            length: outline.payload_length,
+            checksum: u32_at(bytes, at(Outline::CHECKSUM_AT)),
+        };
+        let place = if outline.is_tombstone() { Place::None } else { value };
+        let deadline = outline.deadline_at().map(|offset| Timestamp(u64_at(bytes, at(offset))));
+        assert_eq!((subject, place, deadline), (header.subject, header.place, header.deadline));
+        assert_eq!(at(outline.key_length), key_length);
+    }
+
+    // The commonest entries must stay on the short path.
+    if let Subject::Key(key) = header.subject
+        && let Place::Inline { length: ..=4096, .. } = header.place
+        && header.moved.is_none_or(|moved| moved.time.is_none())
+    {
+        assert!(outline.name_at(Naming::Key).is_some());
+        let is_first_version =
+            header.moved.is_none() && header.revision.is_none() && header.deadline.is_none();
+        assert_eq!(Outline::of_first_version(bytes, key.len()).is_some(), is_first_version);
+        assert!(Outline::of_first_version(bytes, key.len() + 1).is_none());
+    }
+}
+
+/// Checks the fast decoders against `header`, whose encoded `bytes` lie at `start`. `Plain` must accept exactly the
 /// plain entries: tombstones and inline values without chunks, under a user's key. It must return the same
 /// facts.
 fn check_plain(bytes: &[u8], header: &EntryHeader<'_>, start: u64, alignment: u64) {
+    check_outline(bytes, header);
+
     // The decoder reads by offsets in the segment.
     let slice = |offset: u64, length: u64| {
         let from = usize::try_from(offset - start).ok()?;

@@ -235,11 +235,16 @@ impl RangeTombstones {
     /// A snapshot of the current list.
     #[inline]
     pub(crate) fn now(&self) -> RangeTombstoneSet {
-        if !self.has_any.load(Ordering::Acquire) {
+        if !self.has_any() {
             return RangeTombstoneSet { list: None };
         }
         std::hint::cold_path();
         RangeTombstoneSet { list: Some(self.list.load_full()) }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn has_any(&self) -> bool {
+        self.has_any.load(Ordering::Acquire)
     }
 
     /// Adds tombstones. Only one caller at a time may add or change.

@@ -83,7 +83,9 @@ impl Lines for AnyPage<'_> {
 /// Maps page numbers to pages.
 #[derive(Debug)]
 pub(super) struct Directory {
-    /// The root of the directory.
+    /// The leaf of the first six million keys or so, which a lookup reaches without the root.
+    first_leaf: Box<Leaf>,
+    /// The root of the directory. Its first place stays empty.
     leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]>,
     // Relaxed: the count protects no other memory.
     memory_bytes: AtomicU64,
@@ -107,8 +109,9 @@ pub(super) struct Directory {
 impl Directory {
     pub(super) fn new() -> Self {
         let leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]> = boxed(OnceLock::new);
-        let memory_bytes = AtomicU64::new(length_u64(size_of_val(&*leaves)));
+        let memory_bytes = AtomicU64::new(length_u64(size_of_val(&*leaves) + size_of::<Leaf>()));
         Self {
+            first_leaf: boxed(OnceLock::new),
             leaves,
             memory_bytes,
             chunks: Chunks::default(),
@@ -136,8 +139,14 @@ impl Directory {
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn in_memory(&self, number: u64) -> Option<&Page> {
         let PagePath { leaf, group, page } = PagePath::of(number);
-        let leaf = likely_some!(self.leaves[leaf].get());
-        let slab = likely_some!(leaf[group].get());
+        let place = match self.first_leaf.get(leaf * LEAF_GROUPS + group) {
+            Some(place) => place,
+            None => {
+                std::hint::cold_path();
+                &self.leaves[leaf].get()?[group]
+            }
+        };
+        let slab = likely_some!(place.get());
         Some(&slab[0].pages[page])
     }
 
@@ -175,10 +184,11 @@ impl Directory {
     /// Returns a page. If its group is not in memory yet, allocates it and fills it from the checkpoint.
     pub(super) fn make(&self, number: u64) -> &Page {
         let PagePath { leaf, group, page } = PagePath::of(number);
-        let leaf = self.leaves[leaf].get_or_init(|| {
+        let new_leaf = || {
             self.account(size_of::<Leaf>());
             boxed(OnceLock::new)
-        });
+        };
+        let leaf = if leaf == 0 { &self.first_leaf } else { self.leaves[leaf].get_or_init(new_leaf) };
         let slab = leaf[group].get_or_init(|| self.allocate_group(number / GROUP_PAGES as u64));
         &slab[0].pages[page]
     }

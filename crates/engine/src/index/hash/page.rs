@@ -202,6 +202,32 @@ impl Lines for Page {
         }
         words
     }
+
+    /// Keeps no copy of the line, and loads the matching slot again. That slot may then have another entry, so
+    /// only a caller that compares the key may race with the writer.
+    #[cfg_attr(optimized, inline(always))]
+    fn first_with_position(&self, home: usize, fingerprint: Fingerprint) -> Option<(Address, SlotPosition)> {
+        let mut line = home % LINES;
+        loop {
+            if let Some(slot) = fingerprint.among(&self.line(line)).next() {
+                let position = SlotPosition { line, slot: slot % LINE_SLOTS };
+                let found = self.load(position);
+                if found.is_entry() {
+                    return Some((found.address(), position));
+                }
+                std::hint::cold_path();
+                // The entry has left its slot, perhaps for another one of this line.
+                continue;
+            }
+            std::hint::cold_path();
+            // A line stays closed for as long as an entry has passed it, so this load may come last.
+            let is_open = self.load(SlotPosition { line, slot: LAST }).is_empty();
+            line = after(line, 1);
+            if is_open || line == home % LINES {
+                return None;
+            }
+        }
+    }
 }
 
 impl Page {

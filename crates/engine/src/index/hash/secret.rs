@@ -15,29 +15,23 @@ impl Mixed {
     pub(super) fn bit(self, from_top: u32) -> bool {
         (self.0 << from_top) >> 63 == 1
     }
-
-    /// A one, followed by the first bits from the top.
-    #[inline]
-    pub(super) fn first(self, bits: u32) -> u64 {
-        ((self.0 >> 1) | (1 << 63)) >> (63 - bits)
-    }
 }
 
 /// A random number that is private to the store.
-pub(super) struct Secret(u64);
+pub(super) struct Secret([u64; 2]);
 
 impl Secret {
     pub(super) fn new(secret: u64) -> Self {
-        Self(secret)
+        Self([secret, secret.rotate_left(32)])
     }
 
     /// The 64-bit finalizer of MurmurHash3 (Austin Appleby), with the secret mixed in twice. Each step is
     /// invertible.
     #[inline]
     pub(super) fn mix(&self, hash: u64) -> Mixed {
-        let mut mixed = hash ^ self.0;
+        let mut mixed = hash ^ self.0[0];
         mixed = (mixed ^ (mixed >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
-        mixed ^= self.0.rotate_left(32);
+        mixed ^= self.0[1];
         mixed = (mixed ^ (mixed >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
         Mixed(mixed ^ (mixed >> 33))
     }

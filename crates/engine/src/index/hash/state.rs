@@ -86,7 +86,7 @@ impl State {
     }
 
     #[inline]
-    fn is_splitting(self) -> bool {
+    pub(super) fn is_splitting(self) -> bool {
         self.0 & SPLITTING_FLAG != 0
     }
 
@@ -94,20 +94,23 @@ impl State {
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn choose_page(self, mixed: Mixed) -> PageChoice {
         let level = self.level();
-        // `first` returns the leading bits of the hash with a 1 in front, which the subtraction removes.
-        let prefix = mixed.first(level) - (1 << level);
-        let is_already_split = prefix < self.splits_done();
-        let consumed = level + u32::from(is_already_split);
-        if self.is_splitting() && prefix == self.splits_done() {
+        // The prefix of this round, and the bit by which its split divides it.
+        let longer_prefix = mixed.0 >> (63 - level);
+        let (prefix, moves) = (longer_prefix >> 1, longer_prefix & 1 == 1);
+        let mut is_split = prefix < self.splits_done();
+        let mut is_rewritten = false;
+        if self.is_splitting() {
             std::hint::cold_path();
-
-            // The page of this hash is being split. The split copied the moving entries before it changed the
-            // state, so a moving hash uses the new page at once. A staying hash uses the old page.
-            let moves = mixed.bit(level);
-            let consumed = level + u32::from(moves);
-            return PageChoice { page: page_of(mixed.first(consumed)), consumed, is_rewritten: !moves };
+            if prefix == self.splits_done() {
+                // The split of this page copied the moving entries before it changed the state, so a moving hash uses
+                // the new page at once. A staying hash uses the old page.
+                is_split = moves;
+                is_rewritten = !moves;
+            }
         }
-        PageChoice { page: page_of(mixed.first(consumed)), consumed, is_rewritten: false }
+        // A final zero does not change the page of a prefix.
+        let page = page_of(longer_prefix & (!1 | u64::from(is_split)) | 1 << (level + 1));
+        PageChoice { page, consumed: level + u32::from(is_split), is_rewritten }
     }
 
     pub(super) fn pages(self) -> u64 {

@@ -18,7 +18,7 @@
 //! | lookup | what it examines | if a split interferes |
 //! | --- | --- | --- |
 //! | `find`, `candidates` | each candidate in turn | it tries both fingerprints, or starts again |
-//! | `first` | the first candidate, without a read of the log | it answers `Unsure` |
+//! | `first`, `first_in_memory` | the first candidate, without a read of the log | it answers `Unsure` |
 //! | `first_after_others` | the candidates, until one may have the sought key | it answers `Unsure` |
 //! | `misplaced` | the candidates, until one has a corrupted key | it answers `None` |
 //!
@@ -328,6 +328,27 @@ impl SlotTable {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first(&self, hash: u64) -> Probe {
         self.first_from(&self.start(hash))
+    }
+
+    /// [`Self::first`], but unsure during any split, and for a page that is only in the checkpoint.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn first_in_memory(&self, hash: u64) -> Probe {
+        let mixed = self.secret.mix(hash);
+        let state = self.state();
+        if !state.is_splitting()
+            && let choice = state.choose_page(mixed)
+            && let Some(page) = self.directory.in_memory(choice.page)
+        {
+            if let Some(address) = page.first(home(mixed), Fingerprint::new(mixed, choice.consumed)) {
+                return Probe::At(address);
+            }
+            // A miss counts only if no split happened meanwhile.
+            if self.state() == state {
+                return Probe::Absent;
+            }
+        }
+        std::hint::cold_path();
+        Probe::Unsure
     }
 
     /// Only prefetches, as [`Self::start_for_write`] does.

@@ -90,15 +90,22 @@ impl Segment {
     /// Call this before reading the header at `offset`, because it reports a first read to the preload.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn verified_end(&self, offset: u64) -> u64 {
-        let Some(verified_keys) = self.verified_keys() else { return u64::MAX };
-        if offset >= verified_keys.end {
-            return u64::MAX;
-        }
-        if verified_keys.headers.contains(offset) {
-            return (offset / PAGE + 1) * PAGE;
+        if let Some(end) = self.known_verified_end(offset) {
+            return end;
         }
         self.before_first_read(offset);
         offset
+    }
+
+    /// [`Self::verified_end`], if the page of `offset` is verified.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn known_verified_end(&self, offset: u64) -> Option<u64> {
+        match self.verified_keys() {
+            Some(keys) if offset < keys.end => {
+                keys.headers.contains(offset).then(|| (offset / PAGE + 1) * PAGE)
+            }
+            _ => Some(u64::MAX),
+        }
     }
 
     /// Whether the header that lies at the offsets `entry_header` is valid. `verified_end` is the result of

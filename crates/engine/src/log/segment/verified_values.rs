@@ -58,6 +58,17 @@ impl VerifiedValues {
         self.bitmap_of(&part).contains(part.start)
     }
 
+    /// [`Self::contains`] for an entry. A segment with entries has the granule [`SHORT_BYTES`].
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn contains_entry(&self, part: Range<u64>) -> bool {
+        // With a branch, the load of the bit need not wait for the length of the entry.
+        if part.end - part.start >= LONG_BYTES {
+            std::hint::black_box(());
+            return self.long.contains_with_granule::<LONG_BYTES>(part.start);
+        }
+        self.short.contains_with_granule::<SHORT_BYTES>(part.start)
+    }
+
     /// Notes that a part was verified.
     pub(crate) fn insert(&self, part: Range<u64>) {
         let bitmap = self.bitmap_of(&part);
@@ -112,6 +123,16 @@ impl Bitmap {
         self.word(offset).is_some_and(|word| word.load(Ordering::Relaxed) & self.bit(offset) != 0)
     }
 
+    /// [`Self::contains`] for a caller that knows the granule.
+    #[cfg_attr(optimized, inline(always))]
+    fn contains_with_granule<const BYTES: u64>(&self, offset: u64) -> bool {
+        debug_assert_eq!(BYTES.ilog2(), self.granule_log2, "the granule");
+        let granule_number = offset / BYTES;
+        let has_bit =
+            |word: &AtomicU64| word.load(Ordering::Relaxed) >> (granule_number % WORD_BITS) & 1 == 1;
+        self.word_of(granule_number).is_some_and(has_bit)
+    }
+
     #[cfg_attr(optimized, inline(always))]
     fn prefetch(&self, offset: u64) {
         if let Some(word) = self.word(offset) {
@@ -129,9 +150,12 @@ impl Bitmap {
     /// The word that holds the bit of `offset`; `None` before the first insert, and beyond the bitmap.
     #[cfg_attr(optimized, inline(always))]
     fn word(&self, offset: u64) -> Option<&AtomicU64> {
-        let words = self.words.get()?;
-        let granule_number = offset >> self.granule_log2;
-        words.get(usize::try_from(granule_number / WORD_BITS).ok()?)
+        self.word_of(offset >> self.granule_log2)
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn word_of(&self, granule_number: u64) -> Option<&AtomicU64> {
+        self.words.get()?.get(usize::try_from(granule_number / WORD_BITS).ok()?)
     }
 
     /// The mask that selects the bit of `offset` in its word.

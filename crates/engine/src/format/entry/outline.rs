@@ -1,0 +1,94 @@
+//! `Outline`: what the first word of a common entry says about its layout. The short path of a read uses it.
+//!
+//! Invariant: it accepts only entries whose header ends in this order, and gives the same offsets as `EntryHeader`.
+//!
+//! ```text
+//! fixed part  [rank]  [deadline]  [key revision]  [hash]  [namespace]  key
+//! ```
+
+use super::packed::Packed;
+use super::{DEADLINE, FIXED, HASH_ONLY, KeyRevision, NAMESPACE, REVISION, TOMBSTONE};
+use crate::format::bytes::u64_at;
+
+/// The flags of an entry, and its lengths.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Outline {
+    /// With the meanings that they have in an entry that is not packed.
+    flags: u16,
+    /// From the start of the entry to its optional fields.
+    fields_at: u64,
+    /// Without the namespace.
+    pub(crate) key_length: u64,
+    pub(crate) payload_length: u64,
+}
+
+/// How an entry names its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u16)]
+pub(crate) enum Naming {
+    Key = 0,
+    NamespaceAndKey = NAMESPACE,
+    Hash = HASH_ONLY,
+}
+
+impl Outline {
+    /// The length of the fixed part.
+    pub(crate) const BYTES: u64 = FIXED as u64;
+    /// The offset of the checksum of the value.
+    pub(crate) const CHECKSUM_AT: u64 = 8;
+
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn of(fixed: &[u8]) -> Self {
+        match Packed::of(fixed) {
+            Some(word) => Self {
+                flags: word.unpacked_flags(),
+                fields_at: Self::BYTES + word.rank_bytes(),
+                key_length: word.key_length(),
+                payload_length: word.payload_length(),
+            },
+            None => {
+                let word = u64_at(fixed, 0);
+                let (flags, key_length) = ((word & 0xffff) as u16, word >> 16 & 0xffff);
+                Self { flags, fields_at: Self::BYTES, key_length, payload_length: word >> 32 }
+            }
+        }
+    }
+
+    /// [`Self::of`] in one comparison, if the entry has no flag and a key of this length.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn of_first_version(fixed: &[u8], key_length: usize) -> Option<Self> {
+        let (word, key_length) = (u64_at(fixed, 0), key_length as u64);
+        let outline = Self { flags: 0, fields_at: Self::BYTES, key_length, payload_length: word >> 32 };
+        ((word & 0xffff_ffff).rotate_right(16) == key_length).then_some(outline)
+    }
+
+    /// From the start of the entry to its hash, namespace or key. `None` unless the entry has this `naming`, and is a
+    /// tombstone or has an uncompressed value in one piece.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn name_at(self, naming: Naming) -> Option<u64> {
+        let others = self.flags ^ naming as u16;
+        if others == 0 {
+            return Some(self.fields_at);
+        }
+        let field = |flag: u16, length: u64| if others & flag == 0 { 0 } else { length };
+        let is_common = others & !(DEADLINE | REVISION) == 0 || others == TOMBSTONE;
+        is_common.then(|| self.fields_at + field(DEADLINE, 8) + field(REVISION, KeyRevision::BYTES))
+    }
+
+    /// Whether the entry is a value without a deadline.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn is_lasting(self) -> bool {
+        self.flags & (TOMBSTONE | DEADLINE) == 0
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn is_tombstone(self) -> bool {
+        self.flags & TOMBSTONE != 0
+    }
+
+    /// From the start of the entry to its deadline, if it has one.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn deadline_at(self) -> Option<u64> {
+        (self.flags & DEADLINE != 0).then_some(self.fields_at)
+    }
+}

@@ -1,0 +1,253 @@
+//! The short path, which answers nearly every point read.
+//!
+//! A get waits for two cache misses: its slot, and then its entry. The processor overlaps them with those of the next
+//! get only if a get has fewer than about 380 instructions. So this path builds no `Entry`, and leaves every rare
+//! case to the general path. `bench/micro` guards its length.
+//!
+//! 1. It asks the hash index for a candidate.
+//! 2. It checks that the view includes the entry, from its address alone.
+//! 3. It compares the key, and reads the deadline.
+//! 4. It lends the value, once that is verified.
+//!
+//! Invariant: whenever it answers, the general path would give the same answer.
+
+use super::PointReader;
+use crate::env::{StoreMap, ignores_hint};
+use crate::format::address::Address;
+use crate::format::bytes::{u32_at, u64_at};
+use crate::format::entry::{Naming, Outline};
+use crate::format::keyspace::{Keyspace, key_hash};
+use crate::format::segment_header::SegmentKind;
+use crate::format::{CHUNKED_ABOVE, UNIT, align_up};
+use crate::index::{Probe, View, are_equal};
+use crate::likely::{likely_some, require};
+use crate::log::payload::MappedValue;
+use crate::log::segment::Segment;
+use crate::log::segment_table::Table;
+use crate::numbers::{Sequence, Timestamp};
+use crate::options::VerifyReads;
+use crate::read::lookup::Target;
+use crate::state::store_state::StoreState;
+
+/// The header and the key of a typical entry end within this many bytes, in its first or second cache line.
+const SHORT_HEADER_BYTES: u64 = 48;
+const CACHE_LINE_BYTES: u64 = 64;
+
+/// The part of an entry that a read needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Header,
+    Value,
+}
+
+pub(super) enum Answer<'a> {
+    Live(Found<'a>),
+    Absent,
+    /// The general path must decide.
+    Unsure,
+}
+
+/// A live entry.
+#[derive(Clone, Copy)]
+pub(super) struct Found<'a> {
+    pub(super) deadline: Option<Timestamp>,
+    pub(super) length: u64,
+    /// The verified value, at the offset `start` of `map`. Empty if the read needs only the header.
+    pub(super) bytes: &'a [u8],
+    pub(super) map: &'a StoreMap,
+    pub(super) start: u64,
+}
+
+impl PointReader<'_> {
+    /// Passes the answer to `finish`. It is inlined for each kind of answer, so its result is built in place.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn short_path<R>(
+        self,
+        target: Target<'_>,
+        key_hash: u64,
+        need: Need,
+        finish: impl FnOnce(Answer<'_>) -> R,
+    ) -> R {
+        let sequence_before = matches!(target, Target::Hash(_)).then(|| self.guard_sequence(target));
+        // The store's first hash-only entry may arrive during the read.
+        let is_undisturbed = || {
+            !self.may_be_shadowed(target)
+                && sequence_before.is_none_or(|before| before == self.guard_sequence(target))
+        };
+        let is_open = || self.state.lifecycle.is_open();
+        'unsure: {
+            match self.probe(target, key_hash) {
+                // A thread that reads from a disk has to request its pages, which the general path does.
+                Probe::At(address) if is_open() && ignores_hint() => {
+                    let Some(table) = self.state.log.segments.lend() else { break 'unsure };
+                    match self.examine(&table, address, target, need) {
+                        Some(Some(found)) if is_undisturbed() => return finish(Answer::Live(found)),
+                        // By hash, another entry may stand in for a deleted key.
+                        Some(None) if sequence_before.is_none() && is_undisturbed() => {}
+                        _ => break 'unsure,
+                    }
+                }
+                // A close may have released the index during the probe.
+                Probe::Absent if is_open() && is_undisturbed() => {}
+                _ => break 'unsure,
+            }
+            return finish(Answer::Absent);
+        }
+        std::hint::cold_path();
+        finish(Answer::Unsure)
+    }
+
+    /// The candidate of a target.
+    #[cfg_attr(optimized, inline(always))]
+    fn probe(self, target: Target<'_>, key_hash: u64) -> Probe {
+        let index = &self.state.index;
+        if index.has_range_tombstones() || self.may_be_shadowed(target) {
+            std::hint::cold_path();
+            return Probe::Unsure;
+        }
+        let hash = self.keyspace.mixed(key_hash);
+        match target {
+            Target::Hash(_) => index.only_candidate(hash),
+            _ => index.first_candidate_in_memory(hash),
+        }
+    }
+
+    /// The entry at `address`, if it belongs to the target and the view includes it. `Some(None)` is a tombstone.
+    #[cfg_attr(optimized, inline(always))]
+    fn examine<'t>(
+        self,
+        table: &'t Table,
+        address: Address,
+        target: Target<'_>,
+        need: Need,
+    ) -> Option<Option<Found<'t>>> {
+        let segment: &Segment = likely_some!(table.in_slot(address.segment_slot()));
+        let map = likely_some!(segment.kept_map());
+        let offset = address.offset();
+        match need {
+            Need::Header => map.prefetch::<1>(offset + SHORT_HEADER_BYTES - 1),
+            Need::Value => map.prefetch::<2>(offset + CACHE_LINE_BYTES),
+        }
+        // The published state is read after the probe. So the entry was published and the newest of its key at some
+        // moment of the call.
+        require!(self.includes(segment, offset));
+
+        // The first read of a page belongs to the general path, which tells the preload before it touches the page.
+        let verified_end = likely_some!(segment.known_verified_end(offset));
+        let fixed = likely_some!(map.lend(offset, Outline::BYTES));
+        // Each branch has its own call, in which the compiler uses what it knows of the outline.
+        let (outline, header_end) = if let Target::Key(key) | Target::KeyOrHash(key) = target
+            && self.keyspace.is_own()
+            && let Some(outline) = Outline::of_first_version(fixed, key.len())
+        {
+            (outline, likely_some!(self.end_of_name(target, map, offset, outline)))
+        } else {
+            let outline = Outline::of(fixed);
+            (outline, likely_some!(self.end_of_name(target, map, offset, outline)))
+        };
+        if header_end > verified_end {
+            std::hint::cold_path();
+            require!(header_end <= segment.known_verified_end(verified_end)?);
+        }
+        let mut found = Found { deadline: None, length: outline.payload_length, bytes: &[], map, start: 0 };
+        if !outline.is_lasting() || self.state.namespaces.may_be_dropped(self.keyspace) {
+            std::hint::cold_path();
+            if outline.is_tombstone() {
+                return Some(None);
+            }
+            if let Some(at) = outline.deadline_at() {
+                found.deadline = Some(Timestamp(u64_at(map.lend(offset + at, 8)?, 0)));
+            }
+            require!(still_lives(self.state, self.keyspace, self.view, found.deadline));
+        }
+        if need == Need::Header {
+            return Some(Some(found));
+        }
+
+        found.start = if (1..=CHUNKED_ABOVE).contains(&found.length) {
+            align_up(header_end, self.state.index.entries().alignment)
+        } else {
+            std::hint::cold_path();
+            require!(found.length == 0);
+            align_up(header_end, UNIT)
+        };
+        found.bytes = likely_some!(map.lend(found.start, found.length));
+        let policy = self.state.options.verify_reads.get();
+        let end = found.start + found.length;
+        if !(policy == VerifyReads::FirstTouch && segment.verified_values().contains_entry(offset..end)) {
+            std::hint::cold_path();
+            require!(is_valid(segment, offset, found.start, found.length, policy));
+        }
+        Some(Some(found))
+    }
+
+    /// Whether the view certainly includes the commit of the entry at `offset`.
+    #[cfg_attr(optimized, inline(always))]
+    fn includes(self, segment: &Segment, offset: u64) -> bool {
+        let published = &self.state.published;
+        if segment.kind == SegmentKind::Log {
+            let at = segment.log_offset(offset);
+            return self.view.map_or_else(|| published.includes(at), |view| at < view.tail);
+        }
+        Sequence(segment.last_sequence())
+            <= self.view.map_or_else(|| published.sequence(), |view| view.sequence)
+    }
+
+    /// The end of the header at `offset`, if the entry is a common one of the target.
+    #[cfg_attr(optimized, inline(always))]
+    fn end_of_name(self, target: Target<'_>, map: &StoreMap, offset: u64, outline: Outline) -> Option<u64> {
+        let key_at = if self.keyspace.is_own() {
+            if let Target::Hash(hash) = target
+                && let Some(hash_at) = outline.name_at(Naming::Hash)
+            {
+                let stored = map.lend(offset + hash_at, 8)?;
+                return (outline.key_length == 0 && u64_at(stored, 0) == hash)
+                    .then_some(offset + hash_at + 8);
+            }
+            offset + likely_some!(outline.name_at(Naming::Key))
+        } else {
+            let name_at = offset + likely_some!(outline.name_at(Naming::NamespaceAndKey));
+            let number = likely_some!(map.lend(name_at, Keyspace::BYTES as u64));
+            require!(Keyspace::of_full(number) == self.keyspace);
+            name_at + Keyspace::BYTES as u64
+        };
+        match target {
+            Target::Key(key) | Target::KeyOrHash(key) => {
+                // The length of the caller's key is known before the entry arrives.
+                let length = key.len() as u64;
+                require!(outline.key_length == length);
+                require!(are_equal(key, likely_some!(map.lend(key_at, length))));
+                Some(key_at + length)
+            }
+            Target::Hash(hash) => {
+                require!(key_hash(map.lend(key_at, outline.key_length)?) == hash);
+                Some(key_at + outline.key_length)
+            }
+        }
+    }
+}
+
+/// Whether the value at `start`, of the entry at `offset`, matches its checksum or needs no check.
+#[inline(never)]
+fn is_valid(segment: &Segment, offset: u64, start: u64, length: u64, policy: VerifyReads) -> bool {
+    let verified = segment.kept_map().and_then(|map| {
+        let checksum = u32_at(map.lend(offset + Outline::CHECKSUM_AT, 4)?, 0);
+        MappedValue { segment, map, start, length, checksum, entry_start: offset, is_compressed: false }
+            .verified(policy)
+    });
+    verified.is_some()
+}
+
+/// Whether neither its deadline nor the drop of its namespace has ended an entry that the view includes.
+#[inline(never)]
+fn still_lives(
+    state: &StoreState,
+    keyspace: Keyspace,
+    view: Option<&View>,
+    deadline: Option<Timestamp>,
+) -> bool {
+    let is_dropped = state.namespaces.may_be_dropped(keyspace)
+        && !state.namespaces.is_visible(keyspace, PointReader { state, keyspace, view }.timeless_view());
+    let now = |deadline| view.map_or_else(|| state.time.now_for(deadline), |view| view.time);
+    !is_dropped && deadline.is_none_or(|deadline| deadline > now(deadline))
+}
