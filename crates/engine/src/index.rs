@@ -95,7 +95,7 @@ pub(crate) use lookup_fast_path::{Newest, PendingLookup, UserKey, are_equal};
 pub(crate) use ordered::{Direction, LONG_KEY_BYTES, Run, Runs, sort_positions};
 pub(crate) use rebuild::{ScannedEntries, ScannedEntry};
 pub(crate) use relocate::Move;
-pub(crate) use resolve::{PreviousVersion, Repeats};
+pub(crate) use resolve::{PreviousVersion, Repeats, Revisions};
 pub(crate) use scan::NewestVersions;
 pub(crate) use sort::{Item, Sorter};
 pub(crate) use state::Index;

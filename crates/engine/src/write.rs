@@ -5,7 +5,7 @@
 //! 1. The caller fills a [`batch`], and [`committer`] queues it as a [`job`]. [`future`] does the same
 //!    without blocking. The batch first waits for the [`turns`] of transactions on its keys.
 //! 2. [`queue`] chooses the group leader and gives it the waiting jobs.
-//! 3. [`evaluate`] checks the conditions, and converts each job to a [`step`] with one [`item`] per entry.
+//! 3. [`evaluate`] checks the conditions, and converts each job to a [`step`], which may have an [`item`] per entry.
 //!    The [`overlay`] holds the earlier commits of the group.
 //! 4. [`encode`] builds the frames, with the revision of each key. The [`leader`] writes and syncs them.
 //! 5. [`publish`] updates the index and makes the commits visible.
@@ -20,7 +20,7 @@
 //! | term | meaning |
 //! | --- | --- |
 //! | job | A commit, a sync, or a prune, which drops the oldest commits from the batch log. |
-//! | step | An evaluated job. The step of a commit has a *plan*, with one *item* for each entry to write. |
+//! | step | An evaluated job. The step of a commit has a *plan* of the entries to write: blind puts, or *items*. |
 //! | overlay | The changes of the earlier commits of a group, which the index lacks. |
 //! | subject | The name of an entry in the whole store: its key or a hash alone, with its namespace. |
 //! | plain put | A put whose value is in the memory of the batch, and not in a store or a stream. |

@@ -166,6 +166,12 @@ impl KeyRevision {
         Self { created, versions: 1 }
     }
 
+    /// Whether this is a first version, whose entry in the log records no key revision.
+    #[inline]
+    pub(crate) fn is_first(self) -> bool {
+        self.versions == 1
+    }
+
     /// The key revision of the next version. An unknown revision stays unknown.
     pub(crate) fn next(self) -> Self {
         let versions = if self.versions == 0 { 0 } else { self.versions.saturating_add(1) };

@@ -18,7 +18,7 @@
 use super::entries::Entries;
 use super::expiry::Deltas;
 use super::hash::{Bucket, Set};
-use super::key::Change;
+use super::key::{Change, IndexKey};
 use super::state::Index;
 use super::version::{Extent, Version};
 use crate::format::space::Space;
@@ -26,9 +26,9 @@ use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
 
 /// In a large group, the slots of this many changes are prefetched together.
-const PREFETCHED_CHANGES: usize = 64;
+const PREFETCHED_CHANGES: usize = 32;
 /// A group of up to this many changes needs no prefetch. Its slots are still in the cache from
-/// [`Index::resolve`], which looked up the previous versions before the group was written.
+/// [`Index::find_previous`], which looked up the previous versions before the group was written.
 const CACHED_CHANGES_MAX: usize = 256;
 
 impl<E: Entries> Index<E> {
@@ -53,47 +53,58 @@ impl<E: Entries> Index<E> {
         // The deltas begin with the keys that the range deletes of these commits remove. A later write to
         // such a key then counts as a new key; see `counted` below.
         let ranges = self.range_tombstones();
-        let mut deltas = if ranges.is_empty() { Deltas::default() } else { self.take_range_deltas() };
+        let has_ranges = !ranges.is_empty();
+        let mut deltas = if has_ranges { self.take_range_deltas() } else { Deltas::default() };
         // The guard of the garbage queue is the writer lock.
         let mut garbage = self.writer();
         self.append_records(changes);
         let mut last_commit = Sequence(0);
-        for (at, change) in changes.iter().enumerate() {
-            if changes.len() > CACHED_CHANGES_MAX && at.is_multiple_of(PREFETCHED_CHANGES) {
-                let end = changes.len().min(at + PREFETCHED_CHANGES);
-                for upcoming in &changes[at..end] {
-                    self.slots.fetch(upcoming.hash);
+        for chunk in changes.chunks(PREFETCHED_CHANGES) {
+            if changes.len() > CACHED_CHANGES_MAX {
+                chunk.iter().for_each(|change| change.slot.prefetch());
+            }
+            for change in chunk {
+                if change.is_hidden {
+                    // The same commit writes this key again, so no view ever sees this version.
+                    std::hint::cold_path();
+                    dropped(&change.version.extent());
+                    continue;
                 }
-            }
-            if change.is_hidden {
-                // The same commit writes this key again, so no view ever sees this version.
-                dropped(&change.version.extent());
-                continue;
-            }
 
-            let replaced = self.make_newest(change);
-            if !change.space.is_versioned() {
-                self.drop_unversioned(change, replaced, dropped);
-                continue;
-            }
-
-            let (sequence, _) = change.rank;
-            last_commit = sequence;
-            if let Some(replaced) = replaced {
-                garbage.push_older(sequence, replaced.extent());
-            }
-            if change.version.is_tombstone() {
-                if planted(Bug::TombstoneForgottenEarly) {
-                    self.forget(change.hash, change.version.address);
+                let looked_up;
+                let previous = if self.make_newest_by_hint(change) {
+                    &change.before
+                } else {
+                    looked_up = self.make_newest_by_lookup(change);
+                    &looked_up
+                };
+                // A tombstone is in the garbage queue already.
+                let replaced = previous.as_ref().filter(|previous| !previous.is_tombstone());
+                if !change.space.is_versioned() {
+                    self.drop_unversioned(change, replaced, dropped);
+                    continue;
                 }
-                garbage.push_tombstone(sequence, change.hash, change.version.extent());
-            }
 
-            // A key in a deleted range has already left the count of live keys. An expired version is passed
-            // on, because the live keys know whether it still counts.
-            let counted =
-                replaced.filter(|version| !ranges.hides_from_any(change.space, change.key, version));
-            deltas.replace(change.space.keyspace(change.key), change.hash, counted, Some(change.version));
+                let (sequence, _) = change.rank;
+                last_commit = sequence;
+                if let Some(replaced) = replaced {
+                    garbage.push_older(sequence, replaced.extent());
+                }
+                if change.version.is_tombstone() {
+                    if planted(Bug::TombstoneForgottenEarly) {
+                        self.forget(change.hash, change.version.address);
+                    }
+                    garbage.push_tombstone(sequence, change.hash, change.version.extent());
+                }
+
+                // A key in a deleted range has already left the count of live keys. An expired version is passed
+                // on, because the live keys know whether it still counts.
+                let is_counted = |version: &&Version| {
+                    !has_ranges || !ranges.hides_from_any(change.space, change.key, version)
+                };
+                let counted = replaced.filter(is_counted).copied();
+                deltas.replace(change.space.keyspace(change.key), change.hash, counted, Some(change.version));
+            }
         }
         // Update the count under the lock, so that it agrees with the versions for every holder of the lock.
         self.apply_deltas(last_commit, deltas);
@@ -105,7 +116,7 @@ impl<E: Entries> Index<E> {
     fn drop_unversioned(
         &self,
         change: &Change<'_>,
-        replaced: Option<Version>,
+        replaced: Option<&Version>,
         dropped: &mut dyn FnMut(&Extent),
     ) {
         if let Some(replaced) = replaced {
@@ -137,44 +148,27 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Makes the version of `change` the newest of its key in the hash index. Returns the previous version,
-    /// unless that is a tombstone, which is in the garbage queue already.
+    /// Makes the version of `change` the newest of its key in the hash index, if `change.before` is still the previous
+    /// one. Returns whether it did.
     #[cfg_attr(optimized, inline(always))]
-    fn make_newest(&self, change: &Change<'_>) -> Option<Version> {
-        let Change { space, key, hash, version, before, slot, .. } = *change;
-
-        // The fast path for a new key. `before` is the version that was looked up before the commit, but
-        // `None` does not prove that the key is new. The key is new if the hash has no bucket and matches no
-        // slot.
-        if before.is_none() && !self.buckets.may_have(hash) {
-            let is_inserted = self.slots.insert_if_unmatched(hash, version.address);
-            if is_inserted {
-                return None;
+    fn make_newest_by_hint(&self, change: &Change<'_>) -> bool {
+        let Change { hash, version, before, slot, .. } = change;
+        match before {
+            // If the hash index still holds this address, its slot belongs to this key, and the hash has no bucket.
+            Some(before) => self.slots.replace_at(slot, *hash, before.address, version.address),
+            // `None` does not prove that the key is new. It is new if the hash has no bucket and matches no slot.
+            None => {
+                !self.buckets.may_have(*hash) && self.slots.insert_if_unmatched(slot, *hash, version.address)
             }
         }
-
-        // The fast path for an overwrite. If the hash index still holds the address of `before`, that slot
-        // belongs to this key, and the hash has no collision bucket. `slot` is a hint that saves the search.
-        let is_replaced = match before {
-            Some(before) => self.slots.replace_at(slot, hash, before.address, version.address),
-            None => false,
-        };
-        let previous =
-            if is_replaced { before } else { self.make_newest_by_lookup(change, space, key, hash) };
-        previous.filter(|previous| !previous.is_tombstone())
     }
 
-    /// The slow path of [`Self::make_newest`], which looks the key up and returns its previous version.
+    /// The slow path of [`Self::make_newest_by_hint`], which looks the key up and returns its previous version.
     /// Either the key is new, or `change.before` is stale: an earlier commit of the group replaced that
     /// version, compaction moved it, or garbage collection removed it.
-    #[inline(never)]
-    fn make_newest_by_lookup(
-        &self,
-        change: &Change<'_>,
-        space: Space,
-        key: &[u8],
-        hash: u64,
-    ) -> Option<Version> {
+    #[cold]
+    fn make_newest_by_lookup(&self, change: &Change<'_>) -> Option<Version> {
+        let IndexKey { space, key, hash } = change.name();
         let address = change.version.address;
         let rank = change.rank;
 

@@ -11,6 +11,8 @@
 
 use std::fmt::Debug;
 
+use super::key::IndexKey;
+use super::resolve::PreviousVersion;
 use super::version::{CommitPosition, VersionKind};
 use crate::env::Scratch;
 use crate::format::address::Address;
@@ -104,6 +106,12 @@ pub(crate) trait LogReader: Debug {
     /// The entry at an address, if it is a tombstone or a contiguous value of a user key. After `None`,
     /// the caller must use [`Entries::show`].
     fn plain(&self, address: Address) -> Option<Entry<'_>>;
+
+    /// The version at an address, if it is a common entry of `name`. After `None`, the caller must use
+    /// [`Entries::show`].
+    fn previous(&self, address: Address, name: &IndexKey<'_>) -> Option<PreviousVersion> {
+        PreviousVersion::of_plain(self, address, *name)
+    }
 
     /// An upper bound on the commit position of an entry, without reading the entry. It is exact in a log
     /// segment. In a compacted segment, it is the last commit of that segment. Returns `None` if this reader

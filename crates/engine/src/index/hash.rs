@@ -87,5 +87,5 @@ pub(crate) use buckets::{Bucket, BucketEntry, CollisionBuckets};
 pub(crate) use encoding::TableHeader;
 pub(crate) use group_builder::GroupBuilder;
 pub(crate) use mapped::Groups;
-pub(crate) use page::SlotHint;
+pub(crate) use table::SlotHint;
 pub(crate) use table::{PendingProbe, Probe, Set, SlotTable};

@@ -9,9 +9,8 @@
 
 use super::entries::Rank;
 use super::hash::SlotHint;
-use super::resolve::PreviousVersion;
 use super::version::Version;
-use crate::format::entry::Subject;
+use crate::format::entry::{KeyRevision, Subject};
 use crate::format::space::Space;
 use crate::log::frame_entry::OwnedSubject;
 
@@ -53,7 +52,7 @@ impl<'a> IndexKey<'a> {
     }
 }
 
-/// A new version of a key.
+/// A new version of a key. It is also the row that a commit passes through its loops (`write/encode.rs`).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Change<'a> {
     pub(crate) space: Space,
@@ -66,26 +65,50 @@ pub(crate) struct Change<'a> {
     /// The previous version, as [`Index::resolve`](super::Index::resolve) found it. If it is missing or
     /// stale, the index only pays for another lookup.
     pub(crate) before: Option<Version>,
-    /// The slot of the previous version in the hash index. The hint saves a search when the change is
-    /// applied.
-    pub(super) slot: SlotHint,
+    /// The slot of the key in the hash index. The hint saves a search when the change is applied.
+    pub(crate) slot: SlotHint<'a>,
     /// Whether a later change of the same commit has the same key, so that no view sees this change.
     /// [`Repeats`](super::Repeats) sets this.
     pub(crate) is_hidden: bool,
+    /// The key revision of `before`, until the commit advances it to that of this change.
+    pub(crate) revision: KeyRevision,
+    /// The value that the commit has yet to encode, if it lies in the batch. The index does not read it.
+    pub(crate) value: Option<&'a [u8]>,
 }
 
 impl<'a> Change<'a> {
     /// A change whose previous version is not known.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn new(IndexKey { space, key, hash }: IndexKey<'a>, version: Version, rank: Rank) -> Self {
-        Self { space, key, hash, version, rank, before: None, slot: SlotHint::NONE, is_hidden: false }
+        Self {
+            space,
+            key,
+            hash,
+            version,
+            rank,
+            before: None,
+            slot: SlotHint::NONE,
+            is_hidden: false,
+            revision: KeyRevision::UNKNOWN,
+            value: None,
+        }
     }
 
-    /// Stores the result of a lookup of the key: its previous version, and the slot of that version.
+    /// Whether the change continues the key revision of a live key. Tombstones and system entries have none.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn set_previous(&mut self, previous: Option<PreviousVersion>) {
-        self.before = previous.map(|previous| previous.version);
-        self.slot = previous.map_or(SlotHint::NONE, |previous| previous.slot);
+    pub(crate) fn counts_versions(&self) -> bool {
+        !self.version.is_tombstone() && self.space.is_versioned()
+    }
+
+    /// The name of the key in the log.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn subject(&self) -> Subject<'a> {
+        match self.space {
+            Space::Keys => Subject::Key(self.key),
+            Space::Named => Subject::Named(self.key),
+            Space::Hashes => Subject::Hash(self.hash),
+            space => space.subject(self.key),
+        }
     }
 
     /// The key that this change writes.

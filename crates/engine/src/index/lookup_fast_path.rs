@@ -1,14 +1,12 @@
 //! The fast path of lookups: finds the newest entry of a key in the common case. Gets use it, and so do
-//! commits, which look up the versions that they replace.
+//! the conditions of commits.
 //!
 //! The hash index stores no keys. A candidate is an entry whose slot matches a few bits of the hash. So a
 //! lookup has three steps:
 //!
-//! | step | for a read | for a write |
-//! | --- | --- | --- |
-//! | 1. Prefetch the slots of the hash. | `begin` | `begin_for_write` |
-//! | 2. Take the first candidate, and prefetch its entry. | `prefetch_entry` | `prefetch_key` |
-//! | 3. Read the entry, and compare its key. | `finish` | `finish` |
+//! 1. `begin` prefetches the slots of the hash.
+//! 2. `prefetch_entry` takes the first candidate, and prefetches its entry.
+//! 3. `finish` reads the entry, and compares its key.
 //!
 //! Most of a get is two cache misses, for the slot and for the entry. So a batch runs each step for many keys
 //! before the next step, and the waits overlap. [`Index::newest_plain`] looks up a single key in one call.
@@ -29,7 +27,7 @@
 //! damage, long values, hash-only entries, a split of the page in progress, and collision buckets.
 
 use super::entries::{Entries, Entry, LogReader};
-use super::hash::{PendingProbe, Probe, SlotHint};
+use super::hash::{PendingProbe, Probe};
 use super::state::Index;
 use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;
@@ -112,23 +110,13 @@ pub(crate) struct PendingLookup<'i> {
     started: Option<PendingProbe<'i>>,
     /// The result of the second step: the first candidate.
     first: Probe,
-    /// The slot of `first`. Only the lookups of a writer set it.
-    pub(super) slot: SlotHint,
-}
-
-impl PendingLookup<'_> {
-    /// Whether the second step has found no slot with the hash.
-    #[inline]
-    pub(super) fn has_no_slot(&self) -> bool {
-        self.first == Probe::Absent
-    }
 }
 
 impl Default for PendingLookup<'_> {
     /// A placeholder that belongs to no key.
     #[inline]
     fn default() -> Self {
-        Self { hash: 0, started: None, first: Probe::Unsure, slot: SlotHint::NONE }
+        Self { hash: 0, started: None, first: Probe::Unsure }
     }
 }
 
@@ -205,13 +193,6 @@ impl<E: Entries> Index<E> {
         PendingLookup { hash, started: Some(self.slots.start_ahead(hash)), ..PendingLookup::default() }
     }
 
-    /// The first step of a lookup for a write: also prefetches the next cache line of slots. The key may well
-    /// be absent, and the search then continues past every full line.
-    #[cfg_attr(optimized, inline(always))]
-    pub(super) fn begin_for_write(&self, hash: u64) -> PendingLookup<'_> {
-        PendingLookup { hash, started: Some(self.slots.start_for_write(hash)), ..PendingLookup::default() }
-    }
-
     /// The second step of a lookup: finds the first candidate, and prefetches its entry.
     #[inline]
     pub(crate) fn prefetch_entry(&self, pending: &mut PendingLookup<'_>, reader: &mut impl LogReader) {
@@ -219,29 +200,6 @@ impl<E: Entries> Index<E> {
         if let Probe::At(address) = pending.first {
             reader.fetch(address);
         }
-    }
-
-    /// The second step of a lookup for a write: prefetches the key of the first candidate, but not its value.
-    /// Also notes the slot, so that the write need not search again.
-    #[cfg_attr(optimized, inline(always))]
-    pub(super) fn prefetch_key(&self, pending: &mut PendingLookup<'_>, reader: &mut impl LogReader) {
-        let Some(started) = &pending.started else { return };
-        let (first, slot) = self.slots.first_with_hint(started);
-        pending.first = first;
-        pending.slot = slot;
-        if let Probe::At(address) = first {
-            reader.fetch_key(address);
-        }
-    }
-
-    /// The first two steps of a lookup for a write at once, for a single key.
-    #[cfg_attr(optimized, inline(always))]
-    pub(super) fn look_up_key(&self, hash: u64, reader: &mut impl LogReader) -> PendingLookup<'_> {
-        let (first, slot) = self.slots.first_with_hint(&self.slots.start(hash));
-        if let Probe::At(address) = first {
-            reader.fetch_key(address);
-        }
-        PendingLookup { hash, started: None, first, slot }
     }
 
     /// The third step of a lookup: reads the entry of the first candidate, and compares its key.

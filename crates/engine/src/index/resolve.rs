@@ -1,12 +1,12 @@
 //! Looks up the previous versions of the keys of a commit group, before the group is written.
 //!
-//! The group leader asks a [`Resolver`] for one key after the other while it builds the frames. An entry can
-//! therefore record its key revision. [`Index::apply`] reuses the results instead of repeating the lookups.
-//! Commits that are in the log already get their previous versions from `Index::resolve`.
+//! The group leader calls [`Index::find_previous`] before it builds the frames. An entry can therefore record its key
+//! revision. [`Index::apply`] reuses the results instead of repeating the lookups. Commits that are in the log already
+//! get their previous versions from `Index::resolve`.
 //!
-//! A lookup has two cache misses: the slot in the hash index, and then the entry in the log. The resolver
-//! makes the misses of many keys overlap, with a pipeline over chunks of 16 keys. When the caller reaches
-//! chunk `n`, the resolver prefetches the slots of chunk `n + 2` and the entries of chunk `n + 1`.
+//! A lookup has two cache misses: the slot in the hash index, and then the entry in the log. So each step runs for a
+//! chunk of keys before the next one, and the misses overlap. The prefetches have loops of their own, because a
+//! processor overlaps walks of the page table only if their instructions are close together.
 //!
 //! Invariant: only the group leader resolves keys and adds versions. So each result is the newest version as
 //! of the last applied commit. Compaction may move that version, or a collection may remove it, before its
@@ -17,122 +17,49 @@ mod repeats;
 
 pub(crate) use self::repeats::Repeats;
 use super::entries::{Entries, Entry, LogReader};
-use super::hash::SlotHint;
+use super::hash::Probe;
 use super::key::{Change, IndexKey};
 use super::lookup::DanglingAddresses;
-use super::lookup_fast_path::{Newest, PendingLookup, UserKey};
 use super::state::Index;
 use super::version::Version;
 use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
 
 /// The newest version of a key before a write.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PreviousVersion {
     pub(crate) version: Version,
     /// The key revision, if its entry records it.
     pub(crate) revision: Option<KeyRevision>,
-    /// The slot of the version in the hash index, if the lookup has noted it. [`Index::apply`] then needs no
-    /// search.
-    pub(crate) slot: SlotHint,
 }
 
 impl PreviousVersion {
     #[inline]
     fn of(address: Address, entry: &Entry<'_>) -> Self {
-        Self { version: Version::of(address, entry), revision: entry.revision, slot: SlotHint::NONE }
-    }
-}
-
-/// The number of keys whose lookups take each step together. A processor overlaps about this many cache
-/// misses.
-const CHUNK_KEYS: usize = 16;
-/// The ring holds the lookups of three chunks: one is in use, one waits for its entries, and one waits for
-/// its slots. A fourth chunk makes the length a power of two.
-const RING_LEN: usize = 4 * CHUNK_KEYS;
-
-/// Looks up a series of keys. It prefetches for the later keys, so that their cache misses overlap with the
-/// caller's work.
-pub(crate) struct Resolver<'i, E, L, H> {
-    index: &'i Index<E>,
-    reader: L,
-    /// The lookup of key `n` is at `n % RING_LEN`. A short series allocates only what it needs.
-    ring: Vec<PendingLookup<'i>>,
-    /// The number of the key that the caller asks for next, from 0.
-    next_key: usize,
-    /// The number of lookups that have prefetched their slots.
-    slots_prefetched: usize,
-    /// The number of lookups that have also read their slots, and prefetched their entries.
-    entries_prefetched: usize,
-    /// The hashes of the keys whose slots were not prefetched yet.
-    hashes: H,
-    /// The number of keys in the series. The lookup of a single key bypasses the ring, so it allocates nothing.
-    key_count: usize,
-}
-
-impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H> {
-    /// The newest version of the next key, regardless of views and including tombstones. `index_key` must be
-    /// that key.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn previous(&mut self, index_key: &IndexKey<'_>) -> Option<PreviousVersion> {
-        let single;
-        let lookup = if self.key_count == 1 {
-            single = self.index.look_up_key(index_key.hash, &mut self.reader);
-            &single
-        } else {
-            if self.next_key.is_multiple_of(CHUNK_KEYS) {
-                self.prefetch();
-            }
-            self.next_key += 1;
-            &self.ring[(self.next_key - 1) % RING_LEN]
-        };
-        let Some(key) = UserKey::of_full(index_key.space, index_key.key) else {
-            // This is a hash-only key or a system key. The fast path can only tell that it is absent.
-            if lookup.has_no_slot() && !self.index.buckets.may_have(index_key.hash) {
-                return None;
-            }
-            return self.index.previous_slow_path(index_key);
-        };
-        match self.index.finish(lookup, key, &self.reader) {
-            Newest::Absent => None,
-            Newest::Plain(address, entry) => {
-                Some(PreviousVersion { slot: lookup.slot, ..PreviousVersion::of(address, &entry) })
-            }
-            Newest::Unsure => self.index.previous_slow_path(index_key),
-        }
+        Self { version: Version::of(address, entry), revision: entry.revision }
     }
 
-    /// The key revision of a version that [`Self::previous`] has returned; see [`Index::revision`].
-    #[inline]
-    pub(crate) fn revision(&self, index_key: &IndexKey<'_>, previous: &PreviousVersion) -> KeyRevision {
-        self.index.revision(index_key, previous, &self.reader)
-    }
-
-    /// Advances the pipeline at the start of a chunk. Afterwards the slots of three chunks are prefetched,
-    /// counting this chunk, and the entries of two. The first call fills the whole pipeline.
+    /// The version at an address, if it is a [plain](LogReader::plain) entry of `name`.
     #[inline(never)]
-    fn prefetch(&mut self) {
-        let Self { index, reader, ring, next_key, slots_prefetched, entries_prefetched, hashes, .. } = self;
-        if !reader.is_current() {
-            reader.renew();
-        }
-        ring.reserve_exact(self.key_count.min(RING_LEN) - ring.len());
-        let slots_end = *next_key + 3 * CHUNK_KEYS;
-        for hash in hashes.take(slots_end - *slots_prefetched) {
-            let lookup = index.begin_for_write(hash);
-            match ring.get_mut(*slots_prefetched % RING_LEN) {
-                Some(finished) => *finished = lookup,
-                None => ring.push(lookup),
-            }
-            *slots_prefetched += 1;
-        }
-        let entries_end = (*slots_prefetched).min(*next_key + 2 * CHUNK_KEYS);
-        while *entries_prefetched < entries_end {
-            index.prefetch_key(&mut ring[*entries_prefetched % RING_LEN], reader);
-            *entries_prefetched += 1;
-        }
+    pub(crate) fn of_plain(
+        reader: &(impl LogReader + ?Sized),
+        address: Address,
+        name: IndexKey<'_>,
+    ) -> Option<Self> {
+        let entry = reader.plain(address)?;
+        entry.is(name.space, name.key).then(|| Self::of(address, &entry))
     }
 }
+
+/// Whether a lookup also finds the key revisions of the previous versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Revisions {
+    Needed,
+    Skipped,
+}
+
+/// The number of keys whose lookups take each step together.
+const CHUNK_KEYS: usize = 32;
 
 impl<E: Entries> Index<E> {
     /// Prefetches the slot of a key that a commit is about to write.
@@ -141,32 +68,102 @@ impl<E: Entries> Index<E> {
         self.slots.fetch(hash);
     }
 
-    /// A resolver for `count` keys with these hashes. The caller must ask for the keys in the same order.
+    /// Gives each change the newest version of its key, regardless of views and including tombstones.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn resolver<H>(&self, hashes: H, count: usize) -> Resolver<'_, E, impl LogReader, H> {
-        Resolver {
-            index: self,
-            reader: self.entries.reader(),
-            ring: Vec::new(),
-            next_key: 0,
-            slots_prefetched: 0,
-            entries_prefetched: 0,
-            hashes,
-            key_count: count,
+    pub(crate) fn find_previous<'a>(&'a self, changes: &mut [Change<'a>], revisions: Revisions) {
+        let mut reader = self.entries.reader();
+        match changes {
+            // With arrays of one, the compiler removes the loops.
+            [only] => {
+                self.find_chunk(std::slice::from_mut(only), &mut [Probe::Unsure], &mut reader, revisions)
+            }
+            _ => self.find_chunks(changes, &mut reader, revisions),
+        }
+    }
+
+    #[inline(never)]
+    fn find_chunks<'a>(
+        &'a self,
+        changes: &mut [Change<'a>],
+        reader: &mut impl LogReader,
+        revisions: Revisions,
+    ) {
+        let mut probes = [Probe::Unsure; CHUNK_KEYS];
+        for chunk in changes.chunks_mut(CHUNK_KEYS) {
+            if !reader.is_current() {
+                reader.renew();
+            }
+            self.find_chunk(chunk, &mut probes[..chunk.len()], reader, revisions);
+        }
+    }
+
+    /// The steps of [`Self::find_previous`]. `probes` has space for the first candidate of each change.
+    #[cfg_attr(optimized, inline(always))]
+    fn find_chunk<'a>(
+        &'a self,
+        changes: &mut [Change<'a>],
+        probes: &mut [Probe],
+        reader: &mut impl LogReader,
+        revisions: Revisions,
+    ) {
+        for change in &mut *changes {
+            change.slot = self.slots.locate(change.hash);
+        }
+        for change in &*changes {
+            change.slot.prefetch();
+        }
+        for (change, probe) in changes.iter_mut().zip(&mut *probes) {
+            *probe = self.slots.first_at(&mut change.slot, change.hash);
+        }
+        for probe in &*probes {
+            if let Probe::At(address) = *probe {
+                reader.fetch_key(address);
+            }
+        }
+        for (change, probe) in changes.iter_mut().zip(&*probes) {
+            let previous = match *probe {
+                Probe::Absent if !self.buckets.may_have(change.hash) => continue,
+                Probe::At(address) => reader.previous(address, &change.name()),
+                Probe::Absent | Probe::Unsure => None,
+            };
+            match previous {
+                Some(previous) => self.set_previous(change, previous, reader, revisions),
+                None => self.search_previous(change, reader, revisions),
+            }
+        }
+    }
+
+    /// The lookup of a change whose first candidate has not answered.
+    #[cold]
+    fn search_previous(&self, change: &mut Change<'_>, reader: &impl LogReader, revisions: Revisions) {
+        if let Some(previous) = self.previous_slow_path(&change.name()) {
+            self.set_previous(change, previous, reader, revisions);
+        }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn set_previous(
+        &self,
+        change: &mut Change<'_>,
+        previous: PreviousVersion,
+        reader: &impl LogReader,
+        revisions: Revisions,
+    ) {
+        change.before = Some(previous.version);
+        if revisions == Revisions::Needed && change.counts_versions() && !previous.version.is_tombstone() {
+            change.revision = self.revision(&change.name(), &previous, reader);
         }
     }
 
     /// Prepares changes that are in the log already for [`Index::apply`]. It finds their previous versions,
     /// and marks a change as hidden if its own commit writes the key again.
-    pub(crate) fn resolve(&self, changes: &mut [Change<'_>]) {
-        let hashes = Vec::from_iter(changes.iter().map(|change| change.hash));
-        let mut resolver = self.resolver(hashes.into_iter(), changes.len());
+    pub(crate) fn resolve<'a>(&'a self, changes: &mut [Change<'a>]) {
+        self.find_previous(changes, Revisions::Skipped);
         let mut repeats = Repeats::default();
         repeats.reset(changes.len());
         for at in 0..changes.len() {
             let (earlier, rest) = changes.split_at_mut(at);
-            let change = &mut rest[0];
-            change.set_previous(resolver.previous(&change.name()));
+            let change = &rest[0];
             let (sequence, _) = change.rank;
             repeats.note(&change.name(), sequence, earlier);
         }
@@ -174,8 +171,8 @@ impl<E: Entries> Index<E> {
 
     /// The key revision of the previous version; unknown if that version is unreadable. If compaction has
     /// moved the version, this repeats the lookup: the writes of a replica must not depend on compaction.
-    #[inline]
-    pub(crate) fn revision(
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn revision(
         &self,
         index_key: &IndexKey<'_>,
         previous: &PreviousVersion,
@@ -185,15 +182,14 @@ impl<E: Entries> Index<E> {
             return KeyRevision::UNKNOWN;
         }
         let recorded = previous.revision.or_else(|| reader.revision(previous.version.address));
-        recorded.unwrap_or_else(|| self.revision_of_moved(index_key, previous))
+        recorded.unwrap_or_else(|| self.revision_of_moved(*index_key, previous.version.address))
     }
 
     /// The key revision of a version whose segment the caller's reader lacks. Looks the key up again, as long
     /// as compaction keeps moving its entry.
     #[cold]
-    fn revision_of_moved(&self, index_key: &IndexKey<'_>, previous: &PreviousVersion) -> KeyRevision {
-        let mut failed_address = previous.version.address;
-        while let Some(moved) = self.previous_slow_path(index_key)
+    fn revision_of_moved(&self, index_key: IndexKey<'_>, mut failed_address: Address) -> KeyRevision {
+        while let Some(moved) = self.previous_slow_path(&index_key)
             && moved.version.is_readable()
         {
             let address = moved.version.address;
@@ -228,7 +224,7 @@ impl<E: Entries> Index<E> {
     /// Looks up the newest version of any kind of key, in its collision bucket or in all slots that match its
     /// hash. Unlike `Index::see_newest`, it does not check a miss for damage. Nor does it check for a new
     /// bucket, because only the group leader adds keys.
-    fn previous_slow_path(&self, index_key: &IndexKey<'_>) -> Option<PreviousVersion> {
+    pub(super) fn previous_slow_path(&self, index_key: &IndexKey<'_>) -> Option<PreviousVersion> {
         let IndexKey { space, key, hash } = *index_key;
         // If an address leads to no entry, compaction may just have moved that entry, so the search starts
         // again. An address that is still dangling on retry is garbage.

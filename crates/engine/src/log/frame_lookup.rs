@@ -102,18 +102,17 @@ fn header_around(segment: &Segment, map: &StoreMap, alignment: u64, offset: u64)
 /// readable.
 ///
 /// This is called for every value that is overwritten for the first time, so it must be fast. It tries the
-/// cheapest source first: the cache beside the frame starts, then the header right before the entry, then a
-/// walk over the headers.
+/// cheapest source first: the cache of the segment, then the header right before the entry, then a walk over
+/// the headers.
+#[cfg_attr(optimized, inline(always))]
 pub(crate) fn implied_revision(segment: &Segment, offset: u64) -> KeyRevision {
-    if let Some(map) = segment.kept_map() {
-        // `revision_of_only_entry` may read this cache line.
-        map.prefetch::<1>(offset.saturating_sub(frame::LENGTH));
-    }
-    let nearest = segment.frame_starts().nearest(offset);
-    nearest
-        .revision
-        .or_else(|| revision_of_only_entry(segment, offset))
-        .or_else(|| revision_from_headers(segment, nearest.start, offset))
+    segment.frame_revisions.get(offset).unwrap_or_else(|| uncached_revision(segment, offset))
+}
+
+#[inline(never)]
+fn uncached_revision(segment: &Segment, offset: u64) -> KeyRevision {
+    revision_of_only_entry(segment, offset)
+        .or_else(|| revision_from_headers(segment, segment.frame_starts().before(offset), offset))
         .unwrap_or(KeyRevision::UNKNOWN)
 }
 
@@ -154,7 +153,7 @@ fn revision_from_headers(segment: &Segment, mut start: u64, offset: u64) -> Opti
         let end = start + header.frame_length();
         if end > offset {
             let revision = revision_in(&header);
-            segment.frame_starts().cache_revision(start, end, revision);
+            segment.frame_revisions.insert(start..end, revision, map.length());
             return Some(revision);
         }
         start = end;

@@ -274,7 +274,15 @@ impl<'a> FrameWriter<'a> {
     #[cfg_attr(optimized, inline(always))]
     fn hash_queued_parts(&mut self, hasher: &mut crc32fast::Hasher) {
         for part in &self.unhashed {
-            self.hash_buffer.extend_from_slice(&self.buffer[part.clone()]);
+            // Most parts are short, and a copy of a fixed length needs no call of `memcpy`.
+            match self.buffer[part.start..].first_chunk::<64>() {
+                Some(chunk) if part.end - part.start <= chunk.len() => {
+                    let end = self.hash_buffer.len() + (part.end - part.start);
+                    self.hash_buffer.extend_from_slice(chunk);
+                    self.hash_buffer.truncate(end);
+                }
+                _ => self.hash_buffer.extend_from_slice(&self.buffer[part.clone()]),
+            }
         }
         hasher.update(&self.hash_buffer);
         self.unhashed.clear();

@@ -24,11 +24,13 @@
 //! | `hiding_bytes` | the tombstones that stay only to hide older entries in other segments |
 //!
 //! [`verified_keys`] and [`verified_values`] track the verified keys and values. [`frame_starts`] is a sparse
-//! index of the frames. [`preload`] fills a cold page cache. [`dictionary`] expands compressed values.
+//! index of the frames, and [`frame_revisions`] caches their commits. [`preload`] fills a cold page cache.
+//! [`dictionary`] expands compressed values.
 //!
 //! Invariant: the bytes before the published end never change, and readers use no later byte.
 
 mod dictionary;
+mod frame_revisions;
 pub(crate) mod frame_starts;
 mod preload;
 pub(crate) mod verified_keys;
@@ -40,6 +42,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, Weak};
 
+use self::frame_revisions::FrameRevisions;
 use self::frame_starts::FrameStarts;
 use self::preload::SegmentPreload;
 use self::verified_keys::VerifiedKeys;
@@ -109,6 +112,7 @@ pub(crate) struct Segment {
     sections: Option<SegmentSections>,
     /// The offsets of some frames. Loaded at the first use.
     frame_starts: OnceLock<FrameStarts>,
+    pub(in crate::log) frame_revisions: FrameRevisions,
     /// The checksums of the pages, which checkpoints store. Loaded at the first use.
     page_sums: OnceLock<Mutex<PageSums>>,
     /// Tracks which frames are verified. `None` if all frames were read at open or written since.
@@ -189,6 +193,7 @@ impl Segment {
             slot: OnceLock::new(),
             sections: None,
             frame_starts: OnceLock::new(),
+            frame_revisions: FrameRevisions::default(),
             page_sums: OnceLock::new(),
             verified_keys: None,
             preload: SegmentPreload::new(mapped_bytes),
@@ -220,6 +225,7 @@ impl Segment {
     pub(crate) fn remapped(&self, map: StoreMap) -> Self {
         Self {
             frame_starts: self.frame_starts().copy().into(),
+            frame_revisions: FrameRevisions::default(),
             page_sums: Mutex::new(self.page_sums().clone()).into(),
             verified_keys: self.verified_keys.as_ref().map(|keys| VerifiedKeys::new(keys.end)),
             verified_values: VerifiedValues::new(map.length(), SHORT_BYTES),
@@ -252,6 +258,7 @@ impl Segment {
             slot: OnceLock::new(),
             sections: None,
             frame_starts: OnceLock::new(),
+            frame_revisions: FrameRevisions::default(),
             page_sums: OnceLock::new(),
             verified_keys: None,
             preload: SegmentPreload::new(0),
@@ -377,7 +384,7 @@ impl Segment {
         let dictionary = self.dictionary.get().map_or(0, |bytes| bytes.len() as u64);
         let frame_starts = self.frame_starts.get().map_or(0, FrameStarts::memory_bytes);
         let page_sums = if self.page_sums.get().is_some() { self.page_sums().memory_bytes() } else { 0 };
-        value_bitmaps + dictionary + frame_starts + page_sums
+        value_bitmaps + dictionary + frame_starts + self.frame_revisions.memory_bytes() + page_sums
     }
 
     /// Locks the checksums of the pages. A covered segment loads them from the checkpoint at the first call.

@@ -305,7 +305,7 @@ impl Maintenance {
         }
         // The next open does not need the versions that only older views see.
         state.end_history();
-        state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
+        state.collect(state.oldest_snapshot());
         // The store can be closed properly without a checkpoint, and the next open then undoes the pending
         // compactions. The statistics report the failure.
         let log_is_synced = || Ok(());

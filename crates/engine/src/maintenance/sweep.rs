@@ -119,7 +119,7 @@ impl Maintenance {
         for keyspace in state.namespaces.unswept(oldest_snapshot.sequence) {
             // Older garbage is collected first, so that the garbage queue does not refer to versions that the
             // sweep removes.
-            state.index.collect(oldest_snapshot, &mut |version| state.count_dead(version));
+            state.collect(oldest_snapshot);
             state.index.sweep(keyspace, oldest_snapshot, &mut |version: &Extent| state.count_dead(version));
             state.namespaces.note_swept(keyspace);
         }
@@ -130,7 +130,7 @@ impl Maintenance {
     fn collect_dead(&self) -> View {
         let state = &self.state;
         let oldest_snapshot = state.oldest_snapshot();
-        state.index.collect(oldest_snapshot, &mut |version| state.count_dead(version));
+        state.collect(oldest_snapshot);
         oldest_snapshot
     }
 }

@@ -71,7 +71,7 @@ pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&CheckpointFi
     state.note_expiries();
     state.limit_short_segments();
     state.apply_retention(state.published.tail());
-    state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
+    state.collect(state.oldest_snapshot());
     // A full disk must not prevent an open, so the maintenance tries again.
     match committer.record_settings() {
         Err(error) if error.kind() != ErrorKind::DiskFull => return Err(error),

@@ -20,11 +20,14 @@
 //!
 //! Invariant: an entry whose key fails verification is reported as damaged, never as another key.
 
+mod previous;
+
 use std::cell::OnceCell;
 use std::sync::Arc;
 
 use arc_swap::Guard;
 
+use self::previous::logged_version;
 use crate::env::Scratch;
 use crate::error::{Error, Result};
 use crate::format::address::Address;
@@ -32,7 +35,8 @@ use crate::format::entry::{EntryHeader, KeyRevision, Layout, Place, Plain};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::space::Space;
 use crate::index::{
-    CommitPosition, Entries, Entry, IndexKey, KeyBuffer, LogReader, Rank, ScannedEntry, VersionKind,
+    CommitPosition, Entries, Entry, IndexKey, KeyBuffer, LogReader, PreviousVersion, Rank, ScannedEntry,
+    VersionKind,
 };
 use crate::likely::likely_some;
 use crate::log::frame_lookup::{EnclosingFrame, frame_of, implied_revision};
@@ -165,6 +169,16 @@ impl LogReader for PinnedReader<'_> {
         plain_in(self.cached.table(), address, self.alignment)
     }
 
+    #[cfg_attr(optimized, inline(always))]
+    fn previous(&self, address: Address, name: &IndexKey<'_>) -> Option<PreviousVersion> {
+        let decoded = || PreviousVersion::of_plain(self, address, *name);
+        let Some(previous) = logged_version(self.cached.table(), address, name, self.alignment) else {
+            return decoded();
+        };
+        debug_assert!(name.space == Space::Hashes || decoded() == Some(previous), "both decoders agree");
+        Some(previous)
+    }
+
     #[inline]
     fn latest_position(&self, address: Address) -> Option<CommitPosition> {
         latest_position_in(self.cached.table(), address)
@@ -188,10 +202,12 @@ impl LogReader for PinnedReader<'_> {
             map.read_ahead(address.offset(), address.segment_slot(), move || {
                 segment.before_cold_read(address.offset())
             });
-            map.prefetch::<KEY_LINES_AHEAD>(address.offset());
+            map.prefetch::<1>(address.offset());
+            map.prefetch::<1>(address.offset() + SHORT_HEADER_BYTES - 1);
         }
     }
 
+    #[cfg_attr(optimized, inline(always))]
     fn revision(&self, address: Address) -> Option<KeyRevision> {
         revision_in(self.cached.table(), address)
     }
@@ -279,6 +295,7 @@ fn latest_position_in(table: &Table, address: Address) -> Option<CommitPosition>
 
 /// The key revision of an entry that does not record one. A key revision says which version of its key an
 /// entry is.
+#[cfg_attr(optimized, inline(always))]
 fn revision_in(table: &Table, address: Address) -> Option<KeyRevision> {
     Some(implied_revision(table.in_slot(address.segment_slot())?, address.offset()))
 }
@@ -288,8 +305,8 @@ const LINES_AHEAD: usize = 3;
 /// Cache lines to prefetch per row of a range, whose key may have several parts. Its first read verifies the
 /// whole value.
 const ROW_LINES_AHEAD: usize = 4;
-/// Cache lines to prefetch per entry if only its key will be read.
-const KEY_LINES_AHEAD: usize = 2;
+/// The header and the key of a typical entry end within this many bytes, in its first or second cache line.
+pub(crate) const SHORT_HEADER_BYTES: u64 = 48;
 
 /// Calls `reach_entry` for an address, if the table has its segment.
 #[cfg_attr(optimized, inline(always))]

@@ -401,6 +401,7 @@ impl Batch {
     }
 
     /// The number of operations, without those on system entries.
+    #[inline]
     pub fn len(&self) -> usize {
         // A switch to another keyspace is stored as an operation, but is not one for the caller.
         self.contents.operations.len() - self.contents.summary.keyspace_switches

@@ -1,32 +1,36 @@
-//! Encodes a group of evaluated commits into frames, and prepares the changes for the index in the same pass.
+//! Encodes a group of evaluated commits into frames, and prepares the changes for the index.
 //!
-//! The group leader calls `encode` after it has reserved the disk space, and then writes the frames. For each
-//! item of a commit, the pass:
+//! The group leader calls `encode` after it has reserved the disk space, and then writes the frames. Each entry is one
+//! flat row, a `Change`, and four short loops pass over the rows:
 //!
-//! 1. finds the version of its key from before the group,
-//! 2. determines its key revision,
-//! 3. appends the entry to the frame of its commit,
-//! 4. records a `Change`, with which the leader updates the index after the write.
+//! 1. `add_changes` creates them, from the blind puts of a batch and from the items of a plan.
+//! 2. `Index::find_previous` finds the versions of their keys from before the group.
+//! 3. `number_changes` determines their ranks and key revisions.
+//! 4. `append_entries` appends them to the frame of their commit, and notes their addresses.
+//!
+//! After the write, the leader applies the same rows to the index.
 //!
 //! The step of a prune may get a small frame with the oldest retained sequence. Calls into `planted` are
 //! deliberate bugs for the crash tests, and do nothing in an ordinary build.
 //!
-//! Invariant: the pass changes neither a file nor the index, so it finds the versions from before the group.
+//! Invariant: `encode` changes neither a file nor the index, so it finds the versions from before the group.
 
-mod revision;
+mod rows;
 
-use self::revision::revision_of;
+use self::rows::{add_changes, number_changes};
 use super::committer::Committer;
-use super::item::ItemValue;
+use super::evaluate::Plan;
+use super::item::{Item, ItemValue};
 use super::linking::Linking;
 use super::planted;
 use super::step::Step;
-use crate::env::{push_in_place, reserve_large};
+use crate::env::reserve_large;
 use crate::format::entry::KeyRevision;
 use crate::format::frame::{FrameHeader, FrameKind};
-use crate::index::{Change, CommitPosition, IndexKey, PreviousVersion, Repeats, SpanSet, Version};
+use crate::index::{Change, CommitPosition, IndexKey, Repeats, Revisions, SpanSet, Version};
 use crate::log::feature_flags::Feature;
-use crate::log::frame_writer::FrameWriter;
+use crate::log::frame_entry::{FrameEntry, FrameValue};
+use crate::log::frame_writer::{EntryPosition, FrameWriter, OpenFrame};
 use crate::log::writer::LogWriter;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
 
@@ -51,8 +55,6 @@ pub(super) struct Encoded {
     pub(super) streams: Vec<SegmentId>,
     /// Finds the earlier change of a key that the group writes more than once.
     repeats: Repeats,
-    /// The key revision of each change, in their order. Empty if the group cannot write a key twice.
-    revisions: Vec<KeyRevision>,
 }
 
 impl Encoded {
@@ -62,7 +64,53 @@ impl Encoded {
         self.commits.clear();
         self.bytes = 0;
         self.streams.clear();
-        self.revisions.clear();
+    }
+
+    /// Appends the entries of `plan` to its frame, and gives its `changes` their places in the log.
+    #[cfg_attr(optimized, inline(always))]
+    fn append_entries<'s>(
+        &mut self,
+        writer: &mut LogWriter,
+        (frames, frame): (&mut FrameWriter<'s>, &mut OpenFrame),
+        plan: &'s Plan<'_>,
+        changes: &mut [Change<'s>],
+        linking: Option<&Linking>,
+    ) {
+        for (ordinal, change) in changes.iter_mut().enumerate() {
+            planted::split_frame(writer, frames, frame, plan, ordinal);
+            let revision = (!change.revision.is_first()).then_some(change.revision);
+            let position = if let Some(value) = change.value {
+                let (subject, deadline) = (change.subject(), change.version.deadline());
+                let value = FrameValue::Inline(value);
+                frames.append(frame, &FrameEntry { subject, value, deadline, moved: None, revision })
+            } else {
+                let item = &plan.items[ordinal - plan.blind_puts()];
+                self.append_item(frames, frame, item, revision, linking.filter(|_| plan.has_shared))
+            };
+            let segment = &writer.active.segment;
+            change.version.address = segment.address(position.start);
+            change.version.bytes = position.end - position.start + u64::from(position.linked_bytes);
+            change.version.commit_position = CommitPosition::Offset(segment.log_offset(position.start));
+            self.bytes += change.version.bytes;
+        }
+    }
+
+    /// Appends an entry whose value does not lie in its batch.
+    #[inline(never)]
+    fn append_item<'s>(
+        &mut self,
+        frames: &mut FrameWriter<'s>,
+        frame: &mut OpenFrame,
+        item: &'s Item<'_>,
+        revision: Option<KeyRevision>,
+        linking: Option<&Linking>,
+    ) -> EntryPosition {
+        if let ItemValue::External { segment: stream, .. } = item.value {
+            self.streams.push(stream);
+        }
+        let entry =
+            linking.map_or_else(|| item.entry_with(revision), |linking| linking.entry(item, revision));
+        frames.append(frame, &entry)
     }
 }
 
@@ -74,7 +122,7 @@ impl Committer {
     /// instead of copying them.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn encode<'s>(
-        &self,
+        &'s self,
         (group, changes): (&mut Encoded, &mut Vec<Change<'s>>),
         writer: &mut LogWriter,
         frames: &mut FrameWriter<'s>,
@@ -82,19 +130,24 @@ impl Committer {
         time: Timestamp,
         linking: Option<&Linking>,
     ) {
-        let index = &self.state.index;
-        let item_count = steps.iter().map(|step| step.items().len()).sum();
-        reserve_large(changes, item_count);
-        let records_revisions = self.state.log.feature_flags.is_enabled(Feature::KeyRevisions);
-        let is_in_deleted_range = self.deleted_ranges(steps);
-        // The resolver finds the previous versions. It gets the hashes of all items, so that it can prefetch.
-        let hashes = steps.iter().flat_map(Step::items).map(|item| item.hash);
-        let mut resolver = index.resolver(hashes, item_count);
-        // Only a group that may write a key twice needs `group.repeats` and `group.revisions`.
-        let has_distinct_keys = matches!(steps, [Step::Commit(plan)] if plan.has_distinct_keys);
-        let may_repeat = item_count > 1 && !has_distinct_keys;
-        group.repeats.reset(if may_repeat { item_count } else { 0 });
+        reserve_large(changes, steps.iter().map(Step::entries).sum());
+        for plan in steps.iter().filter_map(Step::plan) {
+            add_changes(plan, changes);
+        }
 
+        let is_in_deleted_range = self.deleted_ranges(steps);
+        self.state.index.find_previous(changes, Revisions::Needed);
+        if let Some(is_deleted) = is_in_deleted_range {
+            for change in changes.iter_mut() {
+                change.before = change.before.filter(|before| !is_deleted(&change.name(), before));
+            }
+        }
+
+        // Only a group that may write a key twice needs `group.repeats`.
+        let has_distinct_keys = matches!(steps, [Step::Commit(plan)] if plan.has_distinct_keys);
+        group.repeats.reset(if has_distinct_keys { 0 } else { changes.len() });
+        let records_revisions = self.state.log.feature_flags.is_enabled(Feature::KeyRevisions);
+        let mut end = 0;
         for step in steps {
             if let Step::Prune { retention_watermark, needs_frame: true, .. } = step {
                 let header = writer.next_header(FrameKind::RetentionWatermark, Sequence(0), time);
@@ -109,62 +162,13 @@ impl Committer {
                 records_revisions: records_revisions && kind == FrameKind::Commit,
                 ..writer.next_header(kind, plan.sequence.unwrap_or_default(), plan.time)
             };
+            let first = end;
+            end += plan.entries();
+            number_changes(&mut changes[..end], first, &header, plan.time, &mut group.repeats);
+
             let offset = frames.position();
             let mut frame = frames.open(header);
-            for (item, ordinal) in plan.items.iter().zip(0..) {
-                planted::split_frame(writer, frames, &mut frame, plan, ordinal);
-
-                // Find the version from before the group. A version in a deleted range does not count.
-                let name = item.name();
-                let mut previous = resolver.previous(&name);
-                if let Some(is_deleted) = &is_in_deleted_range {
-                    previous = previous.filter(|previous| !is_deleted(&name, previous));
-                }
-
-                // The revision continues that of the last change of this key in the group, or else that of
-                // the stored version.
-                let stored_revision = || {
-                    let live = previous.as_ref().filter(|previous| previous.version.is_live_at(plan.time))?;
-                    Some(resolver.revision(&name, live))
-                };
-                // The rank orders the versions of a key: the sequence of the commit, or the number of the
-                // frame for a system entry. `note` hides an earlier change of the same key and rank from the
-                // index.
-                let commit_rank = header.rank_of(item.entry().subject);
-                let earlier_position = group.repeats.note(&name, commit_rank, changes);
-                let earlier = earlier_position.map(|at| (&changes[at], group.revisions[at]));
-                // `None` stands for the first version of a key, and for an entry that has no revision.
-                let revision =
-                    if records_revisions { revision_of(item, plan, earlier, stored_revision) } else { None };
-                if may_repeat {
-                    group.revisions.push(revision.unwrap_or_else(|| KeyRevision::first(header.sequence)));
-                }
-
-                // Append the entry. Each case has its own call, because a common call would make the compiler
-                // pass the usual, unlinked entry through memory.
-                let position = match linking {
-                    Some(linking) if plan.has_shared => {
-                        frames.append(&mut frame, &linking.entry(item, revision))
-                    }
-                    _ => frames.append(&mut frame, &item.entry_with(revision)),
-                };
-
-                // Record the change for the index.
-                let segment = &writer.active.segment;
-                let version = Version {
-                    address: segment.address(position.start),
-                    bytes: position.end - position.start + u64::from(position.linked_bytes),
-                    size: item.size(),
-                    kind: item.kind(),
-                    commit_position: CommitPosition::Offset(segment.log_offset(position.start)),
-                };
-                group.bytes += version.bytes;
-                if let ItemValue::External { segment: stream, .. } = item.value {
-                    group.streams.push(stream);
-                }
-                let change = push_in_place(changes, || Change::new(name, version, (commit_rank, ordinal)));
-                change.set_previous(previous);
-            }
+            group.append_entries(writer, (frames, &mut frame), plan, &mut changes[first..end], linking);
             frames.close(&mut frame);
             let tail = writer.active.segment.log_offset(frames.position());
             group.commits.push(WrittenCommit { sequence: plan.sequence, offset, tail });
@@ -181,7 +185,7 @@ impl Committer {
     /// tombstone hides, and then the tombstone. After a lookup, it could remove both before the test has seen
     /// the tombstone, and the version would count as live.
     #[cfg_attr(optimized, inline(always))]
-    fn deleted_ranges(&self, steps: &[Step<'_>]) -> Option<impl Fn(&IndexKey<'_>, &PreviousVersion) -> bool> {
+    fn deleted_ranges(&self, steps: &[Step<'_>]) -> Option<impl Fn(&IndexKey<'_>, &Version) -> bool> {
         let tombstones = self.state.index.range_tombstones();
         // Only a group of one commit has ranges of its own.
         let group_ranges = steps.iter().find_map(Step::plan).map_or(&[][..], |plan| &plan.ranges);
@@ -189,8 +193,8 @@ impl Committer {
             return None;
         }
         let group_spans = SpanSet::from_iter(group_ranges.iter().map(|range| &range.key.span));
-        Some(move |name: &IndexKey<'_>, previous: &PreviousVersion| {
-            tombstones.hides_from_any(name.space, name.key, &previous.version)
+        Some(move |name: &IndexKey<'_>, previous: &Version| {
+            tombstones.hides_from_any(name.space, name.key, previous)
                 || group_spans.holds(name.space, name.key)
         })
     }

@@ -229,8 +229,6 @@ impl<'g> Evaluation<'g> {
         plan.applied = true;
         plan.time = self.view.time;
         plan.has_distinct_keys = batch.has_distinct_keys;
-        plan.items = self.spare_items.pop().unwrap_or_default();
-        reserve_large(&mut plan.items, contents.entries());
         if self.is_blind(batch) {
             likely_ok!(self.plan_blind_puts(batch, plan));
         } else {
@@ -245,7 +243,7 @@ impl<'g> Evaluation<'g> {
         {
             self.check_key_limit(batch.keyspace, limit)?;
         }
-        let changes_keys = !plan.items.is_empty() || !plan.dropped.is_empty() || !plan.ranges.is_empty();
+        let changes_keys = plan.entries() > 0 || !plan.dropped.is_empty() || !plan.ranges.is_empty();
         if changes_keys || batch.always {
             plan.sequence = Some(self.last_sequence.next());
         }
@@ -310,9 +308,18 @@ impl<'g> Evaluation<'g> {
         Err(Error::new(ErrorKind::LimitExceeded, text))
     }
 
+    /// Gives a plan the vector of an earlier one, before it gets its first item.
+    fn lend_spare_items(&mut self, plan: &mut Plan<'g>) {
+        if plan.items.capacity() == 0 {
+            plan.items = self.spare_items.pop().unwrap_or_default();
+        }
+    }
+
     #[inline(never)]
     fn plan_operations(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         let contents = &batch.contents;
+        self.lend_spare_items(plan);
+        reserve_large(&mut plan.items, contents.entries());
         self.ranges = None;
         if let Some(overlay) = &mut self.overlay {
             overlay.reserve(self.keyspace, contents.summary.deletes);
@@ -379,7 +386,7 @@ impl<'g> Evaluation<'g> {
             }
             Operation::PutHash { hash, value } => {
                 let value = self.value(plan, contents, value)?;
-                self.put_hashed(plan, *hash, value);
+                self.put_hashed(plan, hash.get(), value);
             }
             Operation::Delete { key } if !self.merges_hashes => {
                 let key = bytes(*key);
@@ -503,14 +510,20 @@ impl<'g> Evaluation<'g> {
     /// The deadline of an entry that replaces one with the deadline `replaced`.
     #[inline]
     fn deadline(&self, expiry: Expiry, replaced: Option<Timestamp>) -> Option<Timestamp> {
-        match expiry {
-            Expiry::Never => None,
-            Expiry::Keep => replaced,
-            Expiry::At(deadline) => Some(deadline),
-            Expiry::After(duration) => {
-                let ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-                Some(Timestamp(self.view.time.0.saturating_add(ns)))
-            }
+        deadline_at(self.view.time, expiry, replaced)
+    }
+}
+
+/// The deadline of an entry that is written at `time`, and replaces one with the deadline `replaced`.
+#[cfg_attr(optimized, inline(always))]
+fn deadline_at(time: Timestamp, expiry: Expiry, replaced: Option<Timestamp>) -> Option<Timestamp> {
+    match expiry {
+        Expiry::Never => None,
+        Expiry::Keep => replaced,
+        Expiry::At(deadline) => Some(deadline),
+        Expiry::After(duration) => {
+            let ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
+            Some(Timestamp(time.0.saturating_add(ns)))
         }
     }
 }

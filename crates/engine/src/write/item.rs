@@ -1,6 +1,6 @@
 //! [`Item`]: an entry that a commit will write.
 //!
-//! The evaluation of a batch creates the items. The group leader then uses each item twice: [`Item::entry`]
+//! The evaluation of a batch creates the items, unless it has only blind puts. The group leader then uses each item twice: [`Item::entry`]
 //! gives its form for the log, and [`Item::name`], [`Item::kind`] and [`Item::size`] describe it to the
 //! index.
 //!
@@ -38,8 +38,6 @@ pub(crate) struct Item<'g> {
 pub(crate) enum ItemKey<'g> {
     /// A key of the store's own keyspace.
     Key(&'g [u8]),
-    /// A full key of a namespace.
-    Named(&'g [u8]),
     /// An owned key, as the index names it. The evaluation has found it in the store, or has built it as a
     /// full key because the batch holds only the key without its namespace.
     Found(Space, Bytes),
@@ -78,7 +76,6 @@ impl Item<'_> {
     pub(crate) fn entry(&self) -> FrameEntry<'_> {
         let subject = match &self.key {
             ItemKey::Key(key) => Subject::Key(key),
-            ItemKey::Named(full) => Subject::Named(full),
             ItemKey::Found(space, key) => space.subject(key),
             // In the store's own keyspace, the hash in the index is the plain hash.
             ItemKey::Hash(_) => Subject::Hash(self.hash),
@@ -110,7 +107,6 @@ impl Item<'_> {
     pub(crate) fn name(&self) -> IndexKey<'_> {
         let (space, key): (_, &[u8]) = match &self.key {
             ItemKey::Key(key) => (Space::Keys, key),
-            ItemKey::Named(full) => (Space::Named, full),
             ItemKey::Found(space, key) => (*space, key),
             ItemKey::Hash(key) => (Space::Hashes, key),
             ItemKey::NamedHash(key_buffer) => (Space::NamedHashes, key_buffer),

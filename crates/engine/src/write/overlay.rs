@@ -166,7 +166,6 @@ impl<'g> Overlay<'g> {
         };
         let subject = match &item.key {
             ItemKey::Key(key) => PendingKey::Key(Space::Keys, Cow::Borrowed(key)),
-            ItemKey::Named(full) => PendingKey::Key(Space::Named, Cow::Borrowed(full)),
             ItemKey::Found(space, key) => PendingKey::Key(*space, Cow::Owned(key.to_vec())),
             ItemKey::Hash(_) | ItemKey::NamedHash(_) => match item.entry().subject {
                 Subject::NamedHash(namespace, hash) => PendingKey::Hash(namespace, hash),

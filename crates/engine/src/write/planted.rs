@@ -9,7 +9,6 @@
 use super::committer::Committer;
 use super::encode::Encoded;
 use super::evaluate::Plan;
-use super::item::Item;
 use super::step::Step;
 use crate::format::frame::FrameKind;
 use crate::index::Change;
@@ -57,28 +56,27 @@ pub(super) fn publish_then_write(
     Ok(())
 }
 
-/// The items in the first frame of a commit. Without a bug, these are all its items. With
+/// The number of entries in the first frame of a commit. Without a bug, these are all its entries. With
 /// [`Bug::SystemEntriesApart`], the system entries at its end are left out.
 #[inline]
-pub(super) fn items_in_one_frame<'p, 'g>(plan: &'p Plan<'g>) -> &'p [Item<'g>] {
+pub(super) fn entries_in_one_frame(plan: &Plan<'_>) -> usize {
     if !planted(Bug::SystemEntriesApart) || plan.sequence.is_none() {
-        return &plan.items;
+        return plan.entries();
     }
-    let user_item_count = plan.items.iter().take_while(|item| !item.key.is_system()).count();
-    &plan.items[..user_item_count]
+    plan.blind_puts() + plan.items.iter().take_while(|item| !item.key.is_system()).count()
 }
 
-/// The encoder calls this before each item, whose index is `ordinal`. With [`Bug::SystemEntriesApart`], it
-/// begins a second frame at the first item that [`items_in_one_frame`] left out.
+/// The encoder calls this before each entry, whose index is `ordinal`. With [`Bug::SystemEntriesApart`], it
+/// begins a second frame at the first entry that [`entries_in_one_frame`] left out.
 #[inline]
 pub(super) fn split_frame(
     writer: &mut LogWriter,
     frames: &mut FrameWriter<'_>,
     frame: &mut OpenFrame,
     plan: &Plan<'_>,
-    ordinal: u32,
+    ordinal: usize,
 ) {
-    if planted(Bug::SystemEntriesApart) && ordinal as usize == items_in_one_frame(plan).len() {
+    if planted(Bug::SystemEntriesApart) && ordinal == entries_in_one_frame(plan) {
         frames.close(frame);
         *frame = frames.open(writer.next_header(FrameKind::Metadata, Sequence(0), plan.time));
     }

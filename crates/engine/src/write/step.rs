@@ -5,7 +5,6 @@
 
 use super::batch::Outcome;
 use super::evaluate::Plan;
-use super::item::Item;
 use super::job::JobResult;
 use super::planted;
 use crate::error::Error;
@@ -17,6 +16,7 @@ const WATERMARK_BYTES: u64 = 8;
 
 /// An evaluated job.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly every step is a commit")]
 pub(super) enum Step<'g> {
     /// A batch whose evaluation has failed. It writes nothing.
     Refused(Error),
@@ -49,7 +49,7 @@ impl<'g> Step<'g> {
             Self::Commit(plan) if plan.is_written() => {
                 // A commit has one frame, unless a crash test has planted the bug that splits it.
                 // `frame::LENGTH` is the length of a frame's header.
-                let frames = if planted::items_in_one_frame(plan).len() < plan.items.len() { 2 } else { 1 };
+                let frames = if planted::entries_in_one_frame(plan) < plan.entries() { 2 } else { 1 };
                 frames * frame::LENGTH + plan.bytes_max
             }
             Self::Prune { needs_frame: true, .. } => frame::LENGTH + WATERMARK_BYTES,
@@ -66,12 +66,10 @@ impl<'g> Step<'g> {
         if let Self::Commit(plan) = self { Some(plan) } else { None }
     }
 
-    /// The entries that the step writes.
-    pub(super) fn items(&self) -> &[Item<'g>] {
-        match self {
-            Self::Commit(plan) if plan.is_written() => &plan.items,
-            _ => &[],
-        }
+    /// The number of entries that the step writes.
+    #[inline]
+    pub(super) fn entries(&self) -> usize {
+        self.plan().map_or(0, Plan::entries)
     }
 
     /// The result for the caller, with `tail` as the end of the log. Call this only once, because it moves

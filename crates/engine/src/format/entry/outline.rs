@@ -1,4 +1,4 @@
-//! `Outline`: what the first word of a common entry says about its layout. The short path of a read uses it.
+//! `Outline`: what the first word of a common entry says about its layout. Reads and overwrites use it.
 //!
 //! Invariant: it accepts only entries whose header ends in this order, and gives the same offsets as `EntryHeader`.
 //!
@@ -46,12 +46,16 @@ impl Outline {
                 key_length: word.key_length(),
                 payload_length: word.payload_length(),
             },
-            None => {
-                let word = u64_at(fixed, 0);
-                let (flags, key_length) = ((word & 0xffff) as u16, word >> 16 & 0xffff);
-                Self { flags, fields_at: Self::BYTES, key_length, payload_length: word >> 32 }
-            }
+            None => Self::of_logged(fixed),
         }
+    }
+
+    /// [`Self::of`] for an entry that is not packed. For a packed one, [`Self::name_at`] returns `None`.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn of_logged(fixed: &[u8]) -> Self {
+        let word = u64_at(fixed, 0);
+        let (flags, key_length) = ((word & 0xffff) as u16, word >> 16 & 0xffff);
+        Self { flags, fields_at: Self::BYTES, key_length, payload_length: word >> 32 }
     }
 
     /// [`Self::of`] in one comparison, if the entry has no flag and a key of this length.
@@ -90,5 +94,11 @@ impl Outline {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn deadline_at(self) -> Option<u64> {
         (self.flags & DEADLINE != 0).then_some(self.fields_at)
+    }
+
+    /// Whether the entry records its key revision, which then ends where its name begins.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn has_revision(self) -> bool {
+        self.flags & REVISION != 0
     }
 }

@@ -65,35 +65,6 @@ pub(super) struct SlotPosition {
     pub(super) slot: usize,
 }
 
-/// The slot in which a lookup has found an entry, counted over all pages. The entry may have left it since.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SlotHint(u32);
-
-impl SlotHint {
-    /// Names no slot.
-    pub(crate) const NONE: Self = Self(u32::MAX);
-
-    /// The hint for a slot of page number `page`. Slots after the first four billion get [`Self::NONE`],
-    /// because a hint has only 32 bits. It then fits into the padding of the `Change` that carries it through
-    /// a commit.
-    #[inline]
-    pub(super) fn new(page: u64, position: SlotPosition) -> Self {
-        let number = page * PAGE_SLOTS + (position.line * LINE_SLOTS + position.slot) as u64;
-        u32::try_from(number).map_or(Self::NONE, Self)
-    }
-
-    #[inline]
-    pub(super) fn page_and_position(self) -> Option<(u64, SlotPosition)> {
-        if self.0 == Self::NONE.0 {
-            return None;
-        }
-        let number = u64::from(self.0);
-        let in_page = usize::try_from(number % PAGE_SLOTS).ok()?;
-        let position = SlotPosition { line: in_page / LINE_SLOTS, slot: in_page % LINE_SLOTS };
-        Some((number / PAGE_SLOTS, position))
-    }
-}
-
 /// The home line of a hash.
 #[inline]
 pub(super) fn home(mixed: Mixed) -> usize {

@@ -51,13 +51,28 @@ pub(super) struct Slot(pub(super) u64);
 
 /// The full fingerprint of a hash. Lookups compare it with the stored fingerprints, which may be shorter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Fingerprint(u64);
+pub(super) struct Fingerprint(u16);
 
 impl Fingerprint {
+    /// A placeholder.
+    pub(super) const ANY: Self = Self(1);
+
     /// The fingerprint of a hash in a page that consumes `consumed` bits: the next 12 bits, and the end bit.
     #[inline]
     pub(super) fn new(mixed: Mixed, consumed: u32) -> Self {
-        Self(((mixed.0 << consumed) >> FINGERPRINT_SHIFT) | 1)
+        Self::of_word(mixed.0 << consumed | 1 << FINGERPRINT_SHIFT)
+    }
+
+    /// The fingerprint in the upper bits of a word.
+    #[inline]
+    fn of_word(word: u64) -> Self {
+        Self((word >> FINGERPRINT_SHIFT) as u16)
+    }
+
+    /// The fingerprint at its place in a slot.
+    #[inline]
+    fn word(self) -> u64 {
+        u64::from(self.0) << FINGERPRINT_SHIFT
     }
 
     /// Whether a slot holds an entry that matches this fingerprint.
@@ -67,7 +82,7 @@ impl Fingerprint {
         // This isolates the lowest one bit. It is 0 for a slot without an entry, which then never matches.
         let end_bit = stored.isolate_lowest_one();
         // Only the bits above the end bit must agree.
-        let differing = stored ^ self.0;
+        let differing = stored ^ u64::from(self.0);
         differing < 2 * end_bit
     }
 
@@ -76,9 +91,8 @@ impl Fingerprint {
     pub(super) fn among(self, slots: &[Slot; LINE_SLOTS]) -> SlotMask {
         #[cfg(not(loom))]
         {
-            let wanted = u16::try_from(self.0).expect("a fingerprint has 13 bits");
             // The vector comparison sets two bits for each matching slot. Keep the lower bit of each pair.
-            let bit_pairs = matching_fields(&slots.map(|slot| slot.0), wanted);
+            let bit_pairs = matching_fields(&slots.map(|slot| slot.0), self.0);
             SlotMask(u32::from(bit_pairs) & 0x5555)
         }
         #[cfg(loom)]
@@ -130,7 +144,7 @@ impl Slot {
     /// An entry that lies `distance` lines after its home line.
     pub(super) fn new(fingerprint: Fingerprint, distance: usize, address: Address) -> Self {
         let distance = u64::try_from(distance.min(FAR)).expect("a distance is small");
-        Self((fingerprint.0 << FINGERPRINT_SHIFT) | (distance << Address::BITS) | address.get())
+        Self(fingerprint.word() | (distance << Address::BITS) | address.get())
     }
 
     #[inline]
@@ -171,7 +185,7 @@ impl Slot {
 
     /// This entry with another fingerprint.
     pub(super) fn with_fingerprint(self, fingerprint: Fingerprint) -> Self {
-        Self((fingerprint.0 << FINGERPRINT_SHIFT) | (self.0 & !FINGERPRINT_MASK))
+        Self(fingerprint.word() | (self.0 & !FINGERPRINT_MASK))
     }
 
     /// This entry with another address.
@@ -182,7 +196,7 @@ impl Slot {
 
     /// This entry at another distance from its home.
     pub(super) fn at_distance(self, distance: usize) -> Self {
-        Self::new(Fingerprint(self.0 >> FINGERPRINT_SHIFT), distance, self.address())
+        Self::new(Fingerprint::of_word(self.0), distance, self.address())
     }
 }
 

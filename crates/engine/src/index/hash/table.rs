@@ -23,18 +23,19 @@
 //! | `misplaced` | the candidates, until one has a corrupted key | it answers `None` |
 //!
 //! A batch divides `first` in two halves, so that its cache misses overlap. The first half is `start`, or
-//! `start_ahead` or `start_for_write`, which also prefetch. The second is `first_from` or `first_with_hint`.
+//! `start_ahead`, which also prefetches. The second is `first_from`. A commit uses [`hint`] instead.
 //!
 //! Invariants: one thread at a time, the *writer*, changes the table. A split stores in this order: new page,
 //! state, old page, state. The parent module proves that no reader then misses an entry.
 
 mod checkpoint;
+mod hint;
 
+pub(crate) use self::hint::SlotHint;
 use super::directory::{Directory, PAGES_MAX};
 use super::freeze::Freeze;
 use super::page::{
-    LAST, LINE_SLOTS, LINES, Lines, PAGE_SLOTS, Page, SlotHint, SlotPosition, after, first_free, home,
-    is_closed,
+    LAST, LINE_SLOTS, LINES, Lines, PAGE_SLOTS, Page, SlotPosition, after, first_free, home, is_closed,
 };
 use super::secret::{Mixed, Secret};
 use super::slot::{Fingerprint, Slot};
@@ -106,10 +107,11 @@ pub(crate) struct PendingProbe<'t> {
 #[repr(align(64))]
 struct Len(AtomicU64);
 
-/// The page of a hash in memory, and the fingerprint of the hash in that page.
+/// The page of a hash in memory, and the home line and the fingerprint of the hash in that page.
 struct WriteTarget<'t> {
     page_number: u64,
     page: &'t Page,
+    home: usize,
     fingerprint: Fingerprint,
 }
 
@@ -208,57 +210,20 @@ impl SlotTable {
         }
     }
 
-    /// The fast path of [`Self::set`]: inserts a key if no entry matches its fingerprint and no split is due.
-    /// Returns whether it did.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn insert_if_unmatched(&self, hash: u64, address: Address) -> bool {
-        let len = self.len();
-        if len >= self.state().split_due_at() {
-            return false;
-        }
-        let mixed = self.secret.mix(hash);
-        let WriteTarget { page_number, page, fingerprint } = self.page_to_write(mixed);
-        let result = search(page, home(mixed), fingerprint, &mut |_| true);
-        let Search::Absent { free: Some((position, distance)), .. } = result else { return false };
-        self.store(page_number, page, position, Slot::new(fingerprint, distance, address));
-        self.set_len(len + 1);
-        true
-    }
-
     /// Changes the address of an entry. Returns whether it was found. Does not read the log.
     #[inline]
     pub(crate) fn replace(&self, hash: u64, from: Address, to: Address) -> bool {
-        let mixed = self.secret.mix(hash);
-        let WriteTarget { page_number, page, fingerprint } = self.page_to_write(mixed);
-        let result = search(page, home(mixed), fingerprint, &mut |address| address == from);
+        let WriteTarget { page_number, page, home, fingerprint } = self.page_to_write(hash);
+        let result = search(page, home, fingerprint, &mut |address| address == from);
         let Search::Found { position, distance, .. } = result else { return false };
         self.store(page_number, page, position, Slot::new(fingerprint, distance, to));
         true
     }
 
-    /// Changes the address of an entry, without a search if the entry is still in the slot of `hint`. Returns
-    /// whether the entry was found.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn replace_at(&self, hint: SlotHint, hash: u64, from: Address, to: Address) -> bool {
-        if let Some((page_number, position)) = hint.page_and_position()
-            && let Some(page) = self.directory.in_memory(page_number)
-        {
-            // The writer sees each address in at most one slot, so the address alone identifies the entry.
-            let slot = page.load(position);
-            if slot.is_entry() && slot.address() == from {
-                self.store(page_number, page, position, slot.with_address(to));
-                return true;
-            }
-        }
-        std::hint::cold_path();
-        self.replace(hash, from, to)
-    }
-
     /// Removes the entry at an address. Returns whether it was found. Does not read the log.
     pub(crate) fn remove(&self, hash: u64, address: Address) -> bool {
-        let mixed = self.secret.mix(hash);
-        let WriteTarget { page_number, page, fingerprint } = self.page_to_write(mixed);
-        let result = search(page, home(mixed), fingerprint, &mut |candidate| candidate == address);
+        let WriteTarget { page_number, page, home, fingerprint } = self.page_to_write(hash);
+        let result = search(page, home, fingerprint, &mut |candidate| candidate == address);
         let Search::Found { position, .. } = result else { return false };
         self.freeze.before_change(page_number, page);
         page.erase(position);
@@ -351,22 +316,6 @@ impl SlotTable {
         Probe::Unsure
     }
 
-    /// Only prefetches, as [`Self::start_for_write`] does.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn fetch(&self, hash: u64) {
-        self.start_for_write(hash);
-    }
-
-    /// Starts [`Self::first`], and prefetches the home line and the next line, into which it overflows.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn start_for_write(&self, hash: u64) -> PendingProbe<'_> {
-        let started = self.start_ahead(hash);
-        if let Some(page) = started.in_memory {
-            page.prefetch(after(home(started.mixed), 1));
-        }
-        started
-    }
-
     /// Starts [`Self::first`], and prefetches the home line.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn start_ahead(&self, hash: u64) -> PendingProbe<'_> {
@@ -391,30 +340,22 @@ impl SlotTable {
     /// Finishes a started [`Self::first`].
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first_from(&self, started: &PendingProbe<'_>) -> Probe {
-        let (first, _) = self.first_with_hint(started);
-        first
-    }
-
-    /// Finishes a started [`Self::first`], and also returns the hint for [`Self::replace_at`].
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn first_with_hint(&self, started: &PendingProbe<'_>) -> (Probe, SlotHint) {
         let PendingProbe { mixed, state, choice, in_memory } = *started;
         if choice.is_rewritten {
             std::hint::cold_path();
-            return (Probe::Unsure, SlotHint::NONE);
+            return Probe::Unsure;
         }
-        let home = home(mixed);
         let fingerprint = Fingerprint::new(mixed, choice.consumed);
-        if let Some(page) = in_memory {
-            if let Some((address, position)) = page.first_with_position(home, fingerprint) {
-                return (Probe::At(address), SlotHint::new(choice.page, position));
-            }
-        } else if let Some(address) = self.first_mapped(choice.page, home, fingerprint) {
-            return (Probe::At(address), SlotHint::NONE);
+        let first = match in_memory {
+            Some(page) => page.first(home(mixed), fingerprint),
+            None => self.first_mapped(choice.page, home(mixed), fingerprint),
+        };
+        match first {
+            Some(address) => Probe::At(address),
+            // A miss counts only if no split happened meanwhile.
+            None if self.state() == state => Probe::Absent,
+            None => Probe::Unsure,
         }
-        // A miss counts only if no split happened meanwhile.
-        let miss = if self.state() == state { Probe::Absent } else { Probe::Unsure };
-        (miss, SlotHint::NONE)
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -471,10 +412,12 @@ impl SlotTable {
     /// Finds the page of a hash, and copies it into memory if it is only in the checkpoint. Only the writer
     /// may call this, because it never sees a split in progress.
     #[cfg_attr(optimized, inline(always))]
-    fn page_to_write(&self, mixed: Mixed) -> WriteTarget<'_> {
+    fn page_to_write(&self, hash: u64) -> WriteTarget<'_> {
+        let mixed = self.secret.mix(hash);
         let choice = self.state().choose_page(mixed);
         let page = self.directory.page(choice.page);
-        WriteTarget { page_number: choice.page, page, fingerprint: Fingerprint::new(mixed, choice.consumed) }
+        let fingerprint = Fingerprint::new(mixed, choice.consumed);
+        WriteTarget { page_number: choice.page, page, home: home(mixed), fingerprint }
     }
 
     #[inline]

@@ -28,7 +28,7 @@ fn f11_the_key_revision_of_a_version_that_moved_after_its_lookup_is_known() {
     let keys: Vec<_> = (0..9).map(key).collect();
     store.write_all(&keys, PLAIN);
     let name = IndexKey { space: Space::Keys, key: &keys[0], hash: hash_of(Space::Keys, &keys[0]) };
-    let previous = store.index.resolver([name.hash].into_iter(), 1).previous(&name).expect("it was written");
+    let previous = store.index.previous_slow_path(&name).expect("it was written");
     let reader = store.index.reader();
     let first = KeyRevision::first(Sequence(1));
     assert_eq!(store.index.revision(&name, &previous, &reader), first);
@@ -66,7 +66,7 @@ fn f11_a_writer_finds_a_colliding_key_that_moves_during_its_lookup() {
     });
 
     let name = IndexKey { space: Space::Keys, key: &keys[0], hash: flooded_hash() };
-    let previous = store.index.resolver([name.hash].into_iter(), 1).previous(&name);
+    let previous = store.index.previous_slow_path(&name);
     assert_eq!(Arc::strong_count(&store), 1, "the compaction has run");
     assert_eq!(previous.map(|found| found.version.bytes), Some(1));
 }

@@ -132,9 +132,8 @@ fn the_starts_that_are_remembered_are_as_far_apart_as_they_should_be() {
         assert!(frames.iter().any(|frame| frame.start == before), "no frame starts at {before}");
     }
 
-    // A start takes 4 bytes for its offset and 8 for a cached key revision. The factor 2 allows for the spare
-    // capacity of the vectors.
-    const BYTES_PER_START: u64 = 12;
+    // The factor 2 allows for the spare capacity of the vector.
+    const BYTES_PER_START: u64 = 4;
     let starts_max = segment.end() / SPACING + 1;
     assert!(segment.frame_starts().memory_bytes() <= 2 * BYTES_PER_START * starts_max.next_power_of_two());
 }

@@ -222,7 +222,7 @@ impl Maintenance {
         let state = &self.state;
         state.apply_retention(state.published.tail());
         state.background_errors.record("releasing old streams", self.release_old_streams());
-        state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
+        state.collect(state.oldest_snapshot());
     }
 
     /// The garbage in all segments that could be compacted, including the active one.

@@ -232,7 +232,7 @@ impl Scan {
         let Some(first) = inputs.first() else { return Err(state.lifecycle.closed_error()) };
         let TombstoneRule { older_entries, oldest_snapshot } = rule;
         // Let the index drop the versions that no view needs, and prepare it for lookups by address.
-        state.index.collect(oldest_snapshot, &mut |version| state.count_dead(version));
+        state.collect(oldest_snapshot);
         state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
 
         let mut scanner = Scanner {

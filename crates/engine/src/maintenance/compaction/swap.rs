@@ -150,7 +150,7 @@ impl Maintenance {
         state.index.moves_are_done();
         // The index must drop the omitted versions before their segment is removed. Afterwards it cannot read
         // their keys.
-        state.index.collect(state.index.oldest_snapshot(), &mut |version| state.count_dead(version));
+        state.collect(state.index.oldest_snapshot());
         if !damaged.is_empty() {
             // A skipped segment may hold versions that only entries in the inputs hide. The ordered index
             // must drop these versions too, or they would reappear.

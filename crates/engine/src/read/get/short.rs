@@ -27,10 +27,9 @@ use crate::log::segment_table::Table;
 use crate::numbers::{Sequence, Timestamp};
 use crate::options::VerifyReads;
 use crate::read::lookup::Target;
+use crate::state::log_entries::SHORT_HEADER_BYTES;
 use crate::state::store_state::StoreState;
 
-/// The header and the key of a typical entry end within this many bytes, in its first or second cache line.
-const SHORT_HEADER_BYTES: u64 = 48;
 const CACHE_LINE_BYTES: u64 = 64;
 
 /// The part of an entry that a read needs.

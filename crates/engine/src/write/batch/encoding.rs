@@ -216,7 +216,7 @@ fn put_operation<'o, W: Write>(
             put_expiry(output, *expiry)
         }
         Operation::PutHash { hash, value } => {
-            output.number(operation_tag::PUT_HASH)?.number(*hash)?;
+            output.number(operation_tag::PUT_HASH)?.number(hash.get())?;
             put_value(output, contents, value)
         }
         Operation::Delete { key } => output.number(operation_tag::DELETE)?.blob(bytes(key)),

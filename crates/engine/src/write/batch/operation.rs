@@ -75,6 +75,17 @@ pub(crate) enum Content {
     Stored(Box<StoredValue>),
 }
 
+impl Content {
+    #[inline]
+    fn plain_length(&self) -> Option<usize> {
+        match self {
+            Self::Copied(span) => Some(span.length),
+            Self::Bytes(bytes) => Some(bytes.len()),
+            Self::Stored(_) => None,
+        }
+    }
+}
+
 /// A value that the store or a record log holds.
 #[derive(Clone, Debug)]
 pub(crate) enum StoredValue {
@@ -97,7 +108,7 @@ pub(crate) enum Operation {
     },
     /// Puts a hash-only entry.
     PutHash {
-        hash: u64,
+        hash: HashKey,
         value: Content,
     },
     Delete {
@@ -140,6 +151,17 @@ pub(crate) enum Operation {
     DropNamespace {
         name: Span,
     },
+}
+
+/// A hash in 8 big-endian bytes, which the index takes as the key of a hash-only entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HashKey(pub(crate) [u8; 8]);
+
+impl HashKey {
+    #[inline]
+    pub(crate) fn get(self) -> u64 {
+        u64::from_be_bytes(self.0)
+    }
 }
 
 /// A keyspace of a particular store.
@@ -319,7 +341,7 @@ impl Contents {
         self.count_value(value.length);
         match expiry {
             Expiry::Keep => self.note_kept_deadline(),
-            _ => self.summary.plain_puts += 1,
+            _ => self.summary.note_plain_put(key.length + value.length),
         }
         // This builds the operation right in the vector. `push` would build it on the stack, and the
         // processor would stall on the copy from there.
@@ -338,10 +360,10 @@ impl Contents {
     #[inline]
     fn put_counted(&mut self, key: Span, value: Payload<'_>, expiry: Expiry) {
         let value = self.store_value(value);
-        match (&value, expiry) {
+        match (value.plain_length(), expiry) {
             (_, Expiry::Keep) => self.note_kept_deadline(),
-            (Content::Stored(_), _) => {}
-            _ => self.summary.plain_puts += 1,
+            (Some(length), _) => self.summary.note_plain_put(key.length + length),
+            (None, _) => {}
         }
         self.operations.push(Operation::Put { key, value, expiry });
     }
@@ -351,7 +373,11 @@ impl Contents {
         let value = self.store_value(value);
         self.summary.bytes += HASH_BYTES;
         self.summary.hash_puts += 1;
-        self.summary.plain_hash_puts += usize::from(!matches!(value, Content::Stored(_)));
+        if let Some(length) = value.plain_length() {
+            self.summary.plain_hash_puts += 1;
+            self.summary.plain_bytes += HASH_BYTES + length as u64;
+        }
+        let hash = HashKey(hash.to_be_bytes());
         self.operations.extend(std::iter::once_with(|| Operation::PutHash { hash, value }));
     }
 

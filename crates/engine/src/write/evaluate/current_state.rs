@@ -117,9 +117,8 @@ impl<'g> Evaluation<'g> {
             Operation::Delete { key } | Operation::DeleteAny { key } => {
                 Some(index.begin(self.keyspace.hash(contents.bytes(*key))))
             }
-            Operation::PutHash { hash, .. } | Operation::DeleteHash { hash } => {
-                Some(index.begin(self.keyspace.mixed(*hash)))
-            }
+            Operation::PutHash { hash, .. } => Some(index.begin(self.keyspace.mixed(hash.get()))),
+            Operation::DeleteHash { hash } => Some(index.begin(self.keyspace.mixed(*hash))),
             _ => None,
         };
         let mut reader = index.reader();

@@ -1,6 +1,6 @@
 //! [`Plan`]: the entries that an evaluated batch writes, and the outcome that its caller gets.
 //!
-//! The evaluation starts with an empty plan and adds one item for each entry. It then compresses the values,
+//! The evaluation starts with an empty plan and adds one item for each entry, except for blind puts. It then compresses the values,
 //! and adds the system entries last. The group leader reserves `bytes_max` in the log, and writes the items
 //! as one frame.
 //!
@@ -29,7 +29,9 @@ pub(crate) struct Plan<'g> {
     pub(crate) time: Timestamp,
     /// The sequence of the commit. `None` if it changes no user key, unless the batch asks for one anyway.
     pub(crate) sequence: Option<Sequence>,
-    /// The entries to write, in order.
+    /// The batch, if its operations are all [blind puts](super::puts). They are the first entries.
+    pub(super) blind: Option<&'g Batch>,
+    /// The other entries to write, in order.
     pub(crate) items: Vec<Item<'g>>,
     /// Whether it is known that no two items have the same key.
     pub(crate) has_distinct_keys: bool,
@@ -72,13 +74,7 @@ impl<'g> Plan<'g> {
     /// Adds an item, and counts its bytes.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn take(&mut self, item: Item<'g>, alignment: u64) {
-        self.take_with(|| item, alignment);
-    }
-
-    /// Adds the item that `make` builds in place, and counts its bytes.
-    #[cfg_attr(optimized, inline(always))]
-    pub(super) fn take_with(&mut self, make: impl FnOnce() -> Item<'g>, alignment: u64) {
-        let entry = push_in_place(&mut self.items, make).entry();
+        let entry = push_in_place(&mut self.items, || item).entry();
         self.bytes += entry.content_bytes();
         self.bytes_max += entry.bytes_max(alignment);
     }
@@ -88,10 +84,10 @@ impl<'g> Plan<'g> {
     /// The estimate of each item has spare bytes for a reference to another segment. An item whose value is
     /// in the frame does not need them.
     pub(super) fn tighten_bytes_max(&mut self) {
-        if self.items.len() > BATCH_OPERATIONS_MAX && !self.has_shared {
+        if self.entries() > BATCH_OPERATIONS_MAX && !self.has_shared {
             let inline_items =
                 self.items.iter().filter(|item| !matches!(item.value, ItemValue::External { .. }));
-            let inline_count = inline_items.count() as u64;
+            let inline_count = (self.blind_puts() + inline_items.count()) as u64;
             self.bytes_max -= inline_count * FrameEntry::SPARE_BYTES_IF_INLINE;
         }
     }
@@ -116,6 +112,16 @@ impl<'g> Plan<'g> {
     pub(crate) fn is_written(&self) -> bool {
         self.sequence.is_some() || !self.items.is_empty()
     }
+
+    #[inline]
+    pub(crate) fn blind_puts(&self) -> usize {
+        self.blind.map_or(0, Batch::len)
+    }
+
+    #[inline]
+    pub(crate) fn entries(&self) -> usize {
+        self.blind_puts() + self.items.len()
+    }
 }
 
 /// Refuses a commit that has grown beyond the limits of a frame during evaluation.
@@ -130,7 +136,7 @@ pub(super) fn check_entries(plan: &Plan<'_>, batch: &Batch, entries_max: usize) 
     // A batch may ask that the keys under its range tombstones count as if each had an entry of its own.
     let range_keys = if batch.limits_ranges { plan.range_keys } else { 0 };
     let range_bytes = if batch.limits_ranges { plan.range_bytes } else { 0 };
-    let entries = plan.items.len() as u64 + range_keys;
+    let entries = plan.entries() as u64 + range_keys;
     let limit = entries_max as u64;
     if entries > limit {
         return limit_error("the number of entries that the batch writes", entries, limit);

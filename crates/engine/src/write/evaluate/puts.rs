@@ -1,86 +1,156 @@
 //! The fast path of the evaluation: plans a batch of *blind* puts, which depend on no stored entry.
 //!
-//! If [`Evaluation::is_blind`] accepts a batch, [`Evaluation::plan_blind_puts`] turns each put directly into
-//! an item of the plan, without a lookup.
+//! Such puts never become items. The plan refers to the batch, and the encoder reads them from there.
 //!
-//! Invariant: the plan equals the plan that the general evaluation of each operation would give.
+//! Invariant: the plan writes the same entries as the general evaluation of each operation would, and counts the
+//! same bytes.
 
 use super::plan::check_entries;
-use super::{Evaluation, Plan};
+use super::{Evaluation, Plan, deadline_at};
+use crate::compression::Compression;
 use crate::error::Result;
+use crate::format::CHUNKED_ABOVE;
 use crate::format::keyspace::Keyspace;
 use crate::format::limits::BATCH_BYTES_MAX;
+use crate::format::space::Space;
+use crate::index::IndexKey;
 use crate::likely::likely_ok;
+use crate::log::frame_entry::FrameEntry;
+use crate::numbers::Timestamp;
 use crate::write::batch::{Batch, Content, Operation};
-use crate::write::item::{Item, ItemKey, ItemValue};
 
 impl<'g> Evaluation<'g> {
-    /// Whether the batch has only plain puts, which need no lookup. The puts must be all by key or all by
-    /// hash.
+    /// Whether the batch has only plain puts that need no lookup and no item. They must be all by key or all by hash.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn is_blind(&self, batch: &Batch) -> bool {
+        let contents = &batch.contents;
+        let is_own = batch.keyspace.is_own() && contents.summary.keyspace_switches == 0;
         // In a batch that merges hashes, a put by key replaces the hash-only entry under its hash, and a put
         // by hash replaces the value of the key with that hash. Both need a lookup.
-        let is_independent = if batch.contents.has_only_plain_puts() {
-            !self.merges_hashes
+        let is_independent = if contents.has_only_plain_puts() {
+            // A batch from another process, or from the log of a cluster, has no prepared full keys.
+            !self.merges_hashes && (is_own || contents.summary.named_puts.is_some())
         } else {
             let may_replace_key = self.merges_hashes && self.state.index.has_seen_key();
-            batch.contents.has_only_plain_hash_puts() && !may_replace_key
+            contents.has_only_plain_hash_puts() && !may_replace_key && is_own
         };
         // An overlay must record each put for later operations, and the previous values need lookups too.
-        is_independent && self.overlay.is_none() && !batch.previous
+        let is_read = self.overlay.is_some() || batch.previous;
+        let needs_items = self.state.compression != Compression::None
+            || self.state.size.bound.is_some()
+            || contents.summary.longest_value > CHUNKED_ABOVE;
+        is_independent && !is_read && !needs_items
     }
 
-    /// Adds an item for each put of a batch that [`Self::is_blind`] has accepted.
+    /// Plans a batch that [`Self::is_blind`] has accepted.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn plan_blind_puts(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
-        let contents = &batch.contents;
+        let summary = &batch.contents.summary;
+        if summary.keyspace_switches > 0 {
+            for operation in &batch.contents.operations {
+                if let Operation::Enter(place) = operation {
+                    likely_ok!(self.enter(batch, Some(*place), &[]));
+                }
+            }
+        }
         let alignment = self.state.log.identity.alignment.bytes();
-        // In a namespace, the batch has prepared its full keys end to end, in the order of its puts.
+        plan.blind = Some(batch);
+        plan.bytes = summary.plain_bytes + (Keyspace::BYTES * summary.named_puts.unwrap_or(0)) as u64;
+        plan.bytes_max = plan.bytes + batch.len() as u64 * FrameEntry::plain(&[], &[]).bytes_max(alignment);
+        // The batch passed its limits before it was queued. But that check did not count the namespace
+        // numbers in the full keys, so the length can still be too great.
+        if plan.bytes > BATCH_BYTES_MAX { check_entries(plan, batch, self.entries_max) } else { Ok(()) }
+    }
+}
+
+impl<'g> Plan<'g> {
+    /// Calls `visit` with the key, the value and the deadline of each blind put, in order.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn each_blind_put(&self, mut visit: impl FnMut(IndexKey<'g>, &'g [u8], Option<Timestamp>)) {
+        let Some(&Batch { ref contents, mut keyspace, .. }) = self.blind else { return };
+        // The batch has prepared its full keys end to end, in the order of its puts.
         let mut full_keys = contents.full_keys();
         for operation in &contents.operations {
-            let (key, value, expiry) = match operation {
-                Operation::Put { key, value: Content::Copied(value), expiry } => {
-                    (key, contents.bytes(*value), expiry)
+            let (name, value, deadline) = match operation {
+                Operation::Put { key, value, expiry } => {
+                    let key = contents.bytes(*key);
+                    let hash = keyspace.hash(key);
+                    let name = if keyspace.is_own() {
+                        IndexKey { space: Space::Keys, key, hash }
+                    } else {
+                        let full_key = full_keys.split_off(..Keyspace::BYTES + key.len());
+                        IndexKey { space: Space::Named, key: full_key.expect("it is prepared"), hash }
+                    };
+                    (name, value, deadline_at(self.time, *expiry, None))
                 }
-                Operation::Put { key, value: Content::Bytes(value), expiry } => (key, &value[..], expiry),
                 Operation::PutHash { hash, value } => {
-                    let value = match value {
-                        Content::Copied(value) => contents.bytes(*value),
-                        Content::Bytes(value) => value,
-                        Content::Stored(_) => unreachable!("the summary counts the plain puts"),
-                    };
-                    let item = || Item {
-                        key: ItemKey::hash(self.keyspace, *hash),
-                        hash: self.keyspace.mixed(*hash),
-                        value: ItemValue::Borrowed(value),
-                        deadline: None,
-                    };
-                    plan.take_with(item, alignment);
-                    continue;
+                    (IndexKey { space: Space::Hashes, key: &hash.0, hash: hash.get() }, value, None)
                 }
                 Operation::Enter(place) => {
-                    likely_ok!(self.enter(batch, Some(*place), &[]));
+                    keyspace = place.keyspace;
                     continue;
                 }
                 _ => unreachable!("the summary counts the plain puts"),
             };
-            let key = contents.bytes(*key);
-            let hash = self.keyspace.hash(key);
-            let deadline = self.deadline(*expiry, None);
-            let item_with = |key| Item { key, hash, value: ItemValue::Borrowed(value), deadline };
-            if self.keyspace.is_own() {
-                plan.take_with(|| item_with(ItemKey::Key(key)), alignment);
-                continue;
-            }
-            match full_keys.split_off(..Keyspace::BYTES + key.len()) {
-                Some(full_key) => plan.take_with(|| item_with(ItemKey::Named(full_key)), alignment),
-                // A batch from another process, or from the log of a cluster, has no prepared full keys.
-                None => self.add(plan, self.item(key, ItemValue::Borrowed(value), deadline)),
-            }
+            let value = match value {
+                Content::Copied(span) => contents.bytes(*span),
+                Content::Bytes(bytes) => bytes,
+                Content::Stored(_) => unreachable!("the summary counts the plain puts"),
+            };
+            visit(name, value, deadline);
         }
-        // The batch passed its limits before it was queued. But that check did not count the namespace
-        // numbers in the full keys, so the length can still be too great.
-        if plan.bytes > BATCH_BYTES_MAX { check_entries(plan, batch, self.entries_max) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{Batch, Evaluation, Plan};
+    use crate::Store;
+
+    #[test]
+    fn blind_puts_have_the_entries_and_the_bytes_of_the_general_evaluation() {
+        let store = Store::in_memory().unwrap();
+        let shop = store.namespace("shop").unwrap();
+        let mut own = Batch::new();
+        own.put("a", "1").put("", "").put("owned", vec![7; 40_000]).put_expiring(
+            "a",
+            "2",
+            Duration::from_secs(9),
+        );
+        let mut hashed = Batch::new();
+        hashed.put_hashed(5, "1").put_hashed(u64::MAX, vec![7; 100]);
+        let mut mixed = own.clone();
+        mixed.in_namespace(&shop).put("b", "3").put("cc", "4");
+
+        let (state, time) = (&store.locked().state, store.now());
+        for mut blind in [own, hashed, mixed] {
+            blind.put_system("system", "entry");
+            blind.contents.prepare_full_keys(blind.keyspace);
+            let mut general = blind.clone();
+            general.with_previous();
+            let [blind, general] = [&blind, &general].map(|batch| {
+                let mut plan = Plan::default();
+                Evaluation::new(state, time, store.sequence(), [batch].into_iter())
+                    .plan(batch, &mut plan)
+                    .unwrap();
+                assert_eq!(plan.blind.is_none(), batch.previous);
+                let mut entries = Vec::new();
+                plan.each_blind_put(|name, value, deadline| {
+                    entries.push(format!("{name:?} {value:?} {deadline:?}"))
+                });
+                for item in &plan.items {
+                    entries.push(format!(
+                        "{:?} {:?} {:?}",
+                        item.name(),
+                        item.entry().inline_value(),
+                        item.deadline
+                    ));
+                }
+                (entries, plan.entries(), plan.bytes, plan.bytes_max, plan.sequence)
+            });
+            assert_eq!(blind, general);
+        }
     }
 }

@@ -47,6 +47,7 @@ impl<'g> Evaluation<'g> {
     }
 
     fn add_system_entries(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
+        self.lend_spare_items(plan);
         self.add_namespace_drops(plan);
         self.add_range_tombstones(plan);
         if batch.receipt.is_some() {
@@ -138,6 +139,7 @@ impl<'g> Evaluation<'g> {
     ) {
         self.time = self.time.max(batch.at.unwrap_or_default());
         plan.time = self.time;
+        self.lend_spare_items(plan);
         plan.items.reserve_exact(entries.len());
         for (key, value) in entries {
             self.add_system_entry(plan, key, value.map_or(ItemValue::Tombstone, owned));

@@ -42,7 +42,7 @@ impl<'s> Group<'s> {
         };
         for step in steps {
             group.bytes += step.bytes_max();
-            group.entries += step.items().len();
+            group.entries += step.entries();
             let Some(plan) = step.plan() else { continue };
             // System entries come last.
             if plan.items.last().is_some_and(|item| item.key.is_system()) {

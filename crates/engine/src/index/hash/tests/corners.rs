@@ -209,7 +209,8 @@ fn a_stale_hint_changes_no_other_entry() {
     insert(&table, &hashes);
     let mut hints = Vec::new();
     for hash in &hashes {
-        let (_, hint) = table.first_with_hint(&table.start(*hash));
+        let mut hint = table.locate(*hash);
+        table.first_at(&mut hint, *hash);
         hints.push(hint);
     }
 
@@ -226,7 +227,7 @@ fn a_stale_hint_changes_no_other_entry() {
             assert!(table.remove(*hash, Address::new(number)));
         }
         let was_replaced =
-            table.replace_at(hint, *hash, Address::new(number), Address::new(number + MOVED_BY));
+            table.replace_at(&hint, *hash, Address::new(number), Address::new(number + MOVED_BY));
         assert_eq!(was_replaced, is_kept);
     }
     check(&table, &expected);

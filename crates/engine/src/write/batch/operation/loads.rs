@@ -50,14 +50,16 @@ impl Contents {
     }
 
     fn make_full_keys(&mut self, mut keyspace: Keyspace) {
-        let Self { buffer, full_keys, operations, .. } = self;
+        let Self { buffer, full_keys, operations, summary, .. } = self;
         full_keys.clear();
+        let named_puts = summary.named_puts.insert(0);
         for operation in operations {
             match operation {
                 Operation::Enter(place) => keyspace = place.keyspace,
                 Operation::Put { key, .. } if !keyspace.is_own() => {
                     full_keys.extend_from_slice(&keyspace.number().to_be_bytes());
                     full_keys.extend_from_slice(&buffer[key.start..key.start + key.length]);
+                    *named_puts += 1;
                 }
                 _ => {}
             }

@@ -19,6 +19,10 @@ pub(crate) struct Summary {
     /// How many operations put a value under a hash.
     pub(crate) hash_puts: usize,
     pub(super) plain_hash_puts: usize,
+    /// Bytes of the keys, hashes and values of the plain puts.
+    pub(crate) plain_bytes: u64,
+    /// How many puts are in namespaces. `None` unless their full keys are prepared.
+    pub(crate) named_puts: Option<usize>,
     pub(crate) deletes: usize,
     /// Whether the user has named a system entry with a reserved key, which begins with `pentad/`.
     pub(crate) is_reserved: bool,
@@ -36,4 +40,13 @@ pub(crate) struct Summary {
     pub(crate) reads_state: bool,
     /// Whether an operation keeps the deadline of its key.
     pub(crate) keeps_deadlines: bool,
+}
+
+impl Summary {
+    /// Counts a plain put under a key, with the `bytes` of its key and its value.
+    #[inline]
+    pub(super) fn note_plain_put(&mut self, bytes: usize) {
+        self.plain_puts += 1;
+        self.plain_bytes += bytes as u64;
+    }
 }

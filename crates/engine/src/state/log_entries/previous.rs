@@ -1,0 +1,70 @@
+//! Reads the version that a commit replaces, from the outline of its entry.
+//!
+//! Invariant: whenever it answers, the general decoder would give the same version.
+
+use crate::format::CHUNKED_ABOVE;
+use crate::format::address::Address;
+use crate::format::bytes::u64_at;
+use crate::format::entry::{KeyRevision, Layout, Naming, Outline};
+use crate::format::keyspace::Keyspace;
+use crate::format::space::Space;
+use crate::index::{CommitPosition, IndexKey, PreviousVersion, Version, VersionKind, are_equal, size_in};
+use crate::likely::{likely_some, require};
+use crate::log::segment_table::Table;
+use crate::numbers::Timestamp;
+
+/// The version at `address`, if it is a common entry of `name` that compaction has not moved.
+#[cfg_attr(optimized, inline(always))]
+pub(super) fn logged_version(
+    table: &Table,
+    address: Address,
+    name: &IndexKey<'_>,
+    alignment: u64,
+) -> Option<PreviousVersion> {
+    let segment = likely_some!(table.in_slot(address.segment_slot()));
+    let map = likely_some!(segment.kept_map());
+    let offset = address.offset();
+    let verified_end = likely_some!(segment.known_verified_end(offset));
+    let outline = Outline::of_logged(likely_some!(map.lend(offset, Outline::BYTES)));
+
+    let name_length = name.key.len() as u64;
+    let (naming, key_length) = match name.space {
+        Space::Keys => (Naming::Key, name_length),
+        Space::Named => (Naming::NamespaceAndKey, name_length - Keyspace::BYTES as u64),
+        Space::Hashes => (Naming::Hash, 0),
+        Space::NamedHashes | Space::System => return None,
+    };
+    let name_at = likely_some!(outline.name_at(naming));
+    let header_length = name_at + name_length;
+    require!(outline.key_length == key_length && outline.payload_length <= CHUNKED_ABOVE);
+    require!(offset + header_length <= verified_end);
+    let header = likely_some!(map.lend(offset, header_length));
+    let (fields, stored) = likely_some!(header.split_at_checked(usize::try_from(name_at).ok()?));
+    require!(if naming == Naming::Hash {
+        u64_at(stored, 0) == name.hash
+    } else {
+        are_equal(name.key, stored)
+    });
+
+    let kind = match outline.deadline_at() {
+        _ if outline.is_lasting() => VersionKind::Value { deadline: None },
+        Some(at) => {
+            VersionKind::Value { deadline: Some(Timestamp(u64_at(fields, usize::try_from(at).ok()?))) }
+        }
+        None => VersionKind::Tombstone,
+    };
+    let revision = if outline.has_revision() {
+        Some(likely_some!(KeyRevision::decode(fields.last_chunk()?)))
+    } else {
+        None
+    };
+    let layout = Layout::new(offset, offset + header_length, outline.payload_length, false, alignment);
+    let version = Version {
+        address,
+        bytes: layout.end - offset,
+        size: size_in(name.space, name.key, outline.payload_length),
+        kind,
+        commit_position: CommitPosition::Offset(segment.log_offset(offset)),
+    };
+    Some(PreviousVersion { version, revision })
+}
