@@ -7,21 +7,26 @@
 use std::error::Error;
 use std::hint::black_box;
 use std::path::Path;
+use std::pin::pin;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use pentad_engine::env::{Environment, Random};
 use pentad_engine::{Batch, Durability, Expiry, Options, Retention, Store};
 use pentad_keyspace::wait;
-use pentad_local_backend::{AsyncDataStoreWriter, KvBackend, LocalBackend};
+use pentad_local_backend::{AsyncDataStoreReader, AsyncDataStoreWriter, KvBackend, LocalBackend};
 
 const ROWS: u64 = 50_000;
 const BATCH_ROWS: u64 = 1_000;
 const VALUE: [u8; 100] = [0x5a; 100];
 /// Names the directory of the store, in the process that Valgrind runs.
 const DIRECTORY: &str = "PENTAD_INSTRUCTIONS_DIRECTORY";
+
+/// The most instructions of a call, with the loop around it.
+const BUDGETS: [(&str, f64); 3] = [("pentad-any: get", 999.0), ("read", 999.0), ("exists", 999.0)];
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -44,12 +49,18 @@ fn main() -> Outcome {
         return Err(String::from_utf8_lossy(&output.stderr).into());
     }
     println!("{:<36}instructions per call", "workload");
+    let mut within_budget = 0;
     for (line, number) in String::from_utf8(output.stdout)?.lines().zip(1..) {
         let (calls, name) = line.split_once(' ').ok_or("a workload has no name")?;
         let dump = std::fs::read_to_string(counts.with_extension(number.to_string()))?;
         let total =
             dump.lines().find_map(|line| line.strip_prefix("totals: ")).ok_or("a dump has no total")?;
-        println!("{name:<36}{:>12.1}", total.parse::<f64>()? / calls.parse::<f64>()?);
+        let each = total.parse::<f64>()? / calls.parse::<f64>()?;
+        println!("{name:<36}{each:>12.1}");
+        within_budget += BUDGETS.iter().filter(|(call, budget)| *call == name && each <= *budget).count();
+    }
+    if within_budget < BUDGETS.len() {
+        return Err(format!("a call exceeds its budget: {BUDGETS:?}").into());
     }
     Ok(())
 }
@@ -111,6 +122,12 @@ fn run_workloads(directory: &Path) -> Outcome {
     count("range of 100", 500, |number| sum(&mut store.range(key(number)..)));
     count("range of 100, backward", 500, |number| sum(&mut store.range(..=key(number)).rev()));
     drop(snapshot);
+    let traits = LocalBackend::from_store(store.clone());
+    let any = pentad_any::Store::new(traits.keyspace());
+    let keys = Vec::from_iter((0..ROWS).map(key));
+    count("pentad-any: get", ROWS, |number| any.get(keys[number as usize]));
+    count("read", ROWS, |number| at_once(traits.read(&keys[number as usize])));
+    count("exists", ROWS, |number| at_once(traits.exists(&keys[number as usize])));
     count("put", 10_000, |number| store.put(key(number), &VALUE));
     count("batch of 1,000", 50, |number| store.commit(batch(number)));
     count("delete", 5_000, |number| store.delete(key(number)));
@@ -141,6 +158,14 @@ fn run_front_ends(directory: &Path) -> Outcome {
         });
     }
     Ok(())
+}
+
+/// The result of a future that is ready at its first poll.
+fn at_once<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => panic!("a read has waited"),
+    }
 }
 
 fn fill(store: &Store) -> pentad_engine::Result<()> {

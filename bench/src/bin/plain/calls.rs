@@ -70,13 +70,21 @@ fn run<V: Deref<Target = [u8]>>(
         }
         Ok(())
     };
-    let keys = keys(ROWS);
+    let miss_all = async |keys: &[Key]| {
+        for key in keys {
+            read(key).await?.is_none().ok_or("an absent key was found")?;
+        }
+        Ok(())
+    };
+    let mut keys = keys(2 * ROWS);
+    let absent = keys.split_off(keys.len() / 2);
     let orders = [1, 2, 3, 4].map(|seed| shuffled(&keys, seed));
     write_all("`batch_write` of 1,000 new keys", &keys, 1)?;
     thread::sleep(pause_after_load);
     timed("first `read`", || runtime.block_on(read_all(&orders[0], 1)))?;
     timed("second `read`", || runtime.block_on(read_all(&orders[1], 1)))?;
     timed("`exists`", || runtime.block_on(find_all(&orders[2])))?;
+    timed("`read` of an absent key", || runtime.block_on(miss_all(&absent)))?;
     write_all("overwrites in batches of 1,000", &orders[3], 2)?;
     runtime.block_on(read_all(&keys, 2))
 }

@@ -1,5 +1,5 @@
-//! Measures a plain program with text keys: calls beside simd-r-drive, and a compaction beside LMDB. With the
-//! argument `sizes`, it measures values of other lengths instead.
+//! Measures a plain program with text keys: calls beside simd-r-drive and emdb, and a compaction beside LMDB. With
+//! the argument `sizes`, it measures values of other lengths instead.
 //!
 //! Invariant: each store has a process of its own, and gets no warm-up and no pause within a row. A ratio divides two
 //! times of the same pass.
@@ -8,6 +8,7 @@
 mod calls;
 mod compaction;
 mod rows;
+mod singles;
 mod sizes;
 
 use std::fs::File;
@@ -19,11 +20,14 @@ use nix::time::ClockId;
 use pentad_bench::{Publication, scratch_directory};
 use pentad_bench_results::{Goal, Heading, Results, Unit, show, table};
 
+use crate::singles::Order;
+
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const PASSES: usize = 5;
 /// The stage of Pentad, and the stage of its rival.
-const GROUPS: [[&str; 2]; 2] = [["calls", "simd-r-drive"], ["compaction", "LMDB"]];
+const GROUPS: [[&str; 2]; 4] =
+    [["calls", "simd-r-drive"], ["singles", "emdb"], ["singles", "emdb, ordered"], ["compaction", "LMDB"]];
 
 fn main() -> Result {
     let arguments = Vec::from_iter(std::env::args().skip(1));
@@ -46,6 +50,9 @@ fn main() -> Result {
         }
         ["calls", directory] => calls::pentad(tempfile::tempdir_in(directory)?.path()),
         ["simd-r-drive", directory] => calls::simd_r_drive(tempfile::tempdir_in(directory)?.path()),
+        ["singles", directory] => singles::pentad(tempfile::tempdir_in(directory)?.path()),
+        ["emdb", directory] => singles::emdb(tempfile::tempdir_in(directory)?.path(), Order::None),
+        ["emdb, ordered", directory] => singles::emdb(tempfile::tempdir_in(directory)?.path(), Order::Keys),
         ["compaction", directory] => compaction::pentad(tempfile::tempdir_in(directory)?.path()),
         ["LMDB", directory] => compaction::lmdb(directory.as_ref()),
         _ => Err(
