@@ -18,6 +18,7 @@ pub(crate) const ALLOWED: &[&str] = &[
     "crates/engine/src/env/memory/allocator.rs",
     "crates/engine/src/env/memory/bus_error.rs",
     "crates/engine/src/env/memory/mapping.rs",
+    "crates/engine/src/env/memory/mapping/tests.rs",
     "crates/engine/src/env/memory/page_cache.rs",
     "crates/engine/src/env/memory/prefetch.rs",
     "crates/engine/src/env/memory/private_map.rs",

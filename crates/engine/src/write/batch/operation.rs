@@ -17,32 +17,30 @@
 //!
 //! Invariant: a [`Span`] is only valid for the [`Contents`] that created it.
 
+mod forms;
 mod loads;
 mod omission;
 mod summary;
 
-use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use pentad_core::limits::clip_key;
 
+use self::forms::{Computed, HashKey, MakeValue, SystemOperation};
+pub(crate) use self::forms::{Content, Operation, Span, StoreKeyspace, StoredValue, SystemValue};
 use self::omission::is_short_row;
 use self::summary::Summary;
 use super::buffer_pool::{self, POOLED_BYTES_MIN};
 use super::condition::{Condition, IfUnmet};
 use super::payload::{Payload, PayloadSource};
 use super::reads::{RangeCondition, bytes_of};
-use super::{Expect, Expiry, Outcome};
+use super::{Expect, Expiry};
 use crate::env::reserve_large;
 use crate::format::keyspace::Bounds;
-use crate::format::keyspace::Keyspace;
 use crate::format::limits::KEY_BYTES_MAX;
 use crate::numbers::Sequence;
-use crate::record_log::share::SharedValue;
-use crate::value::Value;
-use crate::write::stream::{Staged, StagedStream};
+use crate::write::stream::Staged;
 
 /// Longer borrowed values get their own allocation, so that the buffer does not have to move for them.
 const COPIED_BORROWED_MAX: usize = 32 << 10;
@@ -56,153 +54,6 @@ const KEPT_OPERATIONS_MAX: usize = 64;
 
 /// A hash counts this many bytes in place of a key.
 const HASH_BYTES: u64 = 8;
-
-/// A range of bytes in the buffer of a batch.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Span {
-    pub(super) start: usize,
-    pub(super) length: usize,
-}
-
-/// The value of a put.
-#[derive(Clone, Debug)]
-pub(crate) enum Content {
-    /// A short value in the buffer of the batch.
-    Copied(Span),
-    /// A value that the caller has handed over, or the copy of a long borrowed value.
-    Bytes(Bytes),
-    /// A value whose bytes the batch does not hold itself. The two other kinds are plain.
-    Stored(Box<StoredValue>),
-}
-
-impl Content {
-    #[inline]
-    fn plain_length(&self) -> Option<usize> {
-        match self {
-            Self::Copied(span) => Some(span.length),
-            Self::Bytes(bytes) => Some(bytes.len()),
-            Self::Stored(_) => None,
-        }
-    }
-}
-
-/// A value that the store or a record log holds.
-#[derive(Clone, Debug)]
-pub(crate) enum StoredValue {
-    /// A value that was read from a store.
-    Value(Value),
-    /// A value that was written in pieces, and waits for its commit.
-    Stream(StagedStream),
-    /// A part of a record in a record log.
-    Shared(SharedValue),
-}
-
-/// One step of a batch. It applies to the keyspace of the last `Enter` before it, or else to that of the
-/// committing handle.
-#[derive(Clone, Debug)]
-pub(crate) enum Operation {
-    Put {
-        key: Span,
-        value: Content,
-        expiry: Expiry,
-    },
-    /// Puts a hash-only entry.
-    PutHash {
-        hash: HashKey,
-        value: Content,
-    },
-    Delete {
-        key: Span,
-    },
-    /// Deletes the entry of the key, and the hash-only entry under its hash.
-    DeleteAny {
-        key: Span,
-    },
-    /// Deletes every entry whose key has this hash.
-    DeleteHash {
-        hash: u64,
-    },
-    Rename {
-        from: Span,
-        to: Span,
-    },
-    /// Keeps the deadline. Only a new counter gets `expiry`.
-    Increment {
-        key: Span,
-        delta: i64,
-        expiry: Expiry,
-    },
-    /// Clears the deadline.
-    SaturatingIncrement {
-        key: Span,
-        delta: i64,
-    },
-    /// Deletes all keys between the bounds.
-    DeleteRange {
-        lower: Bound<Span>,
-        upper: Bound<Span>,
-    },
-    SetExpiry {
-        key: Span,
-        expiry: Expiry,
-    },
-    /// The following operations apply to another keyspace.
-    Enter(StoreKeyspace),
-    DropNamespace {
-        name: Span,
-    },
-}
-
-/// A hash in 8 big-endian bytes, which the index takes as the key of a hash-only entry.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct HashKey(pub(crate) [u8; 8]);
-
-impl HashKey {
-    #[inline]
-    pub(crate) fn get(self) -> u64 {
-        u64::from_be_bytes(self.0)
-    }
-}
-
-/// A keyspace of a particular store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct StoreKeyspace {
-    /// The random id of the store, so that a commit can refuse the namespace of another store.
-    pub(crate) incarnation: [u8; 16],
-    pub(crate) keyspace: Keyspace,
-}
-
-/// An operation on a system entry.
-#[derive(Clone, Debug)]
-pub(crate) struct SystemOperation {
-    pub(crate) key: Span,
-    pub(crate) value: SystemValue,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum SystemValue {
-    Given(Content),
-    Computed(Computed),
-    Delete,
-}
-
-/// Computes a value from the outcome of its batch.
-#[derive(Clone)]
-pub(crate) struct Computed(Arc<MakeValue>);
-
-type MakeValue = dyn Fn(&Outcome) -> Vec<u8> + Send + Sync;
-
-impl Computed {
-    pub(crate) fn of(&self, outcome: &Outcome) -> Vec<u8> {
-        (self.0)(outcome)
-    }
-}
-
-impl fmt::Debug for Computed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Computed")
-    }
-}
 
 /// The operations of a batch with their keys and values, and a summary.
 #[derive(Clone, Debug, Default)]

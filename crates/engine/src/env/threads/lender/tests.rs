@@ -1,3 +1,5 @@
+//! Tests that a lent value outlives its loans, and is freed with the last one.
+
 use super::*;
 
 #[cfg(not(loom))]
