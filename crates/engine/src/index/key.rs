@@ -62,8 +62,8 @@ pub(crate) struct Change<'a> {
     pub(crate) version: Version,
     /// The write order of the version: its commit, and its position in that commit.
     pub(crate) rank: Rank,
-    /// The previous version, as [`Index::resolve`](super::Index::resolve) found it. If it is missing or
-    /// stale, the index only pays for another lookup.
+    /// The previous version, as [`Index::find_previous`](super::Index::find_previous) found it. The commit derives the
+    /// key revision from it. If it is stale when the change is applied, the index only pays for another lookup.
     pub(crate) before: Option<Version>,
     /// The slot of the key in the hash index. The hint saves a search when the change is applied.
     pub(crate) slot: SlotHint<'a>,

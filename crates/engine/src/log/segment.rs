@@ -377,8 +377,8 @@ impl Segment {
         starts
     }
 
-    /// The heap bytes of the frame starts, the page checksums, the dictionary, and the sets of the verified
-    /// values. A part that is not loaded counts as 0, and this call does not load it.
+    /// The heap bytes of the frame starts and revisions, the page checksums, the dictionary, and the sets of the
+    /// verified values. A part that is not loaded counts as 0, and this call does not load it.
     pub(crate) fn memory_bytes(&self) -> u64 {
         let value_bitmaps = self.verified_values.memory_bytes();
         let dictionary = self.dictionary.get().map_or(0, |bytes| bytes.len() as u64);

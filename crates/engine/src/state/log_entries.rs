@@ -175,7 +175,7 @@ impl LogReader for PinnedReader<'_> {
         let Some(previous) = logged_version(self.cached.table(), address, name, self.alignment) else {
             return decoded();
         };
-        debug_assert!(name.space == Space::Hashes || decoded() == Some(previous), "both decoders agree");
+        debug_assert!(decoded().is_none_or(|decoded| decoded == previous), "both decoders agree");
         Some(previous)
     }
 

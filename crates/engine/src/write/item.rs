@@ -1,8 +1,7 @@
 //! [`Item`]: an entry that a commit will write.
 //!
-//! The evaluation of a batch creates the items, unless it has only blind puts. The group leader then uses each item twice: [`Item::entry`]
-//! gives its form for the log, and [`Item::name`], [`Item::kind`] and [`Item::size`] describe it to the
-//! index.
+//! The evaluation of a batch creates the items; most blind puts need none. [`Item::entry`] gives the form of an item
+//! for the log, and [`Item::name`], [`Item::kind`] and [`Item::size`] describe it to the index.
 //!
 //! The two forms name an entry differently. The log uses a `Subject`. The index uses key bytes in a `Space`,
 //! which tells keys, hashes and system entries apart, and the store's own keyspace from the namespaces.

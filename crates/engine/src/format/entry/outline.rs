@@ -75,7 +75,8 @@ impl Outline {
             return Some(self.fields_at);
         }
         let field = |flag: u16, length: u64| if others & flag == 0 { 0 } else { length };
-        let is_common = others & !(DEADLINE | REVISION) == 0 || others == TOMBSTONE;
+        let is_common =
+            others & !(DEADLINE | REVISION) == 0 || (others == TOMBSTONE && self.payload_length == 0);
         is_common.then(|| self.fields_at + field(DEADLINE, 8) + field(REVISION, KeyRevision::BYTES))
     }
 

@@ -218,6 +218,18 @@ proptest! {
 }
 
 #[test]
+fn a_value_whose_flags_are_damaged_has_not_the_outline_of_a_tombstone() {
+    let place = Place::Inline { length: 5, checksum: 9 };
+    let mut bytes = Vec::new();
+    EntryHeader { subject: Subject::Key(b"key"), place, deadline: None, moved: None, revision: None }
+        .encode(&mut bytes);
+    bytes[0] ^= 1;
+    let outline = Outline::of(&bytes);
+    assert!(outline.is_tombstone());
+    assert_eq!(outline.name_at(Naming::Key), None);
+}
+
+#[test]
 fn a_short_entry_costs_twelve_bytes() {
     let header = EntryHeader {
         subject: Subject::Key(b"0123456789abcdef"),

@@ -1,6 +1,6 @@
 //! Reads the version that a commit replaces, from the outline of its entry.
 //!
-//! Invariant: whenever it answers, the general decoder would give the same version.
+//! Invariant: for an intact entry, the general decoder would give the same version.
 
 use crate::format::CHUNKED_ABOVE;
 use crate::format::address::Address;

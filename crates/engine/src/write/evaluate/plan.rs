@@ -1,8 +1,8 @@
 //! [`Plan`]: the entries that an evaluated batch writes, and the outcome that its caller gets.
 //!
-//! The evaluation starts with an empty plan and adds one item for each entry, except for blind puts. It then compresses the values,
-//! and adds the system entries last. The group leader reserves `bytes_max` in the log, and writes the items
-//! as one frame.
+//! The evaluation starts with an empty plan and adds one item for each entry, except for blind puts. It then compresses
+//! the values, and adds the system entries last. The group leader reserves `bytes_max` in the log, and writes the
+//! entries as one frame.
 //!
 //! Invariant: a plan that passes [`check_entries`] is within the public limits of a commit.
 
@@ -33,14 +33,14 @@ pub(crate) struct Plan<'g> {
     pub(super) blind: Option<&'g Batch>,
     /// The other entries to write, in order.
     pub(crate) items: Vec<Item<'g>>,
-    /// Whether it is known that no two items have the same key.
+    /// Whether it is known that no two entries have the same key.
     pub(crate) has_distinct_keys: bool,
     /// Bytes of the keys and values in the frame. A replica adds the short stream files that it puts or
     /// moves, because another replica may have these values in its frame.
     pub(crate) bytes: u64,
     /// The part of `bytes` that is copied from streams. The limit of a batch leaves this part out.
     pub(crate) stream_bytes: u64,
-    /// The most bytes that the items can take in the frame.
+    /// The most bytes that the entries can take in the frame.
     pub(crate) bytes_max: u64,
     /// Whether a value is compressed.
     pub(crate) is_compressed: bool,

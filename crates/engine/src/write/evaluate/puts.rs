@@ -1,6 +1,7 @@
 //! The fast path of the evaluation: plans a batch of *blind* puts, which depend on no stored entry.
 //!
-//! Such puts never become items. The plan refers to the batch, and the encoder reads them from there.
+//! The plan refers to the batch, and the encoder reads the puts from there. A put that is compressed, chunked or
+//! weighed against a size bound needs an item, so it takes the general evaluation.
 //!
 //! Invariant: the plan writes the same entries as the general evaluation of each operation would, and counts the
 //! same bytes.
