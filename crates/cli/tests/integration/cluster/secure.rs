@@ -42,7 +42,8 @@ fn three_nodes_encrypt_and_clients_do_what_their_tokens_allow() {
         assert!(unset.status.code() == Some(2) && unset.stdout.is_empty(), "{unset:?}");
     }
     let shop = certs.keep("shop", &create(&["--name", "shop", "--scope", "read,write", "--prefix", "shop:"]));
-    let reader = certs.keep("reader", &create(&["--scope", "read", "--no-namespaces"]));
+    let reader = certs.keep("reader", &create(&["--scope", "read"]));
+    let main = certs.keep("main", &create(&["--scope", "read", "--no-namespaces"]));
     let admin = certs.keep("admin", &create(&["--scope", "admin"]));
     let short = certs.keep("short", &create(&["--scope", "read", "--ttl", "1s"]));
     let with = |token: &str, arguments: &[&str]| {
@@ -56,6 +57,8 @@ fn three_nodes_encrypt_and_clients_do_what_their_tokens_allow() {
     refused(&with(&reader, &["cluster", "remove", "1"]), "lacks the scope admin");
     refused(&with(&reader, &["--namespace", "pentad-tokens", "scan"]), "lacks the scope admin");
     done(&with(&admin, &["put", "other", "1"]));
+    assert_eq!(done(&with(&main, &["get", "other"])), "1");
+    refused(&with(&main, &["--namespace", "orders", "scan"]), "is good for keys outside of namespaces only");
 
     // A token works on every single node moments after another node created it.
     for node in &cluster.nodes {

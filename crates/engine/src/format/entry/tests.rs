@@ -49,7 +49,12 @@ fn check_outline(bytes: &[u8], header: &EntryHeader<'_>) {
         };
         let place = if outline.is_tombstone() { Place::None } else { value };
         let deadline = outline.deadline_at().map(|offset| Timestamp(u64_at(bytes, at(offset))));
-        assert_eq!((subject, place, deadline), (header.subject, header.place, header.deadline));
+        assert_eq!((place, deadline), (header.place, header.deadline));
+        match header.subject {
+            // The log stores a system entry under the number of a reserved namespace.
+            Subject::System(key) => assert_eq!(subject, Subject::Named(&[&[0xff; 4], key].concat())),
+            _ => assert_eq!(subject, header.subject),
+        }
         assert_eq!(at(outline.key_length), key_length);
     }
 

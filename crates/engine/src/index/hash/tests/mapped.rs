@@ -79,6 +79,7 @@ fn candidates(table: &SlotTable, hash: u64) -> Vec<Address> {
 #[test]
 fn lookups_in_place_find_the_same_candidates_and_verify_each_group_once() {
     let Tables { original, checkpoint, mapped } = tables();
+    let directory_bytes = mapped.memory_bytes();
 
     // One lookup reads one group.
     mapped.first(spread(1));
@@ -95,7 +96,8 @@ fn lookups_in_place_find_the_same_candidates_and_verify_each_group_once() {
 
     // The lookups have read each group once, and have not copied the pages into memory.
     assert_eq!(checkpoint.reads.load(Ordering::Relaxed), checkpoint.groups.len());
-    assert!(mapped.memory_bytes() < original.memory_bytes() / 8);
+    assert_eq!(mapped.memory_bytes(), directory_bytes);
+    assert!(directory_bytes < original.memory_bytes() / 4);
 }
 
 #[test]
