@@ -26,7 +26,13 @@ const VALUE: [u8; 100] = [0x5a; 100];
 const DIRECTORY: &str = "PENTAD_INSTRUCTIONS_DIRECTORY";
 
 /// The most instructions of a call, with the loop around it.
-const BUDGETS: [(&str, f64); 3] = [("pentad-any: get", 999.0), ("read", 999.0), ("exists", 999.0)];
+const BUDGETS: [(&str, f64); 5] = [
+    ("pentad-any: get", 395.0),
+    ("read", 430.0),
+    ("exists", 355.0),
+    ("batch_write of 1,000, overwrites", 1_700_000.0),
+    ("pentad-any: put, overwrites", 6_500.0),
+];
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -127,7 +133,7 @@ fn run_workloads(directory: &Path) -> Outcome {
     let keys = Vec::from_iter((0..ROWS).map(key));
     count("pentad-any: get", ROWS, |number| any.get(keys[number as usize]));
     count("read", ROWS, |number| at_once(traits.read(&keys[number as usize])));
-    count("exists", ROWS, |number| at_once(traits.exists(&keys[number as usize])));
+    count("exists", ROWS, |number| at_once(AsyncDataStoreReader::exists(&traits, &keys[number as usize])));
     count("put", 10_000, |number| store.put(key(number), &VALUE));
     count("batch of 1,000", 50, |number| store.commit(batch(number)));
     count("delete", 5_000, |number| store.delete(key(number)));
