@@ -172,6 +172,8 @@ impl Sanitizer {
         Ok(workspace
             .cargo(&line)
             .variable("RUSTC_BOOTSTRAP", "1")
+            // Reports and suppressions need the names of functions.
+            .variable("CARGO_PROFILE_RELEASE_STRIP", "false")
             .variable("RUSTFLAGS", &flags)
             .variable(self.options, &options))
     }
