@@ -71,4 +71,5 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: apt-get update -qq && apt-get install --yes -qq llvm
+      - run: rustup component add rust-src
       - run: cargo xtask sanitize ${{ matrix.tool }}

@@ -4,9 +4,8 @@
 //! a race or an overflow.
 //!
 //! Sanitizers are an unstable option of rustc, but the stable toolchain has their run-time libraries, so
-//! `RUSTC_BOOTSTRAP=1` is enough. The standard library itself is not instrumented.
-//! `crates/engine/src/env/threads/watched.rs` explains the consequence for locks, and `sanitize/thread.supp` the
-//! others.
+//! `RUSTC_BOOTSTRAP=1` is enough. ThreadSanitizer cannot follow the locks and fences of an uninstrumented standard
+//! library, so its build includes that library.
 
 use clap::{Args, ValueEnum};
 
@@ -132,7 +131,7 @@ impl Sanitizer {
                 remedy: format!("use a toolchain from rustup for {TARGET}, which includes it"),
             });
         }
-        // Without symbols, no suppression works and no report is readable.
+        // Without symbols, no report is readable.
         Task::program("llvm-symbolizer", &["--version"]).answer().map(drop).map_err(|_| Error::Missing {
             requirement: "llvm-symbolizer on the path".to_owned(),
             remedy: "install LLVM's tools (Debian: `apt-get install llvm`)".to_owned(),
@@ -164,18 +163,19 @@ impl Sanitizer {
             "-Zsanitizer={} -Cunsafe-allow-abi-mismatch=sanitizer --cfg watched -Cforce-frame-pointers=yes",
             self.name
         );
-        let suppressions = workspace.root().join("xtask/src/commands/sanitize/thread.supp");
-        let options = match self.library {
-            "tsan" => format!("suppressions={}", suppressions.display()),
-            _ => "detect_leaks=1".to_owned(),
-        };
+        let mut options = "detect_leaks=1";
+        if self.library == "tsan" {
+            line.insert(1, "-Zbuild-std=std,test");
+            options = "";
+        }
         Ok(workspace
             .cargo(&line)
             .variable("RUSTC_BOOTSTRAP", "1")
-            // Reports and suppressions need the names of functions.
+            .variable("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "8")
+            // Reports need the names of functions.
             .variable("CARGO_PROFILE_RELEASE_STRIP", "false")
             .variable("RUSTFLAGS", &flags)
-            .variable(self.options, &options))
+            .variable(self.options, options))
     }
 }
 
@@ -210,25 +210,6 @@ fn miri(workspace: &Workspace) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::{ADDRESS, THREAD};
-
-    #[test]
-    fn nothing_of_ours_is_suppressed_and_every_suppression_has_a_reason() {
-        let suppressions = include_str!("sanitize/thread.supp");
-        let mut reasons = 0;
-        for line in suppressions.lines() {
-            match line.strip_prefix("race:") {
-                None if line.is_empty() => reasons = 0,
-                None => {
-                    assert!(line.starts_with('#'), "neither a reason nor a race: {line}");
-                    reasons += 1;
-                }
-                Some(function) => {
-                    assert!(reasons > 0, "no reason before {line}");
-                    assert!(!function.contains("pentad"), "{line} hides races of ours");
-                }
-            }
-        }
-    }
 
     #[test]
     fn the_planted_tests_are_where_the_sanitizers_look_for_them() {

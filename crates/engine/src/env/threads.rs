@@ -8,5 +8,3 @@ pub(super) mod pool;
 pub(super) mod proven;
 pub(crate) mod sync;
 pub(super) mod trigger;
-#[cfg(watched)]
-mod watched;

@@ -1,10 +1,3 @@
-//! Locks: the standard ones, or with `--cfg watched` those that ThreadSanitizer can follow.
-//!
-//! All locks in the engine come from here, except in code that is modelled with Loom, which uses `sync.rs`.
-//! `cargo xtask sanitize thread` reports data under a standard lock as a race.
+//! The locks of the engine. Code that is modelled with Loom uses those of `sync.rs` instead.
 
-#[cfg(not(watched))]
 pub(crate) use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, RwLock};
-
-#[cfg(watched)]
-pub(crate) use super::watched::{Condvar, Mutex, MutexGuard, OnceLock, RwLock};
