@@ -343,7 +343,7 @@ impl<'a> PointReader<'a> {
         let range_deletes = index.range_tombstones();
         let hash = self.hash_of(target);
         // A read by hash needs the newest of all entries with that hash, so its candidate must be the only one.
-        let mut key_to_seek = self.key_of(target).filter(|_| !self.is_by_hash(target));
+        let mut key_to_seek = if self.is_by_hash(target) { None } else { self.key_of(target) };
         let mut probe =
             if key_to_seek.is_some() { index.first_candidate(hash) } else { index.only_candidate(hash) };
         loop {

@@ -80,7 +80,8 @@ impl Encoded {
             planted::split_frame(writer, frames, frame, plan, ordinal);
             let revision = (!change.revision.is_first()).then_some(change.revision);
             let position = if let Some(value) = change.value {
-                let (subject, deadline) = (change.subject(), change.version.deadline());
+                let subject = change.subject();
+                let deadline = change.version.deadline();
                 let value = FrameValue::Inline(value);
                 frames.append(frame, &FrameEntry { subject, value, deadline, moved: None, revision })
             } else {

@@ -54,14 +54,16 @@ impl Outline {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn of_logged(fixed: &[u8]) -> Self {
         let word = u64_at(fixed, 0);
-        let (flags, key_length) = ((word & 0xffff) as u16, word >> 16 & 0xffff);
+        let flags = (word & 0xffff) as u16;
+        let key_length = word >> 16 & 0xffff;
         Self { flags, fields_at: Self::BYTES, key_length, payload_length: word >> 32 }
     }
 
     /// [`Self::of`] in one comparison, if the entry has no flag and a key of this length.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn of_first_version(fixed: &[u8], key_length: usize) -> Option<Self> {
-        let (word, key_length) = (u64_at(fixed, 0), key_length as u64);
+        let word = u64_at(fixed, 0);
+        let key_length = key_length as u64;
         let outline = Self { flags: 0, fields_at: Self::BYTES, key_length, payload_length: word >> 32 };
         ((word & 0xffff_ffff).rotate_right(16) == key_length).then_some(outline)
     }

@@ -96,7 +96,8 @@ impl State {
         let level = self.level();
         // The prefix of this round, and the bit by which its split divides it.
         let longer_prefix = mixed.0 >> (63 - level);
-        let (prefix, moves) = (longer_prefix >> 1, longer_prefix & 1 == 1);
+        let prefix = longer_prefix >> 1;
+        let moves = longer_prefix & 1 == 1;
         let mut is_split = prefix < self.splits_done();
         let mut is_rewritten = false;
         if self.is_splitting() {

@@ -82,7 +82,8 @@ fn loom_a_lent_value_is_not_freed() {
         lender.replace_among(first, std::iter::empty);
         let shared = Arc::new((lender, Hazard(AtomicPtr::new(null_mut()))));
         let reader = loom::thread::spawn({
-            let (shared, weak) = (Arc::clone(&shared), weak.clone());
+            let shared = Arc::clone(&shared);
+            let weak = weak.clone();
             move || {
                 if let Some(loan) = shared.0.lend_with(&shared.1) {
                     assert!(weak.strong_count() > 0 || !std::ptr::eq(weak.as_ptr(), &*loan));

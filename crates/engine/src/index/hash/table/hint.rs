@@ -67,7 +67,8 @@ impl SlotTable {
             && let page @ Some(_) = self.directory.in_memory(choice.page)
         {
             let fingerprint = Fingerprint::new(mixed, choice.consumed);
-            let (page_number, home) = (choice.page as u32, home(mixed) as u8);
+            let page_number = choice.page as u32;
+            let home = home(mixed) as u8;
             return SlotHint { page, state, page_number, fingerprint, home, line: home, slot: 0 };
         }
         self.fetch_without_hint(hash);
