@@ -137,7 +137,7 @@ pub(crate) use memory::limit::{StoreBytes, memory_limit};
 pub(crate) use memory::mapping::{HeldBytes, StoreMap, WeakStoreMap, zeroed_words};
 pub use memory::mapping::{Map, WeakMap};
 pub(crate) use memory::page_cache::{EXTENT_BYTES, Pages, extents};
-pub(crate) use memory::prefetch::{BURST, prefetch, prefetch_all, prefetch_bytes};
+pub(crate) use memory::prefetch::{BURST, prefetch, prefetch_all, prefetch_lines};
 pub(crate) use memory::preload::Preload;
 pub use memory::private_map::PrivateMap;
 #[cfg(not(loom))]
@@ -151,7 +151,7 @@ pub use memory::region::Region;
 pub use memory::scratch::ScratchMap;
 pub(crate) use memory::scratch::{DamageListener, Scratch, default_index_memory};
 #[cfg(not(loom))]
-pub(crate) use memory::simd::matching_fields;
+pub(crate) use memory::simd::{matching_fields, zero_fields};
 pub(crate) use memory::spill_vec::SpillVec;
 pub use random::{OsRandom, Random};
 #[doc(hidden)]

@@ -71,7 +71,7 @@ impl AsyncDataStoreReader for LocalBackend {
                 self.store.get_with_hashed_then(
                     key,
                     #[inline(always)]
-                    move |result| Poll::Ready(result.map_err(|error| self.key_error(key, error))),
+                    move |key, result| Poll::Ready(result.map_err(|error| self.key_error(key, error))),
                 )
             },
         )

@@ -283,16 +283,23 @@ impl Queue {
     /// if it changes one of the turn's keys, has a [fence](FENCE), or has to wait for another turn.
     #[inline]
     pub fn write(&self, turn: Option<u64>, has_fence: bool, keys: impl FnOnce() -> KeySet) -> Ticket {
-        if !self.0.is_active.load(SeqCst) {
-            self.0.unlisted.fetch_add(1, SeqCst);
-            let ticket = self.ticket(Position::Unlisted);
-            // A turn may have activated the queue without seeing the raised counter. In that case the ticket
-            // is dropped, which lowers the counter, and the write is listed after all.
-            if !self.0.is_active.load(SeqCst) {
-                return ticket;
-            }
+        self.write_unlisted().unwrap_or_else(|| self.list_write(turn, has_fence, keys()))
+    }
+
+    /// The ticket of a write that need not wait. `None` if the queue is active.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn write_unlisted(&self) -> Option<Ticket> {
+        if self.0.is_active.load(SeqCst) {
+            return None;
         }
-        self.list_write(turn, has_fence, keys())
+        self.0.unlisted.fetch_add(1, SeqCst);
+        // A turn may have activated the queue without seeing the raised counter. The write is then listed after all.
+        if self.0.is_active.load(SeqCst) {
+            self.0.end_unlisted_write();
+            return None;
+        }
+        Some(self.ticket(Position::Unlisted))
     }
 
     /// [`Queue::write`] for a write without a fence.
@@ -376,6 +383,13 @@ impl Ticket {
     /// The random id by which a write names this turn. The ticket of a write returns 0.
     pub fn id(&self) -> u64 {
         if let Position::Turn { id, .. } = self.position { id } else { 0 }
+    }
+
+    /// Whether the ticket may have to wait. The others are ready at once, and are never turned away.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_listed(&self) -> bool {
+        !matches!(self.position, Position::Unlisted)
     }
 
     /// Whether the store may remove this write's [fence](FENCE): the write has one, and no other write has
@@ -498,9 +512,31 @@ impl Ticket {
     }
 }
 
+impl Shared {
+    #[inline]
+    fn end_unlisted_write(&self) {
+        let is_last = self.unlisted.fetch_sub(1, SeqCst) == 1;
+        if is_last && self.is_active.load(SeqCst) {
+            self.remove_unlisted_entry();
+        }
+    }
+
+    #[cold]
+    fn remove_unlisted_entry(&self) {
+        // Even an empty change removes the entry that stands for the unlisted writes.
+        self.change(|_| ());
+    }
+}
+
 impl Drop for Ticket {
     #[inline]
     fn drop(&mut self) {
+        if self.is_listed() { self.leave_list() } else { self.shared.end_unlisted_write() }
+    }
+}
+
+impl Ticket {
+    fn leave_list(&self) {
         let shared = &*self.shared;
         match self.position {
             Position::Turn { number, id } => shared.change(|state| {
@@ -518,13 +554,7 @@ impl Drop for Ticket {
                     });
                 }
             }
-            Position::Unlisted => {
-                let is_last = shared.unlisted.fetch_sub(1, SeqCst) == 1;
-                if is_last && shared.is_active.load(SeqCst) {
-                    // Even an empty change removes the entry that stands for the unlisted writes.
-                    shared.change(|_| ());
-                }
-            }
+            Position::Unlisted => {}
         }
     }
 }

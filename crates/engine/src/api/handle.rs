@@ -28,7 +28,6 @@ use pentad_core::turns::{Claim, Ticket, turn_of_thread};
 use crate::env::Permission;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
-use crate::likely::likely_ok;
 use crate::log::create::IfMissing;
 use crate::log::head::{Flag, Flags, Word};
 use crate::log::leadership::Permit;
@@ -49,7 +48,7 @@ use crate::write::executor::Executor;
 use crate::write::future::CommitFuture;
 use crate::write::job::{Job, JobResult, check_limits};
 use crate::write::stream::StreamWriter;
-use crate::write::turns::{turned_away, wait_for_turns, written_keys};
+use crate::write::turns::{wait_for_turns, written_keys};
 
 #[derive(Debug)]
 pub(crate) enum Handle {
@@ -296,25 +295,20 @@ impl Handle {
     }
 
     /// Runs one job, and waits for its result. A commit first waits for the turns on its keys.
-    pub(crate) fn run(&self, mut job: Job) -> JobResult {
-        likely_ok!(self.check(&job));
-        let (store, _permit) = match likely_ok!(self.route(std::slice::from_ref(&job))) {
-            Route::Local(store, permit) => (store, permit),
-            Route::Forwarded(member) => return member.commit(job),
-        };
-        let committer = &store.committer;
-        // A forked child must not touch the turns of its parent.
-        likely_ok!(committer.check_writable());
-        committer.prefetch(&job);
-        if let Some(ticket) = committer.ticket(&mut job) {
-            likely_ok!(wait_for_turns(ticket, &store.state.options));
-            // A long exclusive transaction refuses a batch that must not wait for it.
-            if ticket.is_turned_away() {
-                std::hint::cold_path();
-                return Err(turned_away());
-            }
+    #[inline]
+    pub(crate) fn run(&self, job: Job) -> JobResult {
+        match self {
+            Self::Locked(store) => store.committer.run_after_turns(job),
+            Self::Following(..) => self.route_and_run(job),
         }
-        committer.run(job)
+    }
+
+    fn route_and_run(&self, job: Job) -> JobResult {
+        self.check(&job)?;
+        match self.route(std::slice::from_ref(&job))? {
+            Route::Local(store, _permit) => store.committer.run_after_turns(job),
+            Route::Forwarded(member) => member.commit(job),
+        }
     }
 
     /// Runs jobs that have passed [`Self::check`], in order. They wait for the turns as one write.
@@ -342,7 +336,6 @@ impl Handle {
             Route::Local(store, permit) => {
                 store.committer.check_writable()?;
                 self.check(&job)?;
-                store.committer.prefetch(&job);
                 Ok(CommitFuture::after_turns(Arc::clone(&store.committer), job, permit))
             }
         }

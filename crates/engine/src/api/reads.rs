@@ -42,10 +42,10 @@ impl Store {
     /// is never returned.
     #[cfg_attr(optimized, inline(always))]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        let key = key.as_ref();
         self.read_point(
+            key.as_ref(),
             #[inline(always)]
-            move |reader| reader.get(Target::Key(key)),
+            move |reader, key| reader.get(Target::Key(key)),
         )
     }
 
@@ -77,10 +77,10 @@ impl Store {
     /// As [`Store::get`].
     #[cfg_attr(optimized, inline(always))]
     pub fn with_value<R>(&self, key: impl AsRef<[u8]>, read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
-        let key = key.as_ref();
         self.read_point(
+            key.as_ref(),
             #[inline(always)]
-            move |reader| reader.with_value(key, read),
+            move |reader, key| reader.with_value(key, read),
         )
     }
 
@@ -113,10 +113,10 @@ impl Store {
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) if a damaged key leaves the answer unknown.
     #[cfg_attr(optimized, inline(always))]
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        let key = key.as_ref();
         self.read_point(
+            key.as_ref(),
             #[inline(always)]
-            move |reader| reader.contains(Target::Key(key)),
+            move |reader, key| reader.contains(Target::Key(key)),
         )
     }
 
@@ -148,8 +148,9 @@ impl Store {
     #[cfg_attr(optimized, inline(always))]
     pub fn get_hashed(&self, hash: u64) -> Result<Option<Value>> {
         self.read_point(
+            hash,
             #[inline(always)]
-            move |reader| reader.get(Target::Hash(hash)),
+            move |reader, hash| reader.get(Target::Hash(hash)),
         )
     }
 
@@ -171,8 +172,9 @@ impl Store {
     #[cfg_attr(optimized, inline(always))]
     pub fn contains_hash(&self, hash: u64) -> Result<bool> {
         self.read_point(
+            hash,
             #[inline(always)]
-            move |reader| reader.contains(Target::Hash(hash)),
+            move |reader, hash| reader.contains(Target::Hash(hash)),
         )
     }
 
@@ -183,10 +185,10 @@ impl Store {
     /// As [`Store::get`].
     #[cfg_attr(optimized, inline(always))]
     pub fn get_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        let key = key.as_ref();
         self.read_point(
+            key.as_ref(),
             #[inline(always)]
-            move |reader| reader.get(Target::KeyOrHash(key)),
+            move |reader, key| reader.get(Target::KeyOrHash(key)),
         )
     }
 
@@ -229,10 +231,10 @@ impl Store {
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) if a damaged key leaves the answer unknown.
     #[cfg_attr(optimized, inline(always))]
     pub fn contains_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        let key = key.as_ref();
         self.read_point(
+            key.as_ref(),
             #[inline(always)]
-            move |reader| reader.contains(Target::KeyOrHash(key)),
+            move |reader, key| reader.contains(Target::KeyOrHash(key)),
         )
     }
 
@@ -361,42 +363,59 @@ impl Store {
     #[cfg_attr(optimized, inline(always))]
     pub fn get_bytes_then<R>(&self, key: &[u8], finish: impl FnOnce(Result<Option<Bytes>>) -> R) -> R {
         self.read_point(
+            key,
             #[inline(always)]
-            move |reader| reader.get_bytes_then(key, finish),
+            move |reader, key| reader.get_bytes_then(key, finish),
         )
     }
 
     /// Passes the result of [`Store::get_with_hashed`] to `finish`.
     #[doc(hidden)]
     #[cfg_attr(optimized, inline(always))]
-    pub fn get_with_hashed_then<R>(&self, key: &[u8], finish: impl FnOnce(Result<Option<Value>>) -> R) -> R {
+    pub fn get_with_hashed_then<R>(
+        &self,
+        key: &[u8],
+        finish: impl FnOnce(&[u8], Result<Option<Value>>) -> R,
+    ) -> R {
         self.read_point(
+            key,
             #[inline(always)]
-            move |reader| reader.get_then(Target::KeyOrHash(key), finish),
+            move |reader, key| {
+                reader.get_then(
+                    Target::KeyOrHash(key),
+                    #[inline(always)]
+                    move |result| finish(key, result),
+                )
+            },
         )
     }
 
     /// Calls `read` with a reader of the present state.
     #[cfg_attr(optimized, inline(always))]
-    fn read_point<T>(&self, read: impl FnOnce(PointReader<'_>) -> T) -> T {
+    fn read_point<N, T>(&self, name: N, read: impl FnOnce(PointReader<'_>, N) -> T) -> T {
         if let Handle::Locked(store) = &**self.handle
             && self.keyspace.is_own()
         {
-            return read(PointReader::now(&store.state, Keyspace::OWN));
+            return read(PointReader::now(&store.state, Keyspace::OWN), name);
         }
         std::hint::cold_path();
-        // With a closure of its own, only this branch has to put the arguments into memory.
-        #[expect(clippy::redundant_closure, reason = "see above")]
-        self.read_any_point(
-            #[inline(always)]
-            move |reader| read(reader),
-        )
+        self.read_named_point(name, read)
     }
 
-    /// A function of its own, so that only followers and namespaces pay for their further steps.
+    /// `read` does not capture the key or the hash `name`, so that both arguments fit into registers.
     #[inline(never)]
-    fn read_any_point<T>(&self, read: impl FnOnce(PointReader<'_>) -> T) -> T {
-        read(PointReader::now(&self.state(), self.keyspace))
+    fn read_named_point<N, T>(&self, name: N, read: impl FnOnce(PointReader<'_>, N) -> T) -> T {
+        if let Handle::Locked(store) = &**self.handle
+            && !self.keyspace.is_own()
+        {
+            return read(PointReader::now(&store.state, self.keyspace), name);
+        }
+        self.read_any_point(name, read)
+    }
+
+    #[inline(never)]
+    fn read_any_point<N, T>(&self, name: N, read: impl FnOnce(PointReader<'_>, N) -> T) -> T {
+        read(PointReader::now(&self.state(), self.keyspace), name)
     }
 }
 

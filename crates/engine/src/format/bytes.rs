@@ -93,9 +93,42 @@ pub(crate) fn length_u64(length: usize) -> u64 {
     u64::try_from(length).expect("lengths in memory fit 64 bits")
 }
 
+/// Copies `from` to the start of `to`. For the usual lengths of keys and headers it avoids a call of `memcpy`, which
+/// would cost more than the copy.
+#[cfg_attr(optimized, inline(always))]
+pub(crate) fn copy_short(to: &mut [u8], from: &[u8]) {
+    /// The first and the last `N` bytes together cover `N` to `2 * N` bytes.
+    #[cfg_attr(optimized, inline(always))]
+    fn copy_ends<const N: usize>(to: &mut [u8], from: &[u8]) {
+        if let (Some(first), Some(last)) = (from.first_chunk::<N>(), from.last_chunk::<N>()) {
+            *to.first_chunk_mut().expect("the lengths are equal") = *first;
+            *to.last_chunk_mut().expect("the lengths are equal") = *last;
+        }
+    }
+
+    let to = &mut to[..from.len()];
+    match from.len() {
+        16..=32 => copy_ends::<16>(to, from),
+        33..=64 => copy_ends::<32>(to, from),
+        8..16 => copy_ends::<8>(to, from),
+        _ => to.copy_from_slice(from),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{BLOCK_BYTES, leading_zeros, trailing_zeros};
+    use super::{BLOCK_BYTES, copy_short, leading_zeros, trailing_zeros};
+
+    #[test]
+    fn a_short_copy_of_any_length_changes_only_its_own_bytes() {
+        for length in 0..80 {
+            let from = Vec::from_iter(1..=length);
+            let mut to = [0; 80];
+            copy_short(&mut to, &from);
+            let (copied, rest) = to.split_at(from.len());
+            assert_eq!((copied, leading_zeros(rest)), (&from[..], rest.len()));
+        }
+    }
 
     #[test]
     fn zeros_at_both_ends_are_counted_to_the_byte() {

@@ -420,6 +420,12 @@ impl<'a> EntryHeader<'a> {
     }
 
     pub(crate) fn encode(&self, buffer: &mut Vec<u8>) {
+        self.encode_with(|field| buffer.extend_from_slice(field));
+    }
+
+    /// Passes the encoded fields to `append`, in order.
+    #[inline]
+    pub(crate) fn encode_with(&self, mut append: impl FnMut(&[u8])) {
         let key = self.bare_key();
         let mut fixed = self.encode_fixed(key.len());
         let packing = self.packing();
@@ -427,51 +433,51 @@ impl<'a> EntryHeader<'a> {
             // The packed word replaces the flags and both lengths. The checksum stays.
             put_at(&mut fixed, 0, &word.encode());
         }
-        buffer.extend_from_slice(&fixed);
+        append(&fixed);
         if let Some(Packing { rank: Some(rank), .. }) = packing {
-            buffer.extend_from_slice(&rank.to_le_bytes());
+            append(&rank.to_le_bytes());
         }
         if let Some(deadline) = self.deadline {
-            buffer.extend_from_slice(&deadline.0.to_le_bytes());
+            append(&deadline.0.to_le_bytes());
         }
 
         let mut stored_revision = self.revision;
         if let Some(Packing { revision, .. }) = packing {
             stored_revision = revision;
         } else if let Some(moved) = self.moved {
-            buffer.extend_from_slice(&moved.sequence.0.to_le_bytes());
-            buffer.extend_from_slice(&moved.time.unwrap_or_default().0.to_le_bytes());
-            buffer.extend_from_slice(&moved.ordinal.to_le_bytes());
+            append(&moved.sequence.0.to_le_bytes());
+            append(&moved.time.unwrap_or_default().0.to_le_bytes());
+            append(&moved.ordinal.to_le_bytes());
             stored_revision = Some(self.revision.unwrap_or(KeyRevision::UNKNOWN));
         }
         if let Some(revision) = stored_revision {
-            buffer.extend_from_slice(&revision.encode());
+            append(&revision.encode());
         }
 
         if let Subject::Hash(hash) | Subject::NamedHash(_, hash) = self.subject {
-            buffer.extend_from_slice(&hash.to_le_bytes());
+            append(&hash.to_le_bytes());
         }
         match self.place {
             Place::None | Place::Inline { .. } => {}
-            Place::Compressed { .. } => buffer.extend_from_slice(&LZ4.to_le_bytes()),
+            Place::Compressed { .. } => append(&LZ4.to_le_bytes()),
             Place::External { segment, length, .. } => {
-                buffer.extend_from_slice(&segment.0.to_le_bytes());
-                buffer.extend_from_slice(&length.to_le_bytes());
+                append(&segment.0.to_le_bytes());
+                append(&length.to_le_bytes());
             }
             Place::Linked(LinkedPlace { segment, start, length, .. }) => {
-                buffer.extend_from_slice(&segment.0.to_le_bytes());
-                buffer.extend_from_slice(&start.to_le_bytes());
-                buffer.extend_from_slice(&length.to_le_bytes());
+                append(&segment.0.to_le_bytes());
+                append(&start.to_le_bytes());
+                append(&length.to_le_bytes());
             }
         }
         // The namespace id is big-endian and directly precedes the key, so the two form the full key.
         match self.subject {
             Subject::Key(_) | Subject::Hash(_) => {}
-            Subject::Named(full) => buffer.extend_from_slice(&full[..Keyspace::BYTES.min(full.len())]),
-            Subject::NamedHash(namespace, _) => buffer.extend_from_slice(&namespace.number().to_be_bytes()),
-            Subject::System(_) => buffer.extend_from_slice(&Keyspace::SYSTEM.number().to_be_bytes()),
+            Subject::Named(full) => append(&full[..Keyspace::BYTES.min(full.len())]),
+            Subject::NamedHash(namespace, _) => append(&namespace.number().to_be_bytes()),
+            Subject::System(_) => append(&Keyspace::SYSTEM.number().to_be_bytes()),
         }
-        buffer.extend_from_slice(key);
+        append(key);
     }
 
     /// The fixed part, in the form that is not packed.

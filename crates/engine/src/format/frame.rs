@@ -167,6 +167,7 @@ impl FrameHeader {
     /// Writes the header at the start of `bytes`, for a frame at `offset` of the segment with `nonce`.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn encode(&self, bytes: &mut [u8], body_checksum: u32, nonce: Nonce, offset: u64) {
+        let bytes: &mut [u8; BYTES] = bytes.first_chunk_mut().expect("the header fits");
         put_at(bytes, BODY_CHECKSUM_AT, &body_checksum.to_le_bytes());
         bytes[KIND_AT] = self.kind.code();
         bytes[FLAGS_AT] = if self.records_revisions { KEY_REVISIONS } else { 0 };

@@ -17,6 +17,7 @@
 
 use super::entries::Entries;
 use super::expiry::Deltas;
+use super::gc::{GarbageQueue, RangeTombstoneSet};
 use super::hash::{Bucket, Set};
 use super::key::{Change, IndexKey};
 use super::state::Index;
@@ -30,6 +31,37 @@ const PREFETCHED_CHANGES: usize = 32;
 /// A group of up to this many changes needs no prefetch. Its slots are still in the cache from
 /// [`Index::find_previous`], which looked up the previous versions before the group was written.
 const CACHED_CHANGES_MAX: usize = 256;
+
+/// The garbage and the changes of the counts that a group has caused so far.
+struct Tally<'a> {
+    garbage: &'a mut GarbageQueue,
+    deltas: Deltas,
+    last_commit: Sequence,
+}
+
+impl Tally<'_> {
+    /// Notes that a change in `space` has become the newest version of its key, in place of the value `replaced`.
+    #[cfg_attr(optimized, inline(always))]
+    fn replace(
+        &mut self,
+        change: &Change<'_>,
+        space: Space,
+        replaced: Option<&Version>,
+        ranges: Option<&RangeTombstoneSet>,
+    ) {
+        let (sequence, _) = change.rank;
+        self.last_commit = sequence;
+        // A key in a deleted range has already left the count of live keys. An expired version is passed on, because
+        // the live keys know whether it still counts.
+        let is_hidden =
+            |version| ranges.is_some_and(|ranges| ranges.hides_from_any(space, change.key, version));
+        let counted = replaced.filter(|version| !is_hidden(version)).copied();
+        self.deltas.replace(space.keyspace(change.key), change.hash, counted, Some(change.version));
+        if let Some(replaced) = replaced {
+            self.garbage.push_older(sequence, replaced.extent());
+        }
+    }
+}
 
 impl<E: Entries> Index<E> {
     /// Adds the versions of one or more commits, in log order. No view includes them until the caller
@@ -51,63 +83,64 @@ impl<E: Entries> Index<E> {
     #[cfg_attr(optimized, inline(always))]
     fn apply_all(&self, changes: &[Change<'_>], dropped: &mut dyn FnMut(&Extent)) {
         // The deltas begin with the keys that the range deletes of these commits remove. A later write to
-        // such a key then counts as a new key; see `counted` below.
+        // such a key then counts as a new key; see `Tally::replace`.
         let ranges = self.range_tombstones();
         let has_ranges = !ranges.is_empty();
-        let mut deltas = if has_ranges { self.take_range_deltas() } else { Deltas::default() };
+        let deltas = if has_ranges { self.take_range_deltas() } else { Deltas::default() };
         // The guard of the garbage queue is the writer lock.
         let mut garbage = self.writer();
         self.append_records(changes);
-        let mut last_commit = Sequence(0);
+        let mut tally = Tally { garbage: &mut garbage, deltas, last_commit: Sequence(0) };
         for chunk in changes.chunks(PREFETCHED_CHANGES) {
             if changes.len() > CACHED_CHANGES_MAX {
                 chunk.iter().for_each(|change| change.slot.prefetch());
             }
             for change in chunk {
-                if change.is_hidden {
-                    // The same commit writes this key again, so no view ever sees this version.
-                    std::hint::cold_path();
-                    dropped(&change.version.extent());
-                    continue;
-                }
-
-                let looked_up;
-                let previous = if self.make_newest_by_hint(change) {
-                    &change.before
+                let is_common = change.space == Space::Keys
+                    && change.version.is_lasting()
+                    && change.before.as_ref().is_none_or(Version::is_lasting)
+                    && !change.is_hidden
+                    && !has_ranges;
+                // Both branches take the same steps. In the first, the compiler omits those that cannot occur.
+                if is_common && self.make_newest_by_hint(change) {
+                    tally.replace(change, Space::Keys, change.before.as_ref(), None);
                 } else {
-                    looked_up = self.make_newest_by_lookup(change);
-                    &looked_up
-                };
-                // A tombstone is in the garbage queue already.
-                let replaced = previous.as_ref().filter(|previous| !previous.is_tombstone());
-                if !change.space.is_versioned() {
-                    self.drop_unversioned(change, replaced, dropped);
-                    continue;
+                    self.apply_any(change, &mut tally, &ranges, dropped);
                 }
-
-                let (sequence, _) = change.rank;
-                last_commit = sequence;
-                if let Some(replaced) = replaced {
-                    garbage.push_older(sequence, replaced.extent());
-                }
-                if change.version.is_tombstone() {
-                    if planted(Bug::TombstoneForgottenEarly) {
-                        self.forget(change.hash, change.version.address);
-                    }
-                    garbage.push_tombstone(sequence, change.hash, change.version.extent());
-                }
-
-                // A key in a deleted range has already left the count of live keys. An expired version is passed
-                // on, because the live keys know whether it still counts.
-                let is_counted = |version: &&Version| {
-                    !has_ranges || !ranges.hides_from_any(change.space, change.key, version)
-                };
-                let counted = replaced.filter(is_counted).copied();
-                deltas.replace(change.space.keyspace(change.key), change.hash, counted, Some(change.version));
             }
         }
         // Update the count under the lock, so that it agrees with the versions for every holder of the lock.
-        self.apply_deltas(last_commit, deltas);
+        self.live_keys().apply_deltas(tally.last_commit, &mut tally.deltas);
+    }
+
+    /// Steps 2 and 3 for a change of any kind.
+    #[inline(never)]
+    fn apply_any(
+        &self,
+        change: &Change<'_>,
+        tally: &mut Tally<'_>,
+        ranges: &RangeTombstoneSet,
+        dropped: &mut dyn FnMut(&Extent),
+    ) {
+        if change.is_hidden {
+            // The same commit writes this key again, so no view ever sees this version.
+            return dropped(&change.version.extent());
+        }
+        let previous =
+            if self.make_newest_by_hint(change) { change.before } else { self.make_newest_by_lookup(change) };
+        // A tombstone is in the garbage queue already.
+        let replaced = previous.as_ref().filter(|previous| !previous.is_tombstone());
+        if !change.space.is_versioned() {
+            return self.drop_unversioned(change, replaced, dropped);
+        }
+        tally.replace(change, change.space, replaced, Some(ranges));
+        if change.version.is_tombstone() {
+            if planted(Bug::TombstoneForgottenEarly) {
+                self.forget(change.hash, change.version.address);
+            }
+            let (sequence, _) = change.rank;
+            tally.garbage.push_tombstone(sequence, change.hash, change.version.extent());
+        }
     }
 
     /// Drops the version that a system entry has replaced, and the entry itself if it is a tombstone. No view
@@ -131,20 +164,33 @@ impl<E: Entries> Index<E> {
     /// Appends each change to the ordered index of its space.
     #[cfg_attr(optimized, inline(always))]
     fn append_records(&self, changes: &[Change<'_>]) {
+        if changes.iter().all(|change| change.space == Space::Keys && !change.is_hidden) {
+            self.append_to(Space::Keys, changes.iter());
+        } else {
+            self.append_by_space(changes);
+        }
+    }
+
+    #[inline(never)]
+    fn append_by_space(&self, changes: &[Change<'_>]) {
         // One bit for each space that has a change.
         let mut spaces = changes.iter().fold(0_u8, |spaces, change| spaces | (1 << change.space as u8));
         while spaces != 0 {
             // Take the lowest bit that is set, and clear it.
             let space = Space::ALL[spaces.trailing_zeros() as usize];
             spaces &= spaces - 1;
-            self.note_records_in(space);
-            let visible = changes.iter().filter(|change| change.space == space && !change.is_hidden);
-            let records = visible.map(|change| (change.key, change.version.address, change.version.kind));
-            let is_flush_due =
-                self.ordered(space).append(records, &self.keys_of(space), &self.merge_filter(space));
-            if is_flush_due {
-                self.flush_is_due.fire();
-            }
+            self.append_to(space, changes.iter().filter(|change| change.space == space && !change.is_hidden));
+        }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn append_to<'c>(&self, space: Space, changes: impl Iterator<Item = &'c Change<'c>> + Clone) {
+        self.note_records_in(space);
+        let records = changes.map(|change| (change.key, change.version.address, change.version.kind));
+        let is_flush_due =
+            self.ordered(space).append(records, &self.keys_of(space), &self.merge_filter(space));
+        if is_flush_due {
+            self.flush_is_due.fire();
         }
     }
 

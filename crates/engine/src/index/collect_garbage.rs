@@ -38,8 +38,9 @@ impl<E: Entries> Index<E> {
                 }
             }
 
+            let older_count = garbage.drop_older(oldest_snapshot.sequence, SLICE, dropped);
             let due = garbage.take(oldest_snapshot, SLICE);
-            if expired.is_empty() && due.is_empty() {
+            if older_count == 0 && expired.is_empty() && due.is_empty() {
                 break;
             }
             for (at, item) in due.iter().enumerate() {
@@ -55,7 +56,6 @@ impl<E: Entries> Index<E> {
     #[inline]
     fn drop_garbage(&self, item: &GarbageItem, oldest_snapshot: View, dropped: &mut dyn FnMut(&Extent)) {
         match item {
-            GarbageItem::Older(extent) => dropped(extent),
             GarbageItem::Tombstone { hash, extent } => {
                 self.forget(*hash, extent.address);
                 dropped(extent);

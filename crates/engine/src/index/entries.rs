@@ -93,6 +93,11 @@ pub(crate) trait Entries: Debug + Send + Sync {
         self.reader()
     }
 
+    /// A reader for a few reads that is cheap to create and to use. It cannot be renewed, and a thread has at most one.
+    fn lent_reader(&self) -> Option<impl LogReader> {
+        Some(self.reader())
+    }
+
     /// The write order of the entry at `address`. Returns `None` if its segment was removed or its frame is
     /// unreadable. Scans a few kilobytes of the log.
     fn rank(&self, address: Address) -> Option<Rank>;
@@ -108,7 +113,7 @@ pub(crate) trait LogReader: Debug {
     fn plain(&self, address: Address) -> Option<Entry<'_>>;
 
     /// The version at an address, if it is a common entry of `name`. After `None`, the caller must use
-    /// [`Entries::show`].
+    /// [`Self::plain`].
     fn previous(&self, address: Address, name: &IndexKey<'_>) -> Option<PreviousVersion> {
         PreviousVersion::of_plain(self, address, *name)
     }

@@ -167,11 +167,6 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn entries(&self) -> &E {
-        &self.entries
-    }
-
     /// Whether an entry with a key may have this hash. Returns `false` if the hash has no entry, or only a
     /// hash-only entry. Only the leader of a group commit may ask, because no other thread adds a key while
     /// it leads.

@@ -24,6 +24,7 @@ use super::state::Index;
 use super::version::Version;
 use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
+use crate::format::space::Space;
 
 /// The newest version of a key before a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +41,7 @@ impl PreviousVersion {
     }
 
     /// The version at an address, if it is a [plain](LogReader::plain) entry of `name`.
-    #[inline(never)]
+    #[inline]
     pub(crate) fn of_plain(
         reader: &(impl LogReader + ?Sized),
         address: Address,
@@ -62,38 +63,27 @@ pub(crate) enum Revisions {
 const CHUNK_KEYS: usize = 32;
 
 impl<E: Entries> Index<E> {
-    /// Prefetches the slot of a key that a commit is about to write.
-    #[inline]
-    pub(crate) fn expect_write(&self, hash: u64) {
-        self.slots.fetch(hash);
-    }
-
     /// Gives each change the newest version of its key, regardless of views and including tombstones.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn find_previous<'a>(&'a self, changes: &mut [Change<'a>], revisions: Revisions) {
-        let mut reader = self.entries.reader();
-        match changes {
+        if let [only] = changes
+            && let Some(mut reader) = self.entries.lent_reader()
+        {
             // With arrays of one, the compiler removes the loops.
-            [only] => {
-                self.find_chunk(std::slice::from_mut(only), &mut [Probe::Unsure], &mut reader, revisions)
-            }
-            _ => self.find_chunks(changes, &mut reader, revisions),
+            return self.find_chunk(std::slice::from_mut(only), &mut [Probe::Unsure], &mut reader, revisions);
         }
+        self.find_chunks(changes, revisions);
     }
 
     #[inline(never)]
-    fn find_chunks<'a>(
-        &'a self,
-        changes: &mut [Change<'a>],
-        reader: &mut impl LogReader,
-        revisions: Revisions,
-    ) {
+    fn find_chunks<'a>(&'a self, changes: &mut [Change<'a>], revisions: Revisions) {
+        let mut reader = self.entries.reader();
         let mut probes = [Probe::Unsure; CHUNK_KEYS];
         for chunk in changes.chunks_mut(CHUNK_KEYS) {
             if !reader.is_current() {
                 reader.renew();
             }
-            self.find_chunk(chunk, &mut probes[..chunk.len()], reader, revisions);
+            self.find_chunk(chunk, &mut probes[..chunk.len()], &mut reader, revisions);
         }
     }
 
@@ -121,15 +111,48 @@ impl<E: Entries> Index<E> {
             }
         }
         for (change, probe) in changes.iter_mut().zip(&*probes) {
-            let previous = match *probe {
-                Probe::Absent if !self.buckets.may_have(change.hash) => continue,
-                Probe::At(address) => reader.previous(address, &change.name()),
-                Probe::Absent | Probe::Unsure => None,
-            };
-            match previous {
-                Some(previous) => self.set_previous(change, previous, reader, revisions),
-                None => self.search_previous(change, reader, revisions),
+            match *probe {
+                Probe::Absent if !self.buckets.may_have(change.hash) => {}
+                // With a branch of its own, the most common space is a constant for the decoder.
+                Probe::At(address) if change.space == Space::Keys => {
+                    self.examine_candidate(change, Space::Keys, address, reader, revisions);
+                }
+                Probe::At(address) => {
+                    self.examine_candidate(change, change.space, address, reader, revisions)
+                }
+                Probe::Absent | Probe::Unsure => self.search_previous(change, reader, revisions),
             }
+        }
+    }
+
+    /// Gives a change in `space` its previous version, which is usually its first candidate at `address`.
+    #[cfg_attr(optimized, inline(always))]
+    fn examine_candidate(
+        &self,
+        change: &mut Change<'_>,
+        space: Space,
+        address: Address,
+        reader: &impl LogReader,
+        revisions: Revisions,
+    ) {
+        match reader.previous(address, &IndexKey { space, ..change.name() }) {
+            Some(previous) => self.set_previous(change, previous, reader, revisions),
+            None => self.decode_candidate(change, address, reader, revisions),
+        }
+    }
+
+    /// The lookup of a change whose first candidate has a less common form, or another key.
+    #[inline(never)]
+    fn decode_candidate(
+        &self,
+        change: &mut Change<'_>,
+        address: Address,
+        reader: &impl LogReader,
+        revisions: Revisions,
+    ) {
+        match PreviousVersion::of_plain(reader, address, change.name()) {
+            Some(previous) => self.set_previous(change, previous, reader, revisions),
+            None => self.search_previous(change, reader, revisions),
         }
     }
 
@@ -151,7 +174,7 @@ impl<E: Entries> Index<E> {
     ) {
         change.before = Some(previous.version);
         if revisions == Revisions::Needed && change.counts_versions() && !previous.version.is_tombstone() {
-            change.revision = self.revision(&change.name(), &previous, reader);
+            change.revision = self.revision(|| change.name(), &previous, reader);
         }
     }
 
@@ -172,9 +195,9 @@ impl<E: Entries> Index<E> {
     /// The key revision of the previous version; unknown if that version is unreadable. If compaction has
     /// moved the version, this repeats the lookup: the writes of a replica must not depend on compaction.
     #[cfg_attr(optimized, inline(always))]
-    pub(super) fn revision(
+    pub(super) fn revision<'k>(
         &self,
-        index_key: &IndexKey<'_>,
+        name: impl FnOnce() -> IndexKey<'k>,
         previous: &PreviousVersion,
         reader: &impl LogReader,
     ) -> KeyRevision {
@@ -182,7 +205,7 @@ impl<E: Entries> Index<E> {
             return KeyRevision::UNKNOWN;
         }
         let recorded = previous.revision.or_else(|| reader.revision(previous.version.address));
-        recorded.unwrap_or_else(|| self.revision_of_moved(*index_key, previous.version.address))
+        recorded.unwrap_or_else(|| self.revision_of_moved(name(), previous.version.address))
     }
 
     /// The key revision of a version whose segment the caller's reader lacks. Looks the key up again, as long

@@ -426,9 +426,8 @@ impl<E: Entries> Index<E> {
     }
 
     /// Applies the changes of a commit to the counts, sizes and deadlines of the live keys.
-    #[cfg_attr(optimized, inline(always))]
-    pub(super) fn apply_deltas(&self, commit: Sequence, deltas: Deltas) {
-        self.live_keys().apply_deltas(commit, deltas);
+    pub(super) fn apply_deltas(&self, commit: Sequence, mut deltas: Deltas) {
+        self.live_keys().apply_deltas(commit, &mut deltas);
     }
 
     pub(super) fn writer(&self) -> MutexGuard<'_, GarbageQueue> {

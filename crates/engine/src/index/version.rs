@@ -172,6 +172,13 @@ impl Version {
         Extent { address: self.address, bytes: self.bytes }
     }
 
+    /// Whether the entry is a value without a deadline.
+    #[inline]
+    pub(crate) fn is_lasting(&self) -> bool {
+        matches!(self.kind, VersionKind::Value { deadline: None })
+    }
+
+    #[inline]
     pub(crate) fn is_tombstone(&self) -> bool {
         self.kind == VersionKind::Tombstone
     }

@@ -13,14 +13,14 @@
 //!
 //! The body checksum covers a *salt*, which ties the frame to its segment and offset, and then the body
 //! without the values. Each value has its own checksum in its header. So the checksummed bytes are many short
-//! parts of the buffer. The writer queues these parts, and hashes many of them in one call.
+//! parts of the buffer. The writer gathers these parts, and hashes many of them in one call.
 //!
 //! This frame has an entry with a short value, and an entry with a long one. Dots stand for padding:
 //!
 //! ```text
 //! in the segment   | header | header . | short | . header . | long value | . |
 //! in the buffer    | header | header . | short | . header . |            | . |
-//! queued parts              |--------|       |----------|            |---|
+//! hashed parts              |--------|       |----------|            |---|
 //! ```
 //!
 //! So an *offset* in the segment and an *index* in the buffer differ by the start of the first frame, and by
@@ -29,16 +29,21 @@
 //! Invariant: an entry never takes more than [`FrameEntry::bytes_max`], so the space that the caller reserved
 //! suffices.
 
-use std::io::IoSlice;
-use std::ops::Range;
+mod zeroed_buffer;
 
+use std::io::IoSlice;
+
+use self::zeroed_buffer::ZeroedBuffer;
 use super::checkpoint::page_sums::PageSums;
 use super::frame_entry::{FrameEntry, FrameValue};
-use crate::env::{File, reserve_large};
+use crate::env::File;
+use crate::format::bytes::copy_short;
 use crate::format::checksum::{self, Nonce, finish_salted};
-use crate::format::entry::{Layout, PlainHeader, PlainName, Subject};
+use crate::format::entry::{KeyRevision, Layout, PlainHeader, PlainName, Subject};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::{CHUNK_SIZE, CHUNKED_ABOVE, UNIT, align_up};
+use crate::likely::require;
+use crate::numbers::Timestamp;
 
 /// Values up to this length are copied into the buffer, which costs less than a further piece of the write.
 /// Longer ones are written from their own memory.
@@ -48,8 +53,8 @@ const COPIED_BYTES_MAX: usize = 2 << 10;
 /// copies the next.
 const WRITE_BYTES_MAX: usize = 8 << 20;
 
-/// How many queued parts of the buffer are hashed in one call.
-const HASHED_PARTS: usize = 64;
+/// The gathered parts of the buffer are hashed when they have this many bytes.
+const GATHERED_BYTES_MAX: usize = 4 << 10;
 
 /// The checksums of the 64-KiB chunks of a value. Empty for a value that is stored in one piece.
 #[inline]
@@ -72,9 +77,8 @@ pub(crate) struct EntryPosition {
 /// The buffers of a frame writer. They are reused for the next group, which saves page faults.
 #[derive(Debug, Default)]
 pub(crate) struct Buffers {
-    bytes: Vec<u8>,
-    unhashed: Vec<Range<usize>>,
-    hash_buffer: Vec<u8>,
+    bytes: ZeroedBuffer,
+    hash_buffer: ZeroedBuffer,
 }
 
 impl Buffers {
@@ -99,18 +103,13 @@ pub(crate) struct FrameWriter<'a> {
     /// The offset in the segment at which the first frame begins.
     start: u64,
     /// Everything except long values.
-    buffer: Vec<u8>,
+    buffer: ZeroedBuffer,
     /// The values that are not copied into `buffer`, in order.
     long_values: Vec<LongValue<'a>>,
     /// Their total length.
     long_value_bytes: u64,
-    /// The queued parts of `buffer`, which the body checksum of the current frame has yet to take.
-    unhashed: Vec<Range<usize>>,
-    /// The index in `buffer` at which the next part for `unhashed` begins. Moving it past a value leaves that
-    /// value out of the checksum.
-    hash_from: usize,
-    /// Joins the salt and the queued parts, because a checksum call has a high fixed cost.
-    hash_buffer: Vec<u8>,
+    /// Joins the salt and the parts of the body checksum, because a checksum call has a high fixed cost.
+    hash_buffer: ZeroedBuffer,
 }
 
 /// A value that is written from the caller's memory.
@@ -142,19 +141,9 @@ impl<'a> FrameWriter<'a> {
     /// Begins without frames, at `start` of a segment, and reuses `buffers`.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn with_buffers(buffers: Buffers, nonce: Nonce, alignment: u64, start: u64) -> Self {
-        let Buffers { bytes: mut buffer, unhashed, hash_buffer } = buffers;
+        let Buffers { bytes: mut buffer, hash_buffer } = buffers;
         buffer.clear();
-        Self {
-            nonce,
-            alignment,
-            start,
-            buffer,
-            long_values: Vec::new(),
-            long_value_bytes: 0,
-            unhashed,
-            hash_buffer,
-            hash_from: 0,
-        }
+        Self { nonce, alignment, start, buffer, long_values: Vec::new(), long_value_bytes: 0, hash_buffer }
     }
 
     /// Allocates the buffer at once if the group has very many entries, and otherwise does nothing. `bytes`
@@ -162,17 +151,23 @@ impl<'a> FrameWriter<'a> {
     pub(crate) fn reserve(&mut self, entries: usize, bytes: u64) {
         const LARGE_ENTRIES: usize = 1 << 17;
         if entries >= LARGE_ENTRIES {
-            reserve_large(&mut self.buffer, usize::try_from(bytes).expect("a segment is mapped as a whole"));
+            self.buffer.reserve(usize::try_from(bytes).expect("a segment is mapped as a whole"));
         }
     }
 
     /// Returns the buffers for reuse.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn into_buffers(self) -> Buffers {
-        let mut buffers =
-            Buffers { bytes: self.buffer, unhashed: self.unhashed, hash_buffer: self.hash_buffer };
-        buffers.trim(Buffers::BUSY_BYTES_MAX);
+    pub(crate) fn into_buffers(mut self) -> Buffers {
+        let mut buffers = Buffers::default();
+        self.return_buffers(&mut buffers);
         buffers
+    }
+
+    /// [`Self::into_buffers`] without a move of the writer, which is of no use afterwards.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn return_buffers(&mut self, buffers: &mut Buffers) {
+        std::mem::swap(&mut self.buffer, &mut buffers.bytes);
+        std::mem::swap(&mut self.hash_buffer, &mut buffers.hash_buffer);
+        buffers.trim(Buffers::BUSY_BYTES_MAX);
     }
 
     /// The offset in the segment after all bytes so far. Between frames, the next frame begins there.
@@ -180,19 +175,19 @@ impl<'a> FrameWriter<'a> {
         self.start + self.buffer.len() as u64 + self.long_value_bytes
     }
 
-    /// Appends zeros up to an offset in the segment, which is at most 64 bytes ahead.
-    #[cfg_attr(optimized, inline(always))]
+    /// Appends bytes that the body checksum covers.
+    #[inline]
+    fn append_hashed(&mut self, bytes: &[u8]) {
+        self.buffer.append(bytes);
+        self.hash_buffer.append(bytes);
+    }
+
+    /// Appends zeros up to an offset in the segment. The body checksum covers them.
+    #[inline]
     fn pad_to(&mut self, position: u64) {
-        const ZEROS: [u8; 64] = [0; 64];
         let padding = usize::try_from(position - self.position()).expect("padding is short");
-        let end = self.buffer.len() + padding;
-        // Append too many zeros, and cut off the surplus. A copy of a fixed length needs no call of `memcpy`.
-        if padding <= 8 {
-            self.buffer.extend_from_slice(&ZEROS[..8]);
-        } else {
-            self.buffer.extend_from_slice(&ZEROS);
-        }
-        self.buffer.truncate(end);
+        self.buffer.append_zeros(padding);
+        self.hash_buffer.append_zeros(padding);
     }
 
     /// Appends a frame with `entries`. Fills in the lengths and the number of entries in `header`. Calls
@@ -221,7 +216,7 @@ impl<'a> FrameWriter<'a> {
         let mut frame = self.open(header);
         for (entry_header, value) in entries {
             let start = self.position();
-            self.buffer.extend_from_slice(entry_header);
+            self.append_hashed(entry_header);
             let position = self.value_after_header(start, value, &chunk_sums(value), &mut frame.hasher);
             placed(position);
             frame.header.entries += 1;
@@ -232,7 +227,7 @@ impl<'a> FrameWriter<'a> {
     /// Appends a frame whose body has no entries. Its length must be a multiple of 8 bytes.
     pub(crate) fn plain_frame(&mut self, header: FrameHeader, body: &[u8]) {
         let mut frame = self.open(header);
-        self.buffer.extend_from_slice(body);
+        self.append_hashed(body);
         self.close(&mut frame);
     }
 
@@ -241,10 +236,9 @@ impl<'a> FrameWriter<'a> {
     pub(crate) fn open(&mut self, header: FrameHeader) -> OpenFrame {
         let offset = self.position();
         let buffer_index = self.buffer.len();
-        self.buffer.extend_from_slice(&[0; frame::BYTES]);
+        self.buffer.append_zeros(frame::BYTES);
         // The body checksum begins with the salt, and skips the header.
-        self.hash_from = self.buffer.len();
-        self.hash_buffer.extend_from_slice(&header.salt(self.nonce, offset).bytes());
+        self.hash_buffer.append(&header.salt(self.nonce, offset).bytes());
         let hasher = checksum::new_hasher();
         OpenFrame { header: FrameHeader { entries: 0, ..header }, offset, buffer_index, hasher }
     }
@@ -253,47 +247,30 @@ impl<'a> FrameWriter<'a> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn close(&mut self, frame: &mut OpenFrame) {
         let OpenFrame { header, offset, buffer_index, hasher } = frame;
-        self.queue_for_checksum(hasher);
-        self.hash_queued_parts(hasher);
+        self.hash_gathered(hasher);
         header.body_length = self.position() - *offset - frame::LENGTH;
         let body_checksum = finish_salted(hasher.clone());
         header.encode(&mut self.buffer[*buffer_index..], body_checksum, self.nonce, *offset);
     }
 
-    /// Queues the bytes from `hash_from` on for the body checksum. They are hashed later, because reading
-    /// them right after they were written would stall the processor.
+    /// Keeps the gathered parts short. Call this once for each entry.
     #[cfg_attr(optimized, inline(always))]
-    fn queue_for_checksum(&mut self, hasher: &mut crc32fast::Hasher) {
-        self.unhashed.push(self.hash_from..self.buffer.len());
-        self.hash_from = self.buffer.len();
-        if self.unhashed.len() == HASHED_PARTS {
-            self.hash_queued_parts(hasher);
+    fn hash_if_due(&mut self, hasher: &mut crc32fast::Hasher) {
+        if self.hash_buffer.len() >= GATHERED_BYTES_MAX {
+            std::hint::cold_path();
+            self.hash_gathered(hasher);
         }
     }
 
     #[cfg_attr(optimized, inline(always))]
-    fn hash_queued_parts(&mut self, hasher: &mut crc32fast::Hasher) {
-        for part in &self.unhashed {
-            // Most parts are short, and a copy of a fixed length needs no call of `memcpy`.
-            match self.buffer[part.start..].first_chunk::<64>() {
-                Some(chunk) if part.end - part.start <= chunk.len() => {
-                    let end = self.hash_buffer.len() + (part.end - part.start);
-                    self.hash_buffer.extend_from_slice(chunk);
-                    self.hash_buffer.truncate(end);
-                }
-                _ => self.hash_buffer.extend_from_slice(&self.buffer[part.clone()]),
-            }
-        }
+    fn hash_gathered(&mut self, hasher: &mut crc32fast::Hasher) {
         hasher.update(&self.hash_buffer);
-        self.unhashed.clear();
         self.hash_buffer.clear();
     }
 
     /// Adds an entry to the open frame.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn append(&mut self, frame: &mut OpenFrame, entry: &FrameEntry<'a>) -> EntryPosition {
-        frame.header.entries += 1;
-        let hasher = &mut frame.hasher;
         // The usual entry takes a faster path: it has a user's key or hash and a short value, and is not
         // moved.
         let name = match entry.subject {
@@ -304,15 +281,16 @@ impl<'a> FrameWriter<'a> {
         };
         if let Some(name) = name
             && let FrameValue::Inline(bytes) = entry.value
-            && bytes.len() <= COPIED_BYTES_MAX
             && entry.moved.is_none()
+            && let Some(position) = self.append_plain(frame, name, bytes, entry.deadline, entry.revision)
         {
-            return self.plain_entry(name, bytes, entry, hasher);
+            return position;
         }
+        frame.header.entries += 1;
         // `any_entry` gets a copy. A reference to the original would force the entry into memory on the fast
         // path too.
         let copy = *entry;
-        self.any_entry(&copy, hasher)
+        self.any_entry(&copy, &mut frame.hasher)
     }
 
     /// Appends an entry of any form.
@@ -329,7 +307,7 @@ impl<'a> FrameWriter<'a> {
             let lengths = value.chunks(CHUNK_SIZE).map(|chunk| chunk.len() as u64);
             checksum::combine(chunk_sums.iter().copied().zip(lengths))
         };
-        entry.header_with(checksum).encode(&mut self.buffer);
+        entry.header_with(checksum).encode_with(|field| self.append_hashed(field));
         let linked_bytes = if let FrameValue::Linked(place) = entry.value { place.length } else { 0 };
         let position = self.value_after_header(start, value, &chunk_sums, hasher);
         EntryPosition { linked_bytes, ..position }
@@ -350,52 +328,54 @@ impl<'a> FrameWriter<'a> {
         let Layout { payload: value_start, payload_length, end, .. } =
             Layout::new(start, self.position(), length, is_chunked, self.alignment);
         self.pad_to(value_start);
-        // Without a value, the current part of the checksum simply goes on into the next entry.
         if !bytes.is_empty() {
-            self.queue_for_checksum(hasher);
             self.append_value(bytes);
             self.pad_to(align_up(value_start + payload_length, UNIT));
-            self.buffer.extend(chunk_sums.iter().flat_map(|sum| sum.to_le_bytes()));
+            for sum in chunk_sums {
+                self.append_hashed(&sum.to_le_bytes());
+            }
             self.pad_to(end);
         }
+        self.hash_if_due(hasher);
         EntryPosition { start, end, linked_bytes: 0 }
     }
 
-    /// The fast path of `Self::append`. It must produce the same bytes as `Self::any_entry` would.
+    /// The fast path of [`Self::append`], for a new entry of a user. It produces the same bytes as `any_entry` would.
+    /// Appends nothing if the value is too long for the buffer.
     #[cfg_attr(optimized, inline(always))]
-    fn plain_entry(
+    pub(crate) fn append_plain(
         &mut self,
+        frame: &mut OpenFrame,
         name: PlainName<'_>,
-        bytes: &[u8],
-        entry: &FrameEntry<'_>,
-        hasher: &mut crc32fast::Hasher,
-    ) -> EntryPosition {
+        value: &[u8],
+        deadline: Option<Timestamp>,
+        revision: Option<KeyRevision>,
+    ) -> Option<EntryPosition> {
+        require!(value.len() <= COPIED_BYTES_MAX);
+        frame.header.entries += 1;
+        self.hash_if_due(&mut frame.hasher);
+        let payload_length = u32::try_from(value.len()).expect("the value is short");
+        let header =
+            PlainHeader { name, deadline, revision, payload_length, checksum: checksum::plain(value) };
         let start = self.position();
-        let entry_header = PlainHeader {
-            name,
-            deadline: entry.deadline,
-            revision: entry.revision,
-            payload_length: u32::try_from(bytes.len()).expect("the value is short"),
-            checksum: checksum::plain(bytes),
-        };
-        entry_header.encode(&mut self.buffer);
-        let alignment = if bytes.is_empty() { UNIT } else { self.alignment };
-        let value_start = align_up(self.position(), alignment);
-        let end = align_up(value_start + bytes.len() as u64, UNIT);
-        self.pad_to(value_start);
-        // The body checksum takes the header and its padding, and skips the value.
-        self.queue_for_checksum(hasher);
-        self.buffer.extend_from_slice(bytes);
-        self.hash_from = self.buffer.len();
-        self.pad_to(end);
-        EntryPosition { start, end, linked_bytes: 0 }
+        let layout =
+            Layout::new(start, start + header.length() as u64, payload_length.into(), false, self.alignment);
+        let length_until = |offset: u64| usize::try_from(offset - start).expect("the entry is short");
+        let length = length_until(layout.end);
+
+        // The zeros that remain are the padding.
+        let (head, rest) = self.buffer.append_zeros(length).split_at_mut(length_until(layout.payload));
+        header.encode(head);
+        // The body checksum takes everything but the value.
+        copy_short(self.hash_buffer.append_zeros(length - value.len()), head);
+        rest[..value.len()].copy_from_slice(value);
+        Some(EntryPosition { start, end: layout.end, linked_bytes: 0 })
     }
 
-    /// Appends a value, and leaves it out of the body checksum. The caller has queued the bytes before it.
+    /// Appends a value, and leaves it out of the body checksum.
     fn append_value(&mut self, bytes: &'a [u8]) {
         if bytes.len() <= COPIED_BYTES_MAX {
-            self.buffer.extend_from_slice(bytes);
-            self.hash_from = self.buffer.len();
+            self.buffer.append(bytes);
         } else {
             self.long_values.push(LongValue { buffer_index: self.buffer.len(), bytes });
             self.long_value_bytes += bytes.len() as u64;

@@ -144,7 +144,7 @@ impl<'a> MappedValue<'a> {
             VerifyReads::Always => false,
             VerifyReads::Never => true,
         };
-        if !is_trusted && !verify_and_remember(self.segment, bytes, self.checksum, self.part()) {
+        if !is_trusted && !verify_outlined(self.segment, bytes, self.checksum, self.part()) {
             std::hint::cold_path();
             return None;
         }
@@ -163,9 +163,14 @@ fn expand(segment: &Segment, stored: &[u8], alignment: u64) -> Option<Value> {
     segment.expand(stored, alignment).ok()
 }
 
-/// Verifies a value, and remembers that for `part` of the segment.
 #[inline(never)]
-fn verify_and_remember(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> bool {
+fn verify_outlined(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> bool {
+    verify_and_remember(segment, bytes, checksum, part)
+}
+
+/// Verifies a value, and remembers that for `part` of the segment.
+#[cfg_attr(optimized, inline(always))]
+pub(crate) fn verify_and_remember(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> bool {
     let is_valid = checksum::plain(with_read_ahead(segment, bytes)) == checksum;
     if is_valid {
         segment.verified_values().insert(part);
@@ -183,8 +188,10 @@ fn chunk_is_valid(chunk: &[u8], table: &[u8], index: usize) -> bool {
 
 /// Returns `bytes`. If they are long, first requests all their pages from the disk at once, because page
 /// faults would read them one by one.
+#[inline]
 fn with_read_ahead<'b>(segment: &Segment, bytes: &'b [u8]) -> &'b [u8] {
     if bytes.len() >= LONG_BYTES {
+        std::hint::cold_path();
         // This process has written the rest of the log, or has read it at the open. So that is usually cached.
         let is_new = segment.kind == SegmentKind::Log && !segment.is_covered();
         if is_new { will_read_long(bytes) } else { will_read_now(bytes) }

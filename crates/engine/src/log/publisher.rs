@@ -283,7 +283,10 @@ impl LogWriter {
     #[inline]
     pub(crate) fn publish(&mut self) -> std::result::Result<(), WriteFailure> {
         let Some(head) = &self.head else { return Ok(()) };
-        let stored = self.context.reserve.overwrite(|| self.store_end(head));
+        let stored = self.context.reserve.overwrite(
+            #[inline(always)]
+            || self.store_end(head),
+        );
         let used_reserve = stored.map_err(|e| WriteFailure::Fatal(self.head_error(&e)))?;
         // Once the disk reserve had to supply blocks, ordinary commits must not fill the active segment.
         self.active.reserved |= used_reserve;
@@ -293,7 +296,7 @@ impl LogWriter {
     /// Stores the end of the log in the head file. The order matters: a reader that sees the new version also
     /// sees the frame, and one that sees the frame also sees the segment and the catalog that the frame
     /// needs.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     fn store_end(&self, head: &HeadFile) -> io::Result<()> {
         head.store(Word::Catalog, self.context.catalog.written_generation())?;
         head.store(Word::Segment, self.active.segment.id.0)?;

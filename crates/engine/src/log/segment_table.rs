@@ -274,5 +274,41 @@ impl CachedTable<'_> {
     }
 }
 
+/// A table that a reader holds.
+pub(crate) trait HeldTable: std::fmt::Debug {
+    fn table(&self) -> &Table;
+
+    /// Whether the table is certain to be the current one.
+    fn is_current(&self) -> bool {
+        false
+    }
+
+    /// Takes the current table, if that is possible.
+    fn renew(&mut self) {}
+}
+
+impl HeldTable for Loan<'_, Table> {
+    #[cfg_attr(optimized, inline(always))]
+    fn table(&self) -> &Table {
+        self
+    }
+}
+
+impl HeldTable for CachedTable<'_> {
+    #[cfg_attr(optimized, inline(always))]
+    fn table(&self) -> &Table {
+        &self.table
+    }
+
+    #[inline]
+    fn is_current(&self) -> bool {
+        CachedTable::is_current(self)
+    }
+
+    fn renew(&mut self) {
+        CachedTable::renew(self);
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -247,11 +247,14 @@ impl LogWriter {
     /// Writes a group from [`LogWriter::begin`]. The caller must publish the new end of the segment before
     /// readers can use the frames.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn write(&mut self, frames: FrameWriter<'_>) -> Result<(), WriteFailure> {
+    pub(crate) fn write(&mut self, frames: &mut FrameWriter<'_>) -> Result<(), WriteFailure> {
         debug_assert!(frames.position() <= self.active.capacity, "space was reserved for the group");
         // The blocks are allocated, but a file system that copies on write needs new ones. If the disk
         // reserve has to supply them, the segment takes no more ordinary writes.
-        let written = self.context.reserve.overwrite(|| frames.write_to(&*self.active.file));
+        let written = self.context.reserve.overwrite(
+            #[inline(always)]
+            || frames.write_to(&*self.active.file),
+        );
         let used_reserve =
             written.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.active.segment.path, &e)))?;
         self.active.reserved |= used_reserve;
@@ -269,7 +272,7 @@ impl LogWriter {
         if passes_middle {
             self.request_next_file();
         }
-        self.buffers = frames.into_buffers();
+        frames.return_buffers(&mut self.buffers);
         self.active.segment.raise_last_sequence(self.state.last_sequence.0);
         Ok(())
     }
@@ -490,7 +493,7 @@ impl LogWriter {
         let mut frames = self.begin();
         let header = self.next_header(FrameKind::SyncMarker, Sequence(0), time);
         frames.plain_frame(header, &[]);
-        self.write(frames)
+        self.write(&mut frames)
     }
 
     /// Appends and syncs the sync marker of a close.

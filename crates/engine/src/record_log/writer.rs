@@ -294,7 +294,7 @@ impl RecordWriter {
             }
         }
 
-        self.writer.write(frames)?;
+        self.writer.write(&mut frames)?;
         // A record log has no background task that would shrink the buffers later.
         self.writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
         segment.set_end(self.writer.active.tail);

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use arc_swap::Guard;
 
 use self::previous::logged_version;
-use crate::env::Scratch;
+use crate::env::{Scratch, enrol_for_loans, ignores_hint};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::entry::{EntryHeader, KeyRevision, Layout, Place, Plain};
@@ -43,7 +43,7 @@ use crate::log::frame_lookup::{EnclosingFrame, frame_of, implied_revision};
 use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
 use crate::log::payload::MappedValue;
 use crate::log::segment::Segment;
-use crate::log::segment_table::{CachedTable, SegmentTable, Table};
+use crate::log::segment_table::{HeldTable, SegmentTable, Table};
 use crate::numbers::Sequence;
 
 /// The log as the indexes read it.
@@ -146,6 +146,16 @@ impl Entries for LogEntries {
         PinnedReader { cached: self.segments.for_reads(), alignment: self.alignment }
     }
 
+    #[cfg_attr(optimized, inline(always))]
+    fn lent_reader(&self) -> Option<impl LogReader> {
+        let Some(loan) = self.segments.lend() else {
+            std::hint::cold_path();
+            enrol_for_loans();
+            return None;
+        };
+        Some(PinnedReader { cached: loan, alignment: self.alignment })
+    }
+
     #[inline]
     fn one_shot_reader(&self) -> impl LogReader {
         OneShotReader { segments: &self.segments, table: OnceCell::new(), alignment: self.alignment }
@@ -158,12 +168,12 @@ impl Entries for LogEntries {
 
 /// A reader for a series of reads. It keeps the same segment table until it is renewed.
 #[derive(Debug)]
-struct PinnedReader<'t> {
-    cached: CachedTable<'t>,
+struct PinnedReader<T> {
+    cached: T,
     alignment: u64,
 }
 
-impl LogReader for PinnedReader<'_> {
+impl<T: HeldTable> LogReader for PinnedReader<T> {
     #[cfg_attr(optimized, inline(always))]
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
         plain_in(self.cached.table(), address, self.alignment)
@@ -171,10 +181,8 @@ impl LogReader for PinnedReader<'_> {
 
     #[cfg_attr(optimized, inline(always))]
     fn previous(&self, address: Address, name: &IndexKey<'_>) -> Option<PreviousVersion> {
+        let previous = likely_some!(logged_version(self.cached.table(), address, name, self.alignment));
         let decoded = || PreviousVersion::of_plain(self, address, *name);
-        let Some(previous) = logged_version(self.cached.table(), address, name, self.alignment) else {
-            return decoded();
-        };
         debug_assert!(decoded().is_none_or(|decoded| decoded == previous), "both decoders agree");
         Some(previous)
     }
@@ -199,9 +207,7 @@ impl LogReader for PinnedReader<'_> {
         if let Some(segment) = self.cached.table().in_slot(address.segment_slot())
             && let Some(map) = segment.kept_map()
         {
-            map.read_ahead(address.offset(), address.segment_slot(), move || {
-                segment.before_cold_read(address.offset())
-            });
+            read_ahead(segment, address);
             map.prefetch::<1>(address.offset());
             map.prefetch::<1>(address.offset() + SHORT_HEADER_BYTES - 1);
         }
@@ -331,11 +337,26 @@ pub(crate) fn reach_entry(segment: &Segment, offset: u64) {
 pub(crate) fn fetch_in(table: &Table, address: Address) {
     let Some(segment) = table.in_slot(address.segment_slot()) else { return };
     let Some(map) = segment.kept_map() else { return };
-    map.read_ahead(address.offset(), address.segment_slot(), move || {
-        segment.before_cold_read(address.offset())
-    });
+    read_ahead(segment, address);
     map.prefetch::<ROW_LINES_AHEAD>(address.offset());
     segment.verified_values().prefetch(address.offset());
+}
+
+/// Hints at a read from the disk.
+#[cfg_attr(optimized, inline(always))]
+fn read_ahead(segment: &Segment, address: Address) {
+    #[cold]
+    #[inline(never)]
+    fn hint(segment: &Segment, address: Address) {
+        if let Some(map) = segment.kept_map() {
+            map.read_ahead(address.offset(), address.segment_slot(), || {
+                segment.before_cold_read(address.offset())
+            });
+        }
+    }
+    if !ignores_hint() {
+        hint(segment, address);
+    }
 }
 
 /// Calls `read` with the entry at an address of this segment.

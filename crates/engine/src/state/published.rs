@@ -11,10 +11,12 @@ use crate::numbers::{LogOffset, Sequence};
 
 #[derive(Debug)]
 pub(crate) struct Published {
-    /// Odd while the other two fields change.
+    /// Odd while the next two fields change.
     version: AtomicU64,
     sequence: AtomicU64,
     tail: AtomicU64,
+    /// A copy of `tail` that is stored last. So the sequence never lags behind an entry before this offset.
+    settled_tail: AtomicU64,
 }
 
 impl Published {
@@ -23,6 +25,7 @@ impl Published {
             version: AtomicU64::new(0),
             sequence: AtomicU64::new(sequence.0),
             tail: AtomicU64::new(tail.0),
+            settled_tail: AtomicU64::new(tail.0),
         }
     }
 
@@ -38,11 +41,10 @@ impl Published {
         LogOffset(self.tail.load(Ordering::Acquire))
     }
 
-    /// Whether the entry at this offset of the log is visible. Also `false` while a commit is being published.
+    /// Whether the entry at this offset of the log is visible. Also `false` while its commit is being published.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn includes(&self, offset: LogOffset) -> bool {
-        // The tail is stored before the sequence, which must not lag behind a value that was returned.
-        offset < self.tail() && self.version.load(Ordering::Acquire).is_multiple_of(2)
+        offset.0 < self.settled_tail.load(Ordering::Acquire)
     }
 
     /// The last visible commit, and the end of the log after it.
@@ -68,6 +70,7 @@ impl Published {
         self.tail.store(tail.0, Ordering::Release);
         self.sequence.store(sequence.0, Ordering::Release);
         self.version.store(version + 2, Ordering::Release);
+        self.settled_tail.store(tail.0, Ordering::Release);
     }
 }
 

@@ -182,6 +182,7 @@ impl Batch {
     }
 
     /// Stores `value` under `key` until `expiry`: a time to live or a point in store time.
+    #[inline]
     pub fn put_expiring<'v>(
         &mut self,
         key: impl AsRef<[u8]>,

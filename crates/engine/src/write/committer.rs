@@ -20,7 +20,7 @@ pub(super) mod size_bound;
 
 use std::sync::{Arc, PoisonError};
 
-use super::batch::{Batch, Operation};
+use super::batch::Batch;
 use super::executor::Executor;
 use super::job::{Job, JobResult};
 use super::leader::buffers::GroupBuffers;
@@ -78,22 +78,6 @@ impl Committer {
         self.check_writable()?;
         let context = self.context.as_ref().ok_or_else(|| self.closed_error())?;
         Ok(StreamWriter::new(&self.state, Some(Arc::clone(&context.next_segment)), permit))
-    }
-
-    /// Prefetches the slot of the hash index for the first key of a job. The cache miss then overlaps with
-    /// the queue and the evaluation.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn prefetch(&self, job: &Job) {
-        let Some(batch) = job.batch() else { return };
-        let Some(first) = batch.contents.operations.first() else { return };
-        if let Operation::Put { key, .. }
-        | Operation::Delete { key }
-        | Operation::Increment { key, .. }
-        | Operation::SaturatingIncrement { key, .. } = first
-        {
-            let hash = batch.keyspace.hash(batch.contents.bytes(*key));
-            self.state.index.expect_write(hash);
-        }
     }
 
     /// Registers a namespace, unless it exists.

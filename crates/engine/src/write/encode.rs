@@ -20,17 +20,19 @@ mod rows;
 use self::rows::{add_changes, number_changes};
 use super::committer::Committer;
 use super::evaluate::Plan;
-use super::item::{Item, ItemValue};
+use super::item::ItemValue;
 use super::linking::Linking;
 use super::planted;
 use super::step::Step;
 use crate::env::reserve_large;
-use crate::format::entry::KeyRevision;
+use crate::format::address::Address;
+use crate::format::entry::{KeyRevision, PlainName};
 use crate::format::frame::{FrameHeader, FrameKind};
+use crate::format::space::Space;
 use crate::index::{Change, CommitPosition, IndexKey, Repeats, Revisions, SpanSet, Version};
 use crate::log::feature_flags::Feature;
 use crate::log::frame_entry::{FrameEntry, FrameValue};
-use crate::log::frame_writer::{EntryPosition, FrameWriter, OpenFrame};
+use crate::log::frame_writer::{FrameWriter, OpenFrame};
 use crate::log::writer::LogWriter;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
 
@@ -67,7 +69,7 @@ impl Encoded {
     }
 
     /// Appends the entries of `plan` to its frame, and gives its `changes` their places in the log.
-    #[cfg_attr(optimized, inline(always))]
+    #[inline(never)]
     fn append_entries<'s>(
         &mut self,
         writer: &mut LogWriter,
@@ -76,43 +78,71 @@ impl Encoded {
         changes: &mut [Change<'s>],
         linking: Option<&Linking>,
     ) {
+        let slot = writer.active.segment.slot();
+        let base = writer.active.segment.base;
         for (ordinal, change) in changes.iter_mut().enumerate() {
             planted::split_frame(writer, frames, frame, plan, ordinal);
-            let revision = (!change.revision.is_first()).then_some(change.revision);
-            let position = if let Some(value) = change.value {
-                let subject = change.subject();
-                let deadline = change.version.deadline();
-                let value = FrameValue::Inline(value);
-                frames.append(frame, &FrameEntry { subject, value, deadline, moved: None, revision })
+            // Here the form of the most common entry is a constant for the encoder.
+            let (start, bytes) = if let Some(value) = change.value
+                && change.space == Space::Keys
+                && change.version.is_lasting()
+                && let Some(position) = frames.append_plain(
+                    frame,
+                    PlainName::Key(change.key),
+                    value,
+                    None,
+                    stored_revision(change),
+                ) {
+                (position.start, position.end - position.start)
             } else {
-                let item = &plan.items[ordinal - plan.blind_puts()];
-                self.append_item(frames, frame, item, revision, linking.filter(|_| plan.has_shared))
+                self.append_any((frames, frame), change, plan, ordinal, linking)
             };
-            let segment = &writer.active.segment;
-            change.version.address = segment.address(position.start);
-            change.version.bytes = position.end - position.start + u64::from(position.linked_bytes);
-            change.version.commit_position = CommitPosition::Offset(segment.log_offset(position.start));
-            self.bytes += change.version.bytes;
+            change.version.address = Address::at(slot, start);
+            change.version.bytes = bytes;
+            change.version.commit_position = CommitPosition::Offset(LogOffset(base.0 + start));
+            self.bytes += bytes;
         }
     }
 
-    /// Appends an entry whose value does not lie in its batch.
+    /// Appends the entry `ordinal` of `plan`, of any form. Returns its offset, and its bytes on the disk.
     #[inline(never)]
-    fn append_item<'s>(
+    fn append_any<'s>(
         &mut self,
-        frames: &mut FrameWriter<'s>,
-        frame: &mut OpenFrame,
-        item: &'s Item<'_>,
-        revision: Option<KeyRevision>,
+        (frames, frame): (&mut FrameWriter<'s>, &mut OpenFrame),
+        change: &Change<'s>,
+        plan: &'s Plan<'_>,
+        ordinal: usize,
         linking: Option<&Linking>,
-    ) -> EntryPosition {
-        if let ItemValue::External { segment: stream, .. } = item.value {
-            self.streams.push(stream);
-        }
-        let entry =
-            linking.map_or_else(|| item.entry_with(revision), |linking| linking.entry(item, revision));
-        frames.append(frame, &entry)
+    ) -> (u64, u64) {
+        let revision = stored_revision(change);
+        let entry = if let Some(value) = change.value {
+            let value = FrameValue::Inline(value);
+            FrameEntry {
+                subject: change.subject(),
+                value,
+                deadline: change.version.deadline(),
+                moved: None,
+                revision,
+            }
+        } else {
+            let item = &plan.items[ordinal - plan.blind_puts()];
+            if let ItemValue::External { segment: stream, .. } = item.value {
+                self.streams.push(stream);
+            }
+            match linking {
+                Some(linking) if plan.has_shared => linking.entry(item, revision),
+                _ => item.entry_with(revision),
+            }
+        };
+        let position = frames.append(frame, &entry);
+        (position.start, position.end - position.start + u64::from(position.linked_bytes))
     }
+}
+
+/// The first version of a key stores no key revision.
+#[cfg_attr(optimized, inline(always))]
+fn stored_revision(change: &Change<'_>) -> Option<KeyRevision> {
+    (!change.revision.is_first()).then_some(change.revision)
 }
 
 impl Committer {

@@ -50,6 +50,7 @@ use crate::state::store_state::StoreState;
 
 pub(crate) use self::plan::Plan;
 use self::plan::check_entries;
+pub(crate) use self::puts::is_unconditional;
 use self::ranges::DeletedRanges;
 pub(crate) use self::ranges::RangeDelete;
 
@@ -170,6 +171,10 @@ impl<'g> Evaluation<'g> {
     /// The staged streams to which the commits of the group refer.
     pub(crate) fn streams(&self) -> &[Arc<StreamFile>] {
         &self.streams
+    }
+
+    pub(crate) fn take_streams(&mut self) -> Vec<Arc<StreamFile>> {
+        std::mem::take(&mut self.streams)
     }
 
     /// Fills the empty `plan` from one batch; a plan is too large to be returned cheaply. `Ok` does not mean
@@ -517,6 +522,11 @@ impl<'g> Evaluation<'g> {
 /// The deadline of an entry that is written at `time`, and replaces one with the deadline `replaced`.
 #[cfg_attr(optimized, inline(always))]
 fn deadline_at(time: Timestamp, expiry: Expiry, replaced: Option<Timestamp>) -> Option<Timestamp> {
+    // The test is cheaper than the jump table of the match.
+    if matches!(expiry, Expiry::Never) {
+        return None;
+    }
+    std::hint::cold_path();
     match expiry {
         Expiry::Never => None,
         Expiry::Keep => replaced,

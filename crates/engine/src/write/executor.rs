@@ -4,7 +4,6 @@
 use super::job::{Job, JobResult};
 use super::queue::{Leader, Queue};
 use crate::error::{Error, Result};
-use crate::likely::likely_ok;
 
 pub(crate) trait Executor: Leader<Job, JobResult> + Send + Sync {
     fn queue(&self) -> &Queue<Job, JobResult>;
@@ -18,12 +17,20 @@ pub(crate) trait Executor: Leader<Job, JobResult> + Send + Sync {
     fn has_threads(&self) -> bool;
 
     /// Runs a job and waits for its result.
-    #[cfg_attr(optimized, inline(always))]
     fn run(&self, job: Job) -> JobResult
     where
         Self: Sized,
     {
-        likely_ok!(self.check_writable());
+        self.check_writable()?;
+        self.run_writable(job)
+    }
+
+    /// [`Self::run`] for a caller that has passed [`Self::check_writable`]. The group leader checks again.
+    #[cfg_attr(optimized, inline(always))]
+    fn run_writable(&self, job: Job) -> JobResult
+    where
+        Self: Sized,
+    {
         self.queue().try_run(job, self).unwrap_or_else(|job| {
             let bytes = job.bytes();
             self.queue().run(job, bytes, self).unwrap_or_else(|_| Err(self.closed_error()))

@@ -28,19 +28,23 @@ pub(crate) mod recorded;
 mod writing;
 
 use std::slice;
+use std::sync::Arc;
 
+use self::buffers::GroupBuffers;
 use self::group::Group;
 use super::batch::Batch;
 use super::committer::Committer;
 use super::committer::size_bound::Shortfall;
-use super::evaluate::Evaluation;
+use super::evaluate::{Evaluation, is_unconditional};
 use super::executor::Executor as _;
 use super::job::{Job, JobResult};
 use super::queue::Leader;
 use super::step::Step;
+use super::stream::StreamFile;
 use crate::error::{Error, ErrorKind};
 use crate::log::feature_flags::Feature;
 use crate::log::writer::{LogWriter, WritePurpose};
+use crate::numbers::Timestamp;
 use crate::options::Durability;
 use crate::state::size::space_wait::SpaceWait;
 
@@ -72,10 +76,17 @@ enum Obstacle {
 }
 
 /// The result of evaluating the jobs of a group.
+#[derive(Default)]
 struct Evaluated {
     /// How many of the first jobs were evaluated. The next job, if any, waits for room under the size bound.
     job_count: usize,
     needs_sync: bool,
+    /// The staged streams to which the commits refer.
+    streams: Vec<Arc<StreamFile>>,
+    /// Whether a job has read too much for a quick attempt.
+    exceeds_read_limit: bool,
+    /// The room that the next job lacks under the size bound.
+    shortfall: Option<Box<Shortfall>>,
 }
 
 impl Leader<Job, JobResult> for Committer {
@@ -121,6 +132,7 @@ impl Leader<Job, JobResult> for Committer {
             && cost_bytes() <= QUICK_BYTES_MAX
     }
 
+    #[cfg_attr(optimized, inline(always))]
     fn group_finished(&self) {
         self.state.changed.fire();
         self.state.wakeups.notify();
@@ -213,30 +225,30 @@ impl Committer {
         // Until the group is done, this guard keeps garbage collection from passing the time of the group.
         let _held_time = state.commit_time.hold(writer.state.time);
         let time = state.time.now();
-        let batches = jobs.iter().filter_map(Job::batch);
-        let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches);
-        // The evaluation borrows the spare vectors of earlier groups. The second swap takes the unused ones
-        // back.
-        std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
-        evaluation.context = self.context.as_ref();
-        evaluation.may_defer = attempt != Attempt::AfterFailedEviction;
-        if must_be_quick {
-            evaluation.limit_reads(QUICK_READ_BYTES_MAX);
-        }
-        let Evaluated { job_count, needs_sync } = self.evaluate_jobs(writer, &mut evaluation, jobs, steps);
-        std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
+        let evaluated = match (jobs, &mut *steps) {
+            // The most common group needs nothing of an `Evaluation`, which is large.
+            ([job @ Job::Commit(batch)], [Step::Commit(plan)]) if is_unconditional(state, batch) => {
+                plan.take_unconditional(state, batch, time, writer.state.last_sequence);
+                Evaluated { job_count: 1, needs_sync: self.waits_for_disk(job), ..Evaluated::default() }
+            }
+            _ => self.evaluate(writer, &mut buffers, (jobs, steps), time, attempt),
+        };
+        let job_count = evaluated.job_count;
         if job_count == 0 {
             std::hint::cold_path();
-            return evaluation.shortfall.map(|shortfall| Box::new(Obstacle::SizeBound(shortfall)));
+            return evaluated.shortfall.map(|shortfall| Box::new(Obstacle::SizeBound(shortfall)));
         }
 
+        // For a single job, this keeps the length a constant.
+        let job_count = job_count.min(jobs.len());
         let jobs = &jobs[..job_count];
         let steps = &mut steps[..job_count];
         // The job with the weakest claim on the disk reserve decides for the whole group.
         let purpose = jobs.iter().map(Job::purpose).min().unwrap_or(WritePurpose::Maintenance);
-        let mut group = Group::new(steps, evaluation.streams(), time, purpose);
-        group.needs_sync = needs_sync;
-        if must_be_quick && (evaluation.exceeds_read_limit() || !self.needs_only_a_write(writer, &group)) {
+        let mut group = Group::new(steps, &evaluated.streams, time, purpose);
+        group.needs_sync = evaluated.needs_sync;
+        group.is_prepared = must_be_quick;
+        if must_be_quick && (evaluated.exceeds_read_limit || !self.needs_only_a_write(writer, &group)) {
             std::hint::cold_path();
             buffers.keep_items(steps);
             return None;
@@ -268,6 +280,30 @@ impl Committer {
         }
         buffers.keep_items(steps);
         None
+    }
+
+    /// Evaluates the jobs of a group at the store time `time`.
+    #[inline(never)]
+    fn evaluate<'g>(
+        &'g self,
+        writer: &LogWriter,
+        buffers: &mut GroupBuffers,
+        (jobs, steps): (&'g [Job], &mut [Step<'g>]),
+        time: Timestamp,
+        attempt: Attempt,
+    ) -> Evaluated {
+        let batches = jobs.iter().filter_map(Job::batch);
+        let mut evaluation = Evaluation::new(&self.state, time, writer.state.last_sequence, batches);
+        // The evaluation borrows the spare vectors of earlier groups. The second swap takes the unused ones back.
+        std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
+        evaluation.context = self.context.as_ref();
+        evaluation.may_defer = attempt != Attempt::AfterFailedEviction;
+        if attempt == Attempt::Quick {
+            evaluation.limit_reads(QUICK_READ_BYTES_MAX);
+        }
+        let evaluated = self.evaluate_jobs(writer, &mut evaluation, jobs, steps);
+        std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
+        evaluated
     }
 
     /// Turns each job into its step, and stops before a commit that may fit into the size bound later.
@@ -320,14 +356,21 @@ impl Committer {
             }
             evaluated += 1;
         }
-        Evaluated { job_count: evaluated, needs_sync }
+        Evaluated {
+            job_count: evaluated,
+            needs_sync,
+            streams: evaluation.take_streams(),
+            exceeds_read_limit: evaluation.exceeds_read_limit(),
+            shortfall: evaluation.shortfall.take(),
+        }
     }
 
-    /// Whether the steps of a quick job need only one short write: no pause, no new disk space and no new
-    /// feature flag.
+    /// Whether the steps of a quick job need only one short write: no pause, no new disk space, no stream and
+    /// no new feature flag.
     #[cfg_attr(optimized, inline(always))]
     fn needs_only_a_write(&self, writer: &LogWriter, group: &Group<'_>) -> bool {
         group.bytes <= QUICK_BYTES_MAX
+            && group.streams.is_empty()
             && writer.has_space(group.bytes, group.purpose)
             && !writer.is_throttled()
             && self.state.log.feature_flags.is_enabled(Feature::KeyRevisions)

@@ -33,7 +33,7 @@ pub(super) fn publishes_too_early() -> bool {
 pub(super) fn publish_then_write(
     committer: &Committer,
     writer: &mut LogWriter,
-    frames: FrameWriter<'_>,
+    frames: &mut FrameWriter<'_>,
     steps: &[Step<'_>],
     (group, changes): (&Encoded, &[Change<'_>]),
     time: Timestamp,

@@ -151,6 +151,7 @@ fn spin_briefly() {
     }
 }
 
+#[cfg_attr(optimized, inline(always))]
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
@@ -195,10 +196,21 @@ impl<J, R> Queue<J, R> {
         drop(state);
         let result = catch_unwind(AssertUnwindSafe(|| leader.try_lead(&job)))
             .unwrap_or_else(|panic| Some(leader.panicked(panic_message(&*panic))));
-        self.step_down(lock(&self.state), &mut Vec::new());
+        let mut state = lock(&self.state);
+        if state.waiting.is_empty() {
+            // No job needs a leader, so there are no wakers to call.
+            state.is_led = false;
+            self.changed.notify_all();
+            drop(state);
+        } else {
+            std::hint::cold_path();
+            self.step_down(state, &mut Vec::new());
+        }
         let Some(result) = result else { return Err(job) };
         leader.group_finished();
-        drop(catch_unwind(AssertUnwindSafe(|| leader.discard(job))));
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| leader.discard(job))) {
+            drop(panic);
+        }
         Ok(result)
     }
 

@@ -22,9 +22,11 @@ use pentad_core::turns::{Cut, FENCE, KeySet, TURNED_AWAY, Ticket};
 
 use super::batch::{Batch, Condition, Expect, Operation};
 use super::committer::Committer;
-use super::job::Job;
+use super::executor::Executor as _;
+use super::job::{Job, JobResult, check_limits};
 use crate::env::lock::Mutex;
 use crate::error::{Error, ErrorKind, Result};
+use crate::likely::likely_ok;
 use crate::numbers::Sequence;
 use crate::options::Options;
 use crate::state::store_state::StoreState;
@@ -82,27 +84,55 @@ impl Batch {
 }
 
 impl Committer {
+    /// Checks the limits of a job, waits for the turns on its keys, and runs it.
+    pub(crate) fn run_after_turns(&self, mut job: Job) -> JobResult {
+        if let Some(batch) = job.batch() {
+            likely_ok!(check_limits(batch, &self.state.options));
+        }
+        // A forked child must not touch the turns of its parent.
+        likely_ok!(self.check_writable());
+        if let Some(ticket) = self.ticket(&mut job)
+            && ticket.is_listed()
+        {
+            wait_for_turns(ticket, &self.state.options)?;
+            // A long exclusive transaction refuses a batch that must not wait for it.
+            if ticket.is_turned_away() {
+                return Err(turned_away());
+            }
+        }
+        self.run_writable(job)
+    }
+
     /// The ticket of a job in the queue of turns. Only commits have a ticket. The first call queues the job,
     /// and removes the fence from its batch if the ticket lifts it.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn ticket<'j>(&self, job: &'j mut Job) -> Option<&'j Ticket> {
         let Job::Commit(batch) = job else { return None };
         if batch.admission.ticket.is_none() {
-            let ticket = self.queue_for_turns(batch);
-            if ticket.lifts_fence() {
-                // The lock was intact, so the commit needs neither the fence nor the check for expired keys.
-                batch.deletes_live_since = None;
-                batch.contents.conditions.retain(|condition| !is_fence(condition));
+            match self.turns.write_unlisted() {
+                Some(ticket) => return Some(batch.admission.ticket.insert(ticket)),
+                None => self.list_for_turns(batch),
             }
-            if batch.admission.is_impatient {
-                ticket.make_impatient();
-            }
-            if batch.admission.has_waited {
-                ticket.overtake();
-            }
-            batch.admission.ticket = Some(ticket);
         }
         batch.admission.ticket.as_ref()
+    }
+
+    /// Gives a batch its ticket while transactions take turns.
+    #[inline(never)]
+    fn list_for_turns(&self, batch: &mut Batch) {
+        let ticket = self.queue_for_turns(batch);
+        if ticket.lifts_fence() {
+            // The lock was intact, so the commit needs neither the fence nor the check for expired keys.
+            batch.deletes_live_since = None;
+            batch.contents.conditions.retain(|condition| !is_fence(condition));
+        }
+        if batch.admission.is_impatient {
+            ticket.make_impatient();
+        }
+        if batch.admission.has_waited {
+            ticket.overtake();
+        }
+        batch.admission.ticket = Some(ticket);
     }
 
     #[cfg_attr(optimized, inline(always))]

@@ -198,6 +198,7 @@ fn payload(value: Content) -> Result<Payload<'static>> {
 }
 
 /// Converts the result of an engine commit.
+#[inline]
 pub(super) fn outcome(result: engine::Result<engine::Outcome>) -> Result<Outcome> {
     let engine::Outcome { applied, sequence, tail, deleted, counter, renewed, previous, .. } =
         result.map_err(of_commit)?;

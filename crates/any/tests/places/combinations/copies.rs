@@ -208,7 +208,8 @@ impl Run {
 
     pub(super) fn copy_with_token(&mut self) {
         let token = self.new_path();
-        let created = self.command(&["token", "create", "--scope", "read,write", "--prefix", PREFIX]);
+        let limit = self.random.pick(&[&["--prefix", PREFIX][..], &["--no-namespaces"]]);
+        let created = self.command(&[&["token", "create", "--scope", "read,write"], limit].concat());
         fs::write(&token, created.output).unwrap();
         let certs = self.scratch.path().join("client");
         let access = ["--certs", certs.to_str().unwrap(), "--token-file", &token, "--prefix", PREFIX];

@@ -292,6 +292,7 @@ pub trait File: Debug + Send + Sync {
 const INTERRUPTIONS_MAX: u32 = 64;
 
 /// Repeats a call while signals interrupt it.
+#[inline]
 pub(crate) fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for _ in 0..INTERRUPTIONS_MAX {
         match call() {

@@ -18,18 +18,21 @@ pub(crate) fn prefetch<T>(item: &T) {
     prefetch_at(std::ptr::from_ref(item).cast());
 }
 
+/// Prefetches `LINES` cache lines from the beginning of an item on, even if it is shorter.
+#[inline]
+pub(crate) fn prefetch_lines<const LINES: usize, T: ?Sized>(item: &T) {
+    let start = std::ptr::from_ref(item).cast::<u8>();
+    for line in 0..LINES {
+        prefetch_at(start.wrapping_add(line * CACHE_LINE_BYTES));
+    }
+}
+
 /// Prefetches a few words.
 #[inline]
 pub(crate) fn prefetch_all<T>(words: &[T]) {
     for line in words.chunks(CACHE_LINE_BYTES / size_of::<T>()) {
         prefetch_at(line.as_ptr().cast());
     }
-}
-
-/// Prefetches at most `LINES` cache lines at the beginning of `bytes`.
-#[inline]
-pub(crate) fn prefetch_bytes<const LINES: usize>(bytes: &[u8]) {
-    bytes.chunks(CACHE_LINE_BYTES).take(LINES).for_each(|line| prefetch_at(line.as_ptr()));
 }
 
 #[inline]

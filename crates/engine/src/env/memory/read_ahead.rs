@@ -250,7 +250,14 @@ fn hint(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
 /// Counts a hint during a pause. Returns `false` if there is no pause, so that the caller has to give a real hint.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn ignores_hint() -> bool {
-    PAUSE.get().checked_sub(1).map(|pause| PAUSE.set(pause)).is_some()
+    // This form compiles to one subtraction in memory.
+    let (pause, is_over) = PAUSE.get().overflowing_sub(1);
+    PAUSE.set(pause);
+    if is_over {
+        std::hint::cold_path();
+        PAUSE.set(0);
+    }
+    !is_over
 }
 
 /// Renews the credit if it has run out. With credit, calls `wanted` and requests its addresses. Without

@@ -31,6 +31,18 @@ const FIELD_BITS: u32 = 13;
 /// an empty slot, has no end bit and never matches.
 #[inline]
 pub(crate) fn matching_fields(words: &[u64; 8], wanted: u16) -> u16 {
+    compare(words, Some(wanted))
+}
+
+/// Like [`matching_fields`], but for the words whose field is 0.
+#[inline]
+pub(crate) fn zero_fields(words: &[u64; 8]) -> u16 {
+    !compare(words, None)
+}
+
+/// Without a `wanted` fingerprint nothing differs, so each field with an end bit matches.
+#[inline]
+fn compare(words: &[u64; 8], wanted: Option<u16>) -> u16 {
     #[cfg(any(
         all(target_arch = "x86_64", target_feature = "sse2"),
         all(target_arch = "aarch64", target_feature = "neon")
@@ -53,7 +65,7 @@ pub(crate) fn matching_fields(words: &[u64; 8], wanted: u16) -> u16 {
 #[cfg(all(target_arch = "x86_64", target_feature = "sse2"))]
 #[target_feature(enable = "sse2")]
 #[inline]
-fn match_vector(words: &[u64; 8], wanted: u16) -> u16 {
+fn match_vector(words: &[u64; 8], wanted: Option<u16>) -> u16 {
     use std::arch::x86_64::{
         __m128i, _mm_add_epi16, _mm_and_si128, _mm_castps_si128, _mm_castsi128_ps, _mm_cmpgt_epi16,
         _mm_movemask_epi8, _mm_packs_epi32, _mm_set_epi64x, _mm_set1_epi16, _mm_setzero_si128,
@@ -73,7 +85,8 @@ fn match_vector(words: &[u64; 8], wanted: u16) -> u16 {
     let fields: __m128i =
         _mm_packs_epi32(four_fields(pair(a, b), pair(c, d)), four_fields(pair(e, f), pair(g, h)));
 
-    let differing = _mm_xor_si128(fields, _mm_set1_epi16(wanted.cast_signed()));
+    let differing =
+        _mm_xor_si128(fields, wanted.map_or(fields, |wanted| _mm_set1_epi16(wanted.cast_signed())));
     let end_bits = _mm_and_si128(fields, _mm_sub_epi16(_mm_setzero_si128(), fields));
     // Twice a field fits into 15 bits, so a signed comparison is correct.
     let matching = _mm_cmpgt_epi16(_mm_add_epi16(end_bits, end_bits), differing);
@@ -84,7 +97,7 @@ fn match_vector(words: &[u64; 8], wanted: u16) -> u16 {
 #[cfg(all(target_arch = "aarch64", target_feature = "neon"))]
 #[target_feature(enable = "neon")]
 #[inline]
-fn match_vector(words: &[u64; 8], wanted: u16) -> u16 {
+fn match_vector(words: &[u64; 8], wanted: Option<u16>) -> u16 {
     use std::arch::aarch64::{
         vaddq_u16, vaddvq_u16, vandq_u16, vcgtq_u16, vcombine_u16, vcreate_u16, vdupq_n_u16, veorq_u16,
         vshrq_n_u16, vsubq_u16, vuzp2q_u16,
@@ -96,7 +109,7 @@ fn match_vector(words: &[u64; 8], wanted: u16) -> u16 {
     let upper = vuzp2q_u16(vuzp2q_u16(pair(a, b), pair(c, d)), vuzp2q_u16(pair(e, f), pair(g, h)));
     let fields = vshrq_n_u16::<SHIFT>(upper);
 
-    let differing = veorq_u16(fields, vdupq_n_u16(wanted));
+    let differing = veorq_u16(fields, wanted.map_or(fields, |wanted| vdupq_n_u16(wanted)));
     let end_bits = vandq_u16(fields, vsubq_u16(vdupq_n_u16(0), fields));
     let matching = vcgtq_u16(vaddq_u16(end_bits, end_bits), differing);
     // NEON has no instruction for a mask. Lane `n` of this constant is `0b11 << (2 * n)`, so the sum of the
@@ -112,13 +125,13 @@ fn match_vector(words: &[u64; 8], wanted: u16) -> u16 {
         all(target_arch = "aarch64", target_feature = "neon")
     ))
 ))]
-fn match_scalar(words: &[u64; 8], wanted: u16) -> u16 {
+fn match_scalar(words: &[u64; 8], wanted: Option<u16>) -> u16 {
     let mut mask = 0;
     // The last word comes first, so that its bits end up highest.
     for word in words.iter().rev() {
         let field = u16::try_from(word >> (u64::BITS - FIELD_BITS)).expect("thirteen bits");
         let end_bit = field.isolate_lowest_one();
-        let is_match = (field ^ wanted) < 2 * end_bit;
+        let is_match = (field ^ wanted.unwrap_or(field)) < 2 * end_bit;
         mask = mask << 2 | if is_match { 0b11 } else { 0 };
     }
     mask
@@ -126,7 +139,7 @@ fn match_scalar(words: &[u64; 8], wanted: u16) -> u16 {
 
 #[cfg(all(test, not(loom)))]
 mod tests {
-    use super::{FIELD_BITS, match_scalar, matching_fields};
+    use super::{FIELD_BITS, match_scalar, matching_fields, zero_fields};
 
     /// The position of the field in a word.
     const FIELD_SHIFT: u32 = u64::BITS - FIELD_BITS;
@@ -154,9 +167,14 @@ mod tests {
             agreed += matching_fields(&words, wanted).count_ones();
             assert_eq!(
                 matching_fields(&words, wanted),
-                match_scalar(&words, wanted),
+                match_scalar(&words, Some(wanted)),
                 "{wanted:#x} {words:x?}"
             );
+            let zeros = words
+                .iter()
+                .rev()
+                .fold(0, |mask, word| mask << 2 | if word >> FIELD_SHIFT == 0 { 0b11 } else { 0 });
+            assert_eq!(zero_fields(&words), zeros, "{words:x?}");
         }
         assert!(agreed > 20_000, "hardly anything agreed: {agreed}");
     }

@@ -7,7 +7,7 @@
 //! | the reader | the writer |
 //! | --- | --- |
 //! | 1. loads the pointer | 1. replaces the pointer |
-//! | 2. swaps it into its word | 2. updates each word, with a gift if it names the old value |
+//! | 2. stores it in its empty word | 2. updates each word, with a gift if it names the old value |
 //! | 3. checks that the pointer is the same | 3. drops its own reference |
 //!
 //! Invariant: both steps 2 write to the word, so one comes first. Either the writer sees the reader's pointer, or the
@@ -28,7 +28,11 @@ use super::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 /// A counted reference of any type. A reader with a stale pointer may get the gift of another lender.
 type Gift = Arc<dyn Send + Sync>;
 
-/// The word of one thread: null, the value of its loan, or a boxed [`Gift`].
+/// Marks a word that holds a gift. Values and gifts are aligned, so their addresses lack this bit.
+const GIFT_BIT: usize = 1;
+
+/// The word of one thread: null, the value of its loan, or a boxed [`Gift`] with [`GIFT_BIT`].
+#[derive(Debug)]
 struct Hazard(AtomicPtr<()>);
 
 /// A value that a writer replaces now and then.
@@ -41,8 +45,7 @@ pub(crate) struct Lender<T> {
 
 impl<T: Default + Send + Sync + 'static> Default for Lender<T> {
     fn default() -> Self {
-        // A value without bytes could have the address of a gift.
-        const { assert!(size_of::<T>() > 0) };
+        const { assert!(align_of::<T>() > GIFT_BIT) };
         Self { current: AtomicPtr::new(Arc::into_raw(Arc::<T>::default()).cast_mut()), owner: PhantomData }
     }
 }
@@ -68,17 +71,16 @@ impl<T: Send + Sync + 'static> Lender<T> {
     /// No other thread may use `hazard` for a loan, and every replacement must visit it.
     #[cfg_attr(optimized, inline(always))]
     fn lend_with<'a>(&'a self, hazard: &'a Hazard) -> Option<Loan<'a, T>> {
-        if !hazard.0.load(Relaxed).is_null() {
+        let value = self.current.load(Relaxed);
+        if hazard.0.compare_exchange(null_mut(), value.cast(), AcqRel, Relaxed).is_err() {
             std::hint::cold_path();
             return None;
         }
-        let value = self.current.load(Relaxed);
-        hazard.0.swap(value.cast(), AcqRel);
         // The address may have been freed and used again since, so only the pointer of this load is valid.
         let current = self.current.load(Acquire);
         if current != value {
             std::hint::cold_path();
-            hazard.release(value.cast());
+            hazard.release();
             return None;
         }
         Some(Loan { hazard, value: current })
@@ -109,19 +111,20 @@ impl Hazard {
         if self.0.try_update(AcqRel, Acquire, Some) != Ok(value) {
             return;
         }
-        let gift = Box::into_raw(Box::new(Arc::clone(owner)));
-        if self.0.compare_exchange(value, gift.cast(), AcqRel, Acquire).is_err() {
+        let gift = Box::into_raw(Box::new(Arc::clone(owner))).cast::<()>();
+        let gift = gift.map_addr(|address| address | GIFT_BIT);
+        if self.0.compare_exchange(value, gift, AcqRel, Acquire).is_err() {
             // The loan has ended, and a new one cannot get the old value.
             // SAFETY: the box was not handed over.
-            unsafe { drop_gift(gift.cast()) };
+            unsafe { drop_gift(gift) };
         }
     }
 
-    /// Clears the word, which this thread has set to `value`.
+    /// Clears the word, which this thread has set.
     #[cfg_attr(optimized, inline(always))]
-    fn release(&self, value: *mut ()) {
+    fn release(&self) {
         let word = self.0.swap(null_mut(), AcqRel);
-        if word != value {
+        if word.addr() & GIFT_BIT != 0 {
             // SAFETY: only `give_if_named` changes the word of another thread, and the swap has taken its gift out.
             unsafe { drop_gift(word) };
         }
@@ -132,15 +135,17 @@ impl Hazard {
 ///
 /// # Safety
 ///
-/// `gift` must be a boxed [`Gift`] that the caller owns.
+/// `gift` must be a boxed [`Gift`] with [`GIFT_BIT`], and the caller must own it.
 #[cold]
 #[inline(never)]
 unsafe extern "C" fn drop_gift(gift: *mut ()) {
+    let gift = gift.map_addr(|address| address & !GIFT_BIT);
     // SAFETY: the caller has promised that.
     drop(unsafe { Box::from_raw(gift.cast::<Gift>()) });
 }
 
 /// Keeps the value of a [`Lender`] alive. It cannot leave its thread.
+#[derive(Debug)]
 pub(crate) struct Loan<'a, T> {
     hazard: &'a Hazard,
     value: *mut T,
@@ -160,7 +165,7 @@ impl<T> Deref for Loan<'_, T> {
 impl<T> Drop for Loan<'_, T> {
     #[cfg_attr(optimized, inline(always))]
     fn drop(&mut self) {
-        self.hazard.release(self.value.cast());
+        self.hazard.release();
     }
 }
 

@@ -59,13 +59,14 @@ impl Outline {
         Self { flags, fields_at: Self::BYTES, key_length, payload_length: word >> 32 }
     }
 
-    /// [`Self::of`] in one comparison, if the entry has no flag and a key of this length.
+    /// [`Self::of`] in one comparison, if the entry has this naming, no other flag and a key of this length.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn of_first_version(fixed: &[u8], key_length: usize) -> Option<Self> {
+    pub(crate) fn of_first_version(fixed: &[u8], naming: Naming, key_length: usize) -> Option<Self> {
         let word = u64_at(fixed, 0);
+        let flags = naming as u16;
         let key_length = key_length as u64;
-        let outline = Self { flags: 0, fields_at: Self::BYTES, key_length, payload_length: word >> 32 };
-        ((word & 0xffff_ffff).rotate_right(16) == key_length).then_some(outline)
+        let outline = Self { flags, fields_at: Self::BYTES, key_length, payload_length: word >> 32 };
+        (((word & 0xffff_ffff) ^ u64::from(flags)).rotate_right(16) == key_length).then_some(outline)
     }
 
     /// From the start of the entry to its hash, namespace or key. `None` unless the entry has this `naming`, and is a
@@ -86,11 +87,6 @@ impl Outline {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn is_lasting(self) -> bool {
         self.flags & (TOMBSTONE | DEADLINE) == 0
-    }
-
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn is_tombstone(self) -> bool {
-        self.flags & TOMBSTONE != 0
     }
 
     /// From the start of the entry to its deadline, if it has one.

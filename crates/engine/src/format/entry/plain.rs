@@ -22,7 +22,7 @@ use super::{
     CODEC, DEADLINE, FIXED, HASH_ONLY, KeyRevision, LZ4, Layout, MOVED, MOVED_BYTES, NAMESPACE,
     NAMESPACE_BYTES, PACKED_CODEC, PACKED_REVISION, REVISION, TOMBSTONE,
 };
-use crate::format::bytes::{put_at, u16_at, u32_at};
+use crate::format::bytes::{copy_short, put_at, u16_at, u32_at};
 use crate::format::keyspace::Keyspace;
 use crate::format::{CHUNKED_ABOVE, NUMBERS_END, UNIT, align_up};
 use crate::likely::likely_some;
@@ -270,14 +270,27 @@ pub(crate) struct PlainHeader<'k> {
 }
 
 impl PlainHeader<'_> {
-    /// Appends everything before the padding.
+    /// The length of everything before the padding.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn encode(&self, buffer: &mut Vec<u8>) {
+    pub(crate) fn length(&self) -> usize {
+        let name_length = match self.name {
+            PlainName::Key(key) | PlainName::Named(key) => key.len(),
+            PlainName::Hash(_) => 8,
+        };
+        let deadline_length = if self.deadline.is_some() { 8 } else { 0 };
+        let revision_length = self.revision.map_or(0, |revision| revision.encode().len());
+        FIXED + deadline_length + revision_length + name_length
+    }
+
+    /// Writes everything before the padding at the start of `bytes`.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn encode(&self, mut bytes: &mut [u8]) {
         let (mut flags, key_length) = match self.name {
             PlainName::Key(key) => (0, key.len()),
             PlainName::Named(full) => (NAMESPACE, full.len() - Keyspace::BYTES),
             PlainName::Hash(_) => (HASH_ONLY, 0),
         };
+        let Ok(key_length) = u16::try_from(key_length) else { unreachable!("key lengths are checked") };
         if self.deadline.is_some() {
             flags |= DEADLINE;
         }
@@ -286,21 +299,29 @@ impl PlainHeader<'_> {
         }
         let mut fixed = [0; FIXED];
         put_at(&mut fixed, 0, &flags.to_le_bytes());
-        put_at(&mut fixed, 2, &u16::try_from(key_length).expect("key lengths are checked").to_le_bytes());
+        put_at(&mut fixed, 2, &key_length.to_le_bytes());
         put_at(&mut fixed, 4, &self.payload_length.to_le_bytes());
         put_at(&mut fixed, 8, &self.checksum.to_le_bytes());
-        buffer.extend_from_slice(&fixed);
+        put_field(&mut bytes, fixed);
         if let Some(deadline) = self.deadline {
-            buffer.extend_from_slice(&deadline.0.to_le_bytes());
+            put_field(&mut bytes, deadline.0.to_le_bytes());
         }
         if let Some(revision) = self.revision {
-            buffer.extend_from_slice(&revision.encode());
+            put_field(&mut bytes, revision.encode());
         }
         match self.name {
-            PlainName::Key(key) | PlainName::Named(key) => buffer.extend_from_slice(key),
-            PlainName::Hash(hash) => buffer.extend_from_slice(&hash.to_le_bytes()),
+            PlainName::Key(key) | PlainName::Named(key) => copy_short(bytes, key),
+            PlainName::Hash(hash) => put_field(&mut bytes, hash.to_le_bytes()),
         }
     }
+}
+
+/// Writes a field at the start of `bytes`, and advances `bytes` past it.
+#[cfg_attr(optimized, inline(always))]
+fn put_field<const N: usize>(bytes: &mut &mut [u8], field: [u8; N]) {
+    let (place, rest) = std::mem::take(bytes).split_first_chunk_mut().expect("the header fits");
+    *place = field;
+    *bytes = rest;
 }
 
 #[cfg_attr(optimized, inline(always))]

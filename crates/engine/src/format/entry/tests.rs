@@ -47,7 +47,8 @@ fn check_outline(bytes: &[u8], header: &EntryHeader<'_>) {
             length: outline.payload_length,
             checksum: u32_at(bytes, at(Outline::CHECKSUM_AT)),
         };
-        let place = if outline.is_tombstone() { Place::None } else { value };
+        let is_tombstone = !outline.is_lasting() && outline.deadline_at().is_none();
+        let place = if is_tombstone { Place::None } else { value };
         let deadline = outline.deadline_at().map(|offset| Timestamp(u64_at(bytes, at(offset))));
         assert_eq!((place, deadline), (header.place, header.deadline));
         match header.subject {
@@ -66,8 +67,9 @@ fn check_outline(bytes: &[u8], header: &EntryHeader<'_>) {
         assert!(outline.name_at(Naming::Key).is_some());
         let is_first_version =
             header.moved.is_none() && header.revision.is_none() && header.deadline.is_none();
-        assert_eq!(Outline::of_first_version(bytes, key.len()).is_some(), is_first_version);
-        assert!(Outline::of_first_version(bytes, key.len() + 1).is_none());
+        assert_eq!(Outline::of_first_version(bytes, Naming::Key, key.len()).is_some(), is_first_version);
+        assert!(Outline::of_first_version(bytes, Naming::Key, key.len() + 1).is_none());
+        assert!(Outline::of_first_version(bytes, Naming::NamespaceAndKey, key.len()).is_none());
     }
 }
 
@@ -230,7 +232,7 @@ fn a_value_whose_flags_are_damaged_has_not_the_outline_of_a_tombstone() {
         .encode(&mut bytes);
     bytes[0] ^= 1;
     let outline = Outline::of(&bytes);
-    assert!(outline.is_tombstone());
+    assert!(!outline.is_lasting());
     assert_eq!(outline.name_at(Naming::Key), None);
 }
 

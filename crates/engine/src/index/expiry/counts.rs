@@ -198,6 +198,7 @@ impl KeyCounts {
 
     /// Assigns the changes so far to the commit `sequence`, before a view can include it. `is_pinned` says
     /// whether a view in use belongs to a range of commits.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn publish(
         &mut self,
         sequence: Sequence,
@@ -209,6 +210,19 @@ impl KeyCounts {
         }
         let first = self.published.as_ref().map_or(sequence, |published| *published.start());
         self.published = Some(first..=sequence);
+        if !self.changed.is_empty() {
+            self.publish_changed(sequence, previous, is_pinned);
+        }
+    }
+
+    /// Assigns the changed counts to the commit `sequence`, which follows the commit `previous`.
+    #[inline(never)]
+    fn publish_changed(
+        &mut self,
+        sequence: Sequence,
+        previous: Option<Sequence>,
+        is_pinned: impl Fn(&RangeInclusive<Sequence>) -> bool,
+    ) {
         for keyspace in self.changed.drain(..) {
             let counter = if keyspace.is_own() { Some(&mut self.own) } else { self.named.get_mut(&keyspace) };
             let Some(counter) = counter else { continue };

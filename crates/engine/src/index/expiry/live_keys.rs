@@ -168,7 +168,7 @@ impl Deltas {
         before: Option<Version>,
         after: Option<Version>,
     ) {
-        let is_plain = |version: Version| version.kind == VersionKind::Value { deadline: None };
+        let is_plain = |version: Version| version.is_lasting();
         let plain_size = |version: Option<Version>| match version {
             Some(version) if is_plain(version) => version.size.cast_signed(),
             _ => 0,
@@ -288,7 +288,7 @@ impl LiveKeys {
 
     /// Applies the changes of a commit. Each added or removed deadline takes logarithmic time.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn apply_deltas(&mut self, commit: Sequence, deltas: Deltas) {
+    pub(crate) fn apply_deltas(&mut self, commit: Sequence, deltas: &mut Deltas) {
         self.last_commit = self.last_commit.max(commit);
         if deltas.last_size_change.is_some() {
             for (keyspace, bytes) in deltas.size_changes() {
@@ -305,7 +305,7 @@ impl LiveKeys {
             self.counts.apply(keyspace, Step::Plain(keys), next_deadline);
         }
         if !deltas.expiring.is_empty() {
-            self.apply_expiring(deltas.expiring, next_deadline);
+            self.apply_expiring(std::mem::take(&mut deltas.expiring), next_deadline);
         }
     }
 

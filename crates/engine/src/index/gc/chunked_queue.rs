@@ -108,9 +108,18 @@ impl<const N: usize> ChunkedQueue<N> {
         items.get(index % CHUNK_ITEMS)
     }
 
+    /// The first items, as far as they lie side by side. Empty only if the queue is.
+    #[inline]
+    pub(super) fn front(&self) -> &[[u64; N]] {
+        match self.chunks.front() {
+            Some(chunk) => &chunk.as_chunks().0[self.skipped..],
+            None => self.newest.as_slices().0,
+        }
+    }
+
     #[inline]
     pub(super) fn first(&self) -> Option<&[u64; N]> {
-        self.at(self.start)
+        self.front().first()
     }
 
     /// The index of a position from `start` on, counted from the beginning of the first chunk.

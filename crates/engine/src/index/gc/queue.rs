@@ -41,11 +41,9 @@ const ADDRESS: usize = 1;
 const BYTES: usize = 2;
 const HASH: usize = 3;
 
-/// An item that no view needs any more.
+/// An item that no view needs any more, and that the hash index may still hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum GarbageItem {
-    /// A replaced version. Only the ordered index refers to it.
-    Older(Extent),
     /// A tombstone that entered the hash index under this hash.
     Tombstone { hash: u64, extent: Extent },
     /// The expired newest versions with this hash and this deadline.
@@ -196,6 +194,7 @@ impl GarbageQueue {
     }
 
     /// Queues a replaced version until every view includes the commit `due`. Calls must come in commit order.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn push_older(&mut self, due: Sequence, extent: Extent) {
         push(&mut self.older, [due.0, extent.address.get(), extent.bytes]);
         self.bytes += extent.bytes;
@@ -366,14 +365,37 @@ impl GarbageQueue {
         self.address_index = AddressIndex::default();
     }
 
-    /// Removes and returns the items that no view at or after `oldest_snapshot` needs, at most `limit` of
-    /// each kind.
+    /// Removes at most `limit` replaced versions that no view at or after `oldest_snapshot` needs, and passes them to
+    /// `dropped`. Returns their number. Only the ordered index refers to them.
+    pub(crate) fn drop_older(
+        &mut self,
+        oldest_snapshot: Sequence,
+        limit: usize,
+        dropped: &mut dyn FnMut(&Extent),
+    ) -> usize {
+        let mut count = 0;
+        for words in self.older.front().iter().take(limit) {
+            if words[DUE] > oldest_snapshot.0 {
+                break;
+            }
+            self.bytes -= words[BYTES];
+            dropped(&extent(words));
+            count += 1;
+        }
+        if count > 0 {
+            self.older.discard(count);
+        }
+        count
+    }
+
+    /// Removes and returns the tombstones and expired keys that no view at or after `oldest_snapshot` needs, at most
+    /// `limit` of each kind.
     pub(crate) fn take(&mut self, oldest_snapshot: View, limit: usize) -> Vec<GarbageItem> {
         // Each commit asks, and most find nothing.
         if !self.may_have_due(oldest_snapshot.sequence) {
             return Vec::new();
         }
-        let mut taken = self.take_versions(oldest_snapshot.sequence, limit);
+        let mut taken = self.take_tombstones(oldest_snapshot.sequence, limit);
         let includes_offset = |commit_position: u64| {
             oldest_snapshot.includes(CommitPosition::Offset(LogOffset(commit_position)))
         };
@@ -385,33 +407,23 @@ impl GarbageQueue {
         taken
     }
 
-    /// Whether a version or a tombstone is due, or any expired key is queued.
+    /// Whether a tombstone is due, or any expired key is queued.
     #[inline]
     fn may_have_due(&self, oldest_snapshot: Sequence) -> bool {
-        let is_older_due = self.older.first().is_some_and(|words| words[DUE] <= oldest_snapshot.0);
         let is_tombstone_due = self.tombstones.first().is_some_and(|words| words[DUE] <= oldest_snapshot.0);
         let has_expired = !self.expired_by_offset.is_empty() || !self.expired_by_sequence.is_empty();
-        is_older_due || is_tombstone_due || has_expired
+        is_tombstone_due || has_expired
     }
 
-    /// Removes and returns the due replaced versions and tombstones, at most `limit` of each.
+    /// Removes and returns at most `limit` due tombstones.
     #[inline]
-    fn take_versions(&mut self, oldest_snapshot: Sequence, limit: usize) -> Vec<GarbageItem> {
-        let older = due_versions(&self.older, oldest_snapshot).take(limit);
-        let mut taken: Vec<GarbageItem> = older.map(|words| GarbageItem::Older(extent(words))).collect();
-        let older_count = taken.len();
-
-        let tombstones = due_versions(&self.tombstones, oldest_snapshot).take(limit);
-        taken.extend(
-            tombstones.map(|words| GarbageItem::Tombstone { hash: words[HASH], extent: extent(words) }),
-        );
-        let tombstone_count = taken.len() - older_count;
-
-        self.older.discard(older_count);
-        self.tombstones.discard(tombstone_count);
-        for extent in taken.iter().filter_map(GarbageItem::extent) {
-            self.bytes -= extent.bytes;
+    fn take_tombstones(&mut self, oldest_snapshot: Sequence, limit: usize) -> Vec<GarbageItem> {
+        let mut taken = Vec::new();
+        for words in due_versions(&self.tombstones, oldest_snapshot).take(limit) {
+            self.bytes -= words[BYTES];
+            taken.push(GarbageItem::Tombstone { hash: words[HASH], extent: extent(words) });
         }
+        self.tombstones.discard(taken.len());
         taken
     }
 
@@ -449,16 +461,6 @@ impl GarbageQueue {
             )
             + table_bytes(self.address_index.later.capacity(), size_of::<(Address, Locator)>())
             + bytes_of(self.address_index.sorted.as_ref().map_or(0, SpillVec::memory_bytes), 1)
-    }
-}
-
-impl GarbageItem {
-    /// The address and size of a replaced version or a tombstone.
-    fn extent(&self) -> Option<&Extent> {
-        match self {
-            Self::Older(extent) | Self::Tombstone { extent, .. } => Some(extent),
-            Self::Expired(_) => None,
-        }
     }
 }
 

@@ -27,6 +27,14 @@ fn expired_key(hash: u64) -> Deadline {
     Deadline { at: Timestamp(5), hash, keyspace: Default::default() }
 }
 
+/// Removes and returns at most `limit` replaced versions that are due at a commit.
+fn take_older(garbage: &mut GarbageQueue, sequence: u64, limit: usize) -> Vec<Extent> {
+    let mut taken = Vec::new();
+    while garbage.drop_older(Sequence(sequence), limit - taken.len(), &mut |extent| taken.push(*extent)) > 0 {
+    }
+    taken
+}
+
 #[test]
 fn garbage_is_taken_in_slices_up_to_the_oldest_snapshot() {
     let mut garbage = GarbageQueue::default();
@@ -34,8 +42,7 @@ fn garbage_is_taken_in_slices_up_to_the_oldest_snapshot() {
     for position in 1..=10 {
         garbage.push_older(Sequence(position * 10), extent(position, position));
     }
-    let take =
-        |garbage: &mut GarbageQueue, sequence, limit| garbage.take(oldest_snapshot(sequence, 0), limit).len();
+    let take = |garbage: &mut GarbageQueue, sequence, limit| take_older(garbage, sequence, limit).len();
     assert_eq!(take(&mut garbage, 9, ALL), 0, "a view without the commit still sees what it replaced");
     // Commit 50 frees five versions, which take two slices of at most three.
     assert_eq!(take(&mut garbage, 50, 3), 3);
@@ -60,14 +67,15 @@ fn a_relocated_version_is_found_only_at_its_new_address() {
     garbage.push_older(Sequence(3), extent(5, 300));
     assert_eq!(holds(&mut garbage), [false, true, false, true, true], "moved, and queued, since");
     assert_eq!(garbage.bytes(), 102 + 200 + 300);
-    assert_eq!(garbage.take(oldest_snapshot(1, 0), ALL), [GarbageItem::Older(extent(4, 102))]);
+    assert_eq!(take_older(&mut garbage, 1, ALL), [extent(4, 102)]);
     assert_eq!(holds(&mut garbage), [false, true, false, false, true], "taken");
 
     // A move also works after the address index was freed.
     garbage.moves_are_done();
     garbage.relocate(Address::new(2), extent(6, 201));
     let tombstone = GarbageItem::Tombstone { hash: HASH, extent: extent(6, 201) };
-    assert_eq!(garbage.take(oldest_snapshot(9, 0), ALL), [GarbageItem::Older(extent(5, 300)), tombstone]);
+    assert_eq!(garbage.take(oldest_snapshot(9, 0), ALL), [tombstone]);
+    assert_eq!(take_older(&mut garbage, 9, ALL), [extent(5, 300)]);
     assert_eq!(holds(&mut garbage), [false; 5]);
     assert_eq!(garbage.bytes(), 0);
 }
@@ -80,7 +88,7 @@ fn a_list_that_was_made_without_the_lock_misses_no_later_change() {
             garbage.push_older(Sequence(commit), extent(commit, 1));
         }
         garbage.push_tombstone(Sequence(3), HASH, extent(4, 1));
-        garbage.take(oldest_snapshot(1, 0), ALL);
+        take_older(&mut garbage, 1, ALL);
 
         // Build the address index as compaction does, one version of each queue at a time.
         let mut address_index = garbage.new_address_index([0].into(), Scratch::unbounded()).unwrap();
@@ -88,7 +96,7 @@ fn a_list_that_was_made_without_the_lock_misses_no_later_change() {
         address_index.sort();
 
         // Before the index is installed, address 2 is collected, 5 is queued, and perhaps 3 moves to 6.
-        garbage.take(oldest_snapshot(2, 0), ALL);
+        take_older(&mut garbage, 2, ALL);
         garbage.push_older(Sequence(4), extent(5, 1));
         if is_moved_meanwhile {
             garbage.relocate(Address::new(3), extent(6, 1));
@@ -141,7 +149,7 @@ fn expired_keys_wait_for_their_own_version_and_for_nothing_before_them() {
     assert_eq!(garbage.take(oldest_snapshot(6, 20), ALL), []);
     assert_eq!(garbage.take(oldest_snapshot(6, 30), ALL), [expired(2)]);
     assert_eq!(garbage.take(oldest_snapshot(7, 31), ALL), [expired(1), expired(3)]);
-    assert_eq!(garbage.take(oldest_snapshot(1000, 2000), ALL).len(), 1);
+    assert_eq!(take_older(&mut garbage, 1000, ALL), [extent(1, 1)]);
 }
 
 #[test]
@@ -159,6 +167,7 @@ fn f15_the_queue_gives_its_memory_back() {
     assert!(full - empty > 100_000 * 50, "{full} bytes are less than the queued items take");
 
     // Take everything, and free the address index.
+    while !take_older(&mut garbage, u64::MAX, 1000).is_empty() {}
     while !garbage.take(oldest_snapshot(u64::MAX, u64::MAX), 1000).is_empty() {}
     garbage.moves_are_done();
     let left = garbage.memory_bytes() - empty;

@@ -138,16 +138,21 @@ impl Directory {
     /// A page, unless it is only in the checkpoint.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn in_memory(&self, number: u64) -> Option<&Page> {
-        let PagePath { leaf, group, page } = PagePath::of(number);
-        let place = match self.first_leaf.get(leaf * LEAF_GROUPS + group) {
+        let number = usize::try_from(number).ok()?;
+        let place = match self.first_leaf.get(number / GROUP_PAGES) {
             Some(place) => place,
-            None => {
-                std::hint::cold_path();
-                &self.leaves[leaf].get()?[group]
-            }
+            None => self.later_place(number as u64)?,
         };
-        let slab = likely_some!(place.get());
-        Some(&slab[0].pages[page])
+        let group = likely_some!(likely_some!(place.get()).first());
+        Some(&group.pages[number % GROUP_PAGES])
+    }
+
+    /// The place of a page's group beyond the first leaf, if its leaf exists.
+    #[cfg_attr(optimized, inline(always))]
+    fn later_place(&self, number: u64) -> Option<&OnceLock<Slab<Group>>> {
+        std::hint::cold_path();
+        let PagePath { leaf, group, .. } = PagePath::of(number);
+        Some(&self.leaves[leaf].get()?[group])
     }
 
     /// Calls `read` with a page for a lookup. A page that is only in the checkpoint is read in place, unless

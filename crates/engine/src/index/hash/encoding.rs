@@ -38,7 +38,7 @@ pub(crate) struct TableHeader {
 impl TableHeader {
     /// The number of pages, or `None` if the state is invalid.
     pub(crate) fn pages(self) -> Option<u64> {
-        State(self.state).checked_pages()
+        State::of_stored(self.state).map(State::pages)
     }
 
     pub(crate) fn groups(self) -> Option<u64> {

@@ -24,7 +24,7 @@ pub(crate) struct GroupBuilder {
 impl GroupBuilder {
     /// Begins with these groups, all empty. The header must be valid.
     pub(crate) fn new(secret: u64, header: TableHeader, groups: impl Iterator<Item = u64>) -> Self {
-        let state = State(header.state);
+        let state = State::of_stored(header.state).expect("the header is valid");
         let empty = |group| (group, vec![[[Slot::EMPTY; LINE_SLOTS]; LINES]; pages_of(group, state.pages())]);
         Self { secret: Secret::new(secret), state, groups: groups.map(empty).collect() }
     }

@@ -17,8 +17,8 @@
 
 use super::secret::Mixed;
 use super::slot::{FAR, Fingerprint, Slot, SlotMask};
-use crate::env::prefetch;
 use crate::env::sync::atomic::{AtomicU64, Ordering};
+use crate::env::{prefetch, prefetch_lines};
 use crate::format::address::Address;
 
 #[cfg(not(loom))]
@@ -91,10 +91,7 @@ pub(super) fn is_closed(words: &Words) -> bool {
 /// The first slot without an entry. The search avoids a branch for each slot, which would be mispredicted.
 #[inline]
 pub(super) fn first_free(words: &Words) -> Option<usize> {
-    // Bit n is set if slot n holds an entry.
-    let occupied = words.iter().rev().fold(0_u32, |bits, slot| (bits << 1) | u32::from(slot.is_entry()));
-    let slot = occupied.trailing_ones() as usize;
-    (slot < LINE_SLOTS).then_some(slot)
+    SlotMask::without_entry(words).next()
 }
 
 /// The lookups in a page, in memory or in a checkpoint.
@@ -178,7 +175,8 @@ impl Lines for Page {
     /// only a caller that compares the key may race with the writer.
     #[cfg_attr(optimized, inline(always))]
     fn first_with_position(&self, home: usize, fingerprint: Fingerprint) -> Option<(Address, SlotPosition)> {
-        let mut line = home % LINES;
+        let home = home % LINES;
+        let mut line = home;
         loop {
             if let Some(slot) = fingerprint.among(&self.line(line)).next() {
                 let position = SlotPosition { line, slot: slot % LINE_SLOTS };
@@ -194,7 +192,7 @@ impl Lines for Page {
             // A line stays closed for as long as an entry has passed it, so this load may come last.
             let is_open = self.load(SlotPosition { line, slot: LAST }).is_empty();
             line = after(line, 1);
-            if is_open || line == home % LINES {
+            if is_open || line == home {
                 return None;
             }
         }
@@ -226,6 +224,12 @@ impl Page {
     #[inline]
     pub(super) fn prefetch(&self, line: usize) {
         prefetch(&self.0[line]);
+    }
+
+    /// Also fetches the next line, into which this one overflows, unless that wraps around.
+    #[inline]
+    pub(super) fn prefetch_pair(&self, line: usize) {
+        prefetch_lines::<2, _>(&self.0[line % LINES]);
     }
 
     #[inline]

@@ -25,7 +25,7 @@
 use super::page::LINE_SLOTS;
 use super::secret::Mixed;
 #[cfg(not(loom))]
-use crate::env::matching_fields;
+use crate::env::{matching_fields, zero_fields};
 use crate::format::address::Address;
 
 const FINGERPRINT_SHIFT: u32 = 51;
@@ -55,7 +55,7 @@ pub(super) struct Fingerprint(u16);
 
 impl Fingerprint {
     /// A placeholder.
-    pub(super) const ANY: Self = Self(1);
+    pub(super) const ANY: Self = Self(0);
 
     /// The fingerprint of a hash in a page that consumes `consumed` bits: the next 12 bits, and the end bit.
     #[inline]
@@ -89,16 +89,9 @@ impl Fingerprint {
     /// The slots of a line that match this fingerprint.
     #[inline]
     pub(super) fn among(self, slots: &[Slot; LINE_SLOTS]) -> SlotMask {
-        #[cfg(not(loom))]
-        {
-            // The vector comparison sets two bits for each matching slot. Keep the lower bit of each pair.
-            let bit_pairs = matching_fields(&slots.map(|slot| slot.0), self.0);
-            SlotMask(u32::from(bit_pairs) & 0x5555)
-        }
-        #[cfg(loom)]
-        {
-            let matching = slots.iter().enumerate().filter(|(_, slot)| self.matches(**slot));
-            SlotMask(matching.fold(0, |bits, (number, _)| bits | 1 << (2 * number)))
+        cfg_select! {
+            loom => SlotMask::of(slots, |slot| self.matches(slot)),
+            _ => SlotMask::of_pairs(matching_fields(&slots.map(|slot| slot.0), self.0)),
         }
     }
 }
@@ -108,6 +101,28 @@ impl Fingerprint {
 pub(super) struct SlotMask(u32);
 
 impl SlotMask {
+    /// The slots of a line that are empty or deleted.
+    #[inline]
+    pub(super) fn without_entry(slots: &[Slot; LINE_SLOTS]) -> Self {
+        cfg_select! {
+            loom => Self::of(slots, |slot| !slot.is_entry()),
+            _ => Self::of_pairs(zero_fields(&slots.map(|slot| slot.0))),
+        }
+    }
+
+    /// A vector comparison sets two bits for each slot. This keeps the lower bit of each pair.
+    #[cfg(not(loom))]
+    #[inline]
+    fn of_pairs(bit_pairs: u16) -> Self {
+        Self(u32::from(bit_pairs) & 0x5555)
+    }
+
+    #[cfg(loom)]
+    fn of(slots: &[Slot; LINE_SLOTS], is_member: impl Fn(Slot) -> bool) -> Self {
+        let members = slots.iter().enumerate().filter(|(_, slot)| is_member(**slot));
+        Self(members.fold(0, |bits, (number, _)| bits | 1 << (2 * number)))
+    }
+
     /// The union of two sets.
     #[inline]
     pub(super) fn or(self, other: Self) -> Self {

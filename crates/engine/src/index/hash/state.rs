@@ -40,12 +40,16 @@ const ENTRIES_PER_SPLIT: u64 = PAGE_SLOTS * 12 / 100;
 
 const LEVEL_MASK: u64 = 0xff;
 const SPLITTING_FLAG: u64 = 1 << 8;
-const SPLITS_DONE_SHIFT: u32 = 16;
+/// The bits of the level and of the flag.
+const LOW_BITS: u64 = 0x1ff;
+/// A checkpoint has the finished splits from this bit on, and the level in the lowest bits.
+const STORED_SPLITS_SHIFT: u32 = 16;
 /// No table reaches this level, and a shift by a lower level cannot overflow.
 const LEVEL_LIMIT: u64 = 40;
 
-/// The state as one word. Bits 0 to 7 are the level, and bit 8 is set while a split is in progress. The bits
-/// from 16 on count the finished splits of this round.
+/// The state as one word. Bits 0 to 7 are the level, and bit 8 is set while a split is in progress. The highest
+/// bits count the finished splits of this round. There are as many of them as a prefix has, so a hash is compared with
+/// the word as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct State(pub(super) u64);
 
@@ -74,6 +78,26 @@ impl State {
     /// One page, not being split.
     pub(super) const FIRST: Self = Self(0);
 
+    fn new(level: u32, splits_done: u64) -> Self {
+        Self(splits_done.unbounded_shl(u64::BITS - level) | u64::from(level))
+    }
+
+    /// The state that a checkpoint has stored; `None` if the word is invalid.
+    pub(super) fn of_stored(word: u64) -> Option<Self> {
+        let level = word % (1 << STORED_SPLITS_SHIFT);
+        let splits_done = word >> STORED_SPLITS_SHIFT;
+        if level >= LEVEL_LIMIT || splits_done >= 1 << level {
+            return None;
+        }
+        let state = Self::new(u32::try_from(level).ok()?, splits_done);
+        (state.pages() <= PAGES_MAX).then_some(state)
+    }
+
+    /// The word that a checkpoint stores. No split may be in progress.
+    pub(super) fn stored(self) -> u64 {
+        self.splits_done() << STORED_SPLITS_SHIFT | u64::from(self.level())
+    }
+
     #[inline]
     fn level(self) -> u32 {
         u32::try_from(self.0 & LEVEL_MASK).expect("a level is small")
@@ -82,7 +106,13 @@ impl State {
     /// How many pages this round has split.
     #[inline]
     fn splits_done(self) -> u64 {
-        self.0 >> SPLITS_DONE_SHIFT
+        self.prefix_of(self.0)
+    }
+
+    /// The leading bits of a word that this round uses.
+    #[inline]
+    fn prefix_of(self, word: u64) -> u64 {
+        word >> 1 >> (63 - self.level())
     }
 
     #[inline]
@@ -93,44 +123,25 @@ impl State {
     /// Where a hash is looked up.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn choose_page(self, mixed: Mixed) -> PageChoice {
-        let level = self.level();
-        // The prefix of this round, and the bit by which its split divides it.
-        let longer_prefix = mixed.0 >> (63 - level);
-        let prefix = longer_prefix >> 1;
-        let moves = longer_prefix & 1 == 1;
-        let mut is_split = prefix < self.splits_done();
+        // The low bits of the hash are set, so that those of the state do not count.
+        let mut is_split = (mixed.0 | LOW_BITS) < self.0;
         let mut is_rewritten = false;
         if self.is_splitting() {
             std::hint::cold_path();
-            if prefix == self.splits_done() {
+            if self.prefix_of(mixed.0) == self.splits_done() {
                 // The split of this page copied the moving entries before it changed the state, so a moving hash uses
                 // the new page at once. A staying hash uses the old page.
-                is_split = moves;
-                is_rewritten = !moves;
+                is_split = mixed.bit(self.level());
+                is_rewritten = !is_split;
             }
         }
-        // A final zero does not change the page of a prefix.
-        let page = page_of(longer_prefix & (!1 | u64::from(is_split)) | 1 << (level + 1));
-        PageChoice { page, consumed: level + u32::from(is_split), is_rewritten }
+        let consumed = self.level() + u32::from(is_split);
+        let page = page_of((mixed.0 >> 1 | 1 << 63) >> (63 - consumed));
+        PageChoice { page, consumed, is_rewritten }
     }
 
     pub(super) fn pages(self) -> u64 {
         (1 << self.level()) + self.splits_done()
-    }
-
-    /// The number of pages, or `None` if the word is invalid or a split is in progress.
-    pub(super) fn checked_pages(self) -> Option<u64> {
-        let level = self.0 & LEVEL_MASK;
-        let has_flags = self.0 % (1 << SPLITS_DONE_SHIFT) != level;
-        if has_flags || level >= LEVEL_LIMIT {
-            return None;
-        }
-        let splits_per_round: u64 = 1 << level;
-        if self.splits_done() >= splits_per_round {
-            return None;
-        }
-        let pages = self.pages();
-        (pages <= PAGES_MAX).then_some(pages)
     }
 
     pub(super) fn next_split(self) -> NextSplit {
@@ -151,10 +162,10 @@ impl State {
     }
 
     pub(super) fn after_split(self) -> Self {
-        let level = u64::from(self.level());
+        let level = self.level();
         let splits_done = self.splits_done() + 1;
         let is_round_over = splits_done == 1 << level;
-        if is_round_over { Self(level + 1) } else { Self(splits_done << SPLITS_DONE_SHIFT | level) }
+        if is_round_over { Self::new(level + 1, 0) } else { Self::new(level, splits_done) }
     }
 }
 
@@ -163,4 +174,35 @@ impl State {
 #[inline]
 fn page_of(prefix: u64) -> u64 {
     prefix >> prefix.trailing_zeros() >> 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Mixed, State};
+
+    #[test]
+    fn a_checkpoint_stores_the_splits_from_bit_16_on() {
+        let mut state = State::FIRST;
+        for pages in 1..600_u64 {
+            let level = pages.ilog2();
+            let word = (pages - (1 << level)) << 16 | u64::from(level);
+            assert_eq!((state.pages(), state.stored()), (pages, word));
+            assert_eq!(State::of_stored(word), Some(state));
+            state = state.splitting().after_split();
+        }
+        for invalid in [1 << 16, 4 << 16 | 2, 1 << 8 | 2, 40, u64::MAX] {
+            assert_eq!(State::of_stored(invalid), None, "{invalid:#x}");
+        }
+    }
+
+    #[test]
+    fn the_pages_of_the_example_hold_their_first_and_last_hash() {
+        let state = State::new(2, 1);
+        for (prefix, page) in [0, 4, 2, 2, 1, 1, 3, 3].into_iter().enumerate() {
+            let first = (prefix as u64) << 61;
+            for hash in [first, first | u64::MAX >> 3] {
+                assert_eq!(state.choose_page(Mixed(hash)).page, page, "{hash:#x}");
+            }
+        }
+    }
 }

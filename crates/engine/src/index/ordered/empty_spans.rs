@@ -216,9 +216,10 @@ impl EmptySpans {
 
     /// Forgets the private spans of closed views, if a sweep is due. `is_pinned` says whether an open view
     /// reads at a commit.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn sweep_if_due(&self, is_pinned: impl Fn(Sequence) -> bool) {
         if self.is_sweep_due.load(Ordering::Relaxed) {
+            std::hint::cold_path();
             let mut state = self.state();
             state.private.retain(|(sequence, ..), _| is_pinned(*sequence));
             state.open_views = state.private.len();

@@ -213,7 +213,7 @@ impl OrderedIndex {
 
     /// Forgets the private empty spans of closed views, if many views have empty spans. `is_pinned` says
     /// whether an open view reads at a commit.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn sweep_empty_spans(&self, is_pinned: impl Fn(crate::numbers::Sequence) -> bool) {
         self.empty_spans.sweep_if_due(is_pinned);
     }

@@ -68,7 +68,8 @@ impl Repeats {
     fn replace(&mut self, hash: u64, position: usize, is_same_key: impl Fn(usize) -> bool) -> Option<usize> {
         // A group without a table has no repeated key.
         let mask = self.slots.len().checked_sub(1)?;
-        let upper_hash = u32::try_from(hash >> 32).expect("32 bits are left");
+        let upper_hash = (hash >> 32) as u32;
+        assert!(position < Slot::FREE.position as usize, "a group has fewer entries");
         let mut at = usize::try_from(hash & mask as u64).expect("below the number of places");
         loop {
             let slot = self.slots[at];
@@ -76,7 +77,8 @@ impl Repeats {
             let is_free_or_same_key =
                 earlier.is_none_or(|earlier| slot.upper_hash == upper_hash && is_same_key(earlier));
             if is_free_or_same_key {
-                let position = u32::try_from(position).expect("a group has fewer entries");
+                #[expect(clippy::cast_possible_truncation, reason = "see the assertion")]
+                let position = position as u32;
                 self.slots[at] = Slot { position, upper_hash };
                 return earlier;
             }

@@ -31,7 +31,7 @@ fn f11_the_key_revision_of_a_version_that_moved_after_its_lookup_is_known() {
     let previous = store.index.previous_slow_path(&name).expect("it was written");
     let reader = store.index.reader();
     let first = KeyRevision::first(Sequence(1));
-    assert_eq!(store.index.revision(&name, &previous, &reader), first);
+    assert_eq!(store.index.revision(|| name, &previous, &reader), first);
 
     let inputs = store.log.compaction_inputs(1, 1);
     compaction::compact(&store.log, &store.index, &inputs, &mut |_| ());
@@ -44,8 +44,8 @@ fn f11_the_key_revision_of_a_version_that_moved_after_its_lookup_is_known() {
         "it is gone from there"
     );
     // With the old log reader, and with one that knows the new segment.
-    assert_eq!(store.index.revision(&name, &previous, &reader), first);
-    assert_eq!(store.index.revision(&name, &previous, &store.index.reader()), first);
+    assert_eq!(store.index.revision(|| name, &previous, &reader), first);
+    assert_eq!(store.index.revision(|| name, &previous, &store.index.reader()), first);
 }
 
 /// A writer once took a key in a collision bucket for absent, if compaction moved its entry between the search

@@ -115,7 +115,7 @@ impl Reserve {
 
     /// Runs a repeatable `write` to allocated bytes. A file system that copies on write, or has a snapshot or
     /// a reflink of them, still needs new blocks. Returns whether the reserve had to supply these.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn overwrite(&self, mut write: impl FnMut() -> io::Result<()>) -> io::Result<bool> {
         match write() {
             Err(e) if is_full(&e) && self.file_system.shares_blocks() => {

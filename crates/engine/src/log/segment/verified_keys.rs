@@ -108,6 +108,19 @@ impl Segment {
         }
     }
 
+    /// Whether a header whose first page is verified is known to be valid up to its end.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn is_rest_verified(&self, entry_header: Range<u64>) -> bool {
+        if self.verified_keys().is_none() {
+            return true;
+        }
+        // Without the hint, every read would compute the page.
+        std::hint::cold_path();
+        let next_page = (entry_header.start / PAGE + 1) * PAGE;
+        entry_header.end <= next_page
+            || self.known_verified_end(next_page).is_some_and(|end| entry_header.end <= end)
+    }
+
     /// Whether the header that lies at the offsets `entry_header` is valid. `verified_end` is the result of
     /// [`Self::verified_end`].
     ///

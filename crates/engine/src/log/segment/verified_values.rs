@@ -70,10 +70,11 @@ impl VerifiedValues {
     }
 
     /// Notes that a part was verified.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn insert(&self, part: Range<u64>) {
         let bitmap = self.bitmap_of(&part);
-        bitmap.words.get_or_init(|| zeroed_words(bitmap.count));
-        if let Some(word) = bitmap.word(part.start) {
+        let words = bitmap.words.get_or_init(|| zeroed_words(bitmap.count));
+        if let Some(word) = word_in(words, part.start >> bitmap.granule_log2) {
             // This avoids `fetch_or`, because a locked instruction would wait for the pending memory reads of
             // a range scan. A race may lose a bit, which only repeats a verification.
             let bits = word.load(Ordering::Relaxed) | bitmap.bit(part.start);
@@ -155,7 +156,7 @@ impl Bitmap {
 
     #[cfg_attr(optimized, inline(always))]
     fn word_of(&self, granule_number: u64) -> Option<&AtomicU64> {
-        self.words.get()?.get(usize::try_from(granule_number / WORD_BITS).ok()?)
+        word_in(self.words.get()?, granule_number)
     }
 
     /// The mask that selects the bit of `offset` in its word.
@@ -164,6 +165,12 @@ impl Bitmap {
         let granule_number = offset >> self.granule_log2;
         1 << (granule_number % WORD_BITS)
     }
+}
+
+/// The word that holds the bit of a granule.
+#[cfg_attr(optimized, inline(always))]
+fn word_in(words: &[AtomicU64], granule_number: u64) -> Option<&AtomicU64> {
+    words.get(usize::try_from(granule_number / WORD_BITS).ok()?)
 }
 
 #[cfg(test)]

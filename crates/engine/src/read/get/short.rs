@@ -12,16 +12,17 @@
 //! Invariant: whenever it answers, the general path would give the same answer.
 
 use super::PointReader;
-use crate::env::{StoreMap, ignores_hint};
+use crate::env::{StoreMap, ignores_hint, will_read_value};
 use crate::format::address::Address;
 use crate::format::bytes::{u32_at, u64_at};
 use crate::format::entry::{Naming, Outline};
 use crate::format::keyspace::{Keyspace, key_hash};
+use crate::format::limits::Alignment;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{CHUNKED_ABOVE, UNIT, align_up};
 use crate::index::{Probe, View, are_equal};
 use crate::likely::{likely_some, require};
-use crate::log::payload::MappedValue;
+use crate::log::payload::verify_and_remember;
 use crate::log::segment::Segment;
 use crate::log::segment_table::Table;
 use crate::numbers::{Sequence, Timestamp};
@@ -68,26 +69,22 @@ impl PointReader<'_> {
         finish: impl FnOnce(Answer<'_>) -> R,
     ) -> R {
         let sequence_before = matches!(target, Target::Hash(_)).then(|| self.guard_sequence(target));
-        // The store's first hash-only entry may arrive during the read.
-        let is_undisturbed = || {
-            !self.may_be_shadowed(target)
-                && sequence_before.is_none_or(|before| before == self.guard_sequence(target))
-        };
-        let is_open = || self.state.lifecycle.is_open();
+        let is_undisturbed = || sequence_before.is_none_or(|before| before == self.guard_sequence(target));
         'unsure: {
+            // During the probe, a close may release the index, and the store's first hash-only entry may arrive.
+            let is_reliable = || self.state.lifecycle.is_open() & !self.may_be_shadowed(target);
             match self.probe(target, key_hash) {
                 // A thread that reads from a disk has to request its pages, which the general path does.
-                Probe::At(address) if is_open() && ignores_hint() => {
+                Probe::At(address) if is_reliable() && ignores_hint() => {
                     let Some(table) = self.state.log.segments.lend() else { break 'unsure };
                     match self.examine(&table, address, target, need) {
                         Some(Some(found)) if is_undisturbed() => return finish(Answer::Live(found)),
                         // By hash, another entry may stand in for a deleted key.
-                        Some(None) if sequence_before.is_none() && is_undisturbed() => {}
+                        Some(None) if sequence_before.is_none() => {}
                         _ => break 'unsure,
                     }
                 }
-                // A close may have released the index during the probe.
-                Probe::Absent if is_open() && is_undisturbed() => {}
+                Probe::Absent if is_reliable() && is_undisturbed() => {}
                 _ => break 'unsure,
             }
             return finish(Answer::Absent);
@@ -100,7 +97,7 @@ impl PointReader<'_> {
     #[cfg_attr(optimized, inline(always))]
     fn probe(self, target: Target<'_>, key_hash: u64) -> Probe {
         let index = &self.state.index;
-        if index.has_range_tombstones() || self.may_be_shadowed(target) {
+        if index.has_range_tombstones() {
             std::hint::cold_path();
             return Probe::Unsure;
         }
@@ -132,51 +129,56 @@ impl PointReader<'_> {
         require!(self.includes(segment, offset));
 
         // The first read of a page belongs to the general path, which tells the preload before it touches the page.
-        let verified_end = likely_some!(segment.known_verified_end(offset));
+        require!(segment.known_verified_end(offset).is_some());
         let fixed = likely_some!(map.lend(offset, Outline::BYTES));
-        // Each branch has its own call, in which the compiler uses what it knows of the outline.
-        let (outline, header_end) = if let Target::Key(key) | Target::KeyOrHash(key) = target
-            && self.keyspace.is_own()
-            && let Some(outline) = Outline::of_first_version(fixed, key.len())
+        let naming = if self.keyspace.is_own() { Naming::Key } else { Naming::NamespaceAndKey };
+        let mut deadline = None;
+        // Each branch has its own calls, in which the compiler uses what it knows of the outline.
+        let (length, header_end) = if let Target::Key(key) | Target::KeyOrHash(key) = target
+            && let Some(outline) = Outline::of_first_version(fixed, naming, key.len())
         {
-            (outline, likely_some!(self.end_of_name(target, map, offset, outline)))
+            let header_end = likely_some!(self.end_of_name(target, map, offset, outline));
+            require!(segment.is_rest_verified(offset..header_end));
+            (outline.payload_length, header_end)
         } else {
             let outline = Outline::of(fixed);
-            (outline, likely_some!(self.end_of_name(target, map, offset, outline)))
+            let header_end = likely_some!(self.end_of_name(target, map, offset, outline));
+            require!(segment.is_rest_verified(offset..header_end));
+            if !outline.is_lasting() {
+                std::hint::cold_path();
+                let Some(at) = outline.deadline_at() else { return Some(None) };
+                let stored = Timestamp(u64_at(map.lend(offset + at, 8)?, 0));
+                require!(
+                    stored > self.view.map_or_else(|| self.state.time.now_for(stored), |view| view.time)
+                );
+                deadline = Some(stored);
+            }
+            (outline.payload_length, header_end)
         };
-        if header_end > verified_end {
+        if self.state.namespaces.may_be_dropped(self.keyspace) {
             std::hint::cold_path();
-            require!(header_end <= segment.known_verified_end(verified_end)?);
+            require!(is_visible(self.state, self.keyspace, self.view));
         }
-        let mut found = Found { deadline: None, length: outline.payload_length, bytes: &[], map, start: 0 };
-        if !outline.is_lasting() || self.state.namespaces.may_be_dropped(self.keyspace) {
-            std::hint::cold_path();
-            if outline.is_tombstone() {
-                return Some(None);
-            }
-            if let Some(at) = outline.deadline_at() {
-                found.deadline = Some(Timestamp(u64_at(map.lend(offset + at, 8)?, 0)));
-            }
-            require!(still_lives(self.state, self.keyspace, self.view, found.deadline));
-        }
+        let mut found = Found { deadline, length, bytes: &[], map, start: 0 };
         if need == Need::Header {
             return Some(Some(found));
         }
 
-        found.start = if (1..=CHUNKED_ABOVE).contains(&found.length) {
-            align_up(header_end, self.state.index.entries().alignment)
-        } else {
+        found.start = align_up(header_end, UNIT);
+        if !(1..=CHUNKED_ABOVE).contains(&found.length) {
             std::hint::cold_path();
             require!(found.length == 0);
-            align_up(header_end, UNIT)
-        };
-        found.bytes = likely_some!(map.lend(found.start, found.length));
+        } else if self.state.log.identity.alignment == Alignment::CacheLine {
+            std::hint::cold_path();
+            found.start = align_up(found.start, Alignment::CacheLine.bytes());
+        }
         let policy = self.state.options.verify_reads.get();
         let end = found.start + found.length;
         if !(policy == VerifyReads::FirstTouch && segment.verified_values().contains_entry(offset..end)) {
             std::hint::cold_path();
-            require!(is_valid(segment, offset, found.start, found.length, policy));
+            require!(policy == VerifyReads::Never || is_valid(segment, offset, found.start, found.length));
         }
+        found.bytes = likely_some!(map.lend(found.start, found.length));
         Some(Some(found))
     }
 
@@ -213,7 +215,7 @@ impl PointReader<'_> {
         match target {
             Target::Key(key) | Target::KeyOrHash(key) => {
                 // The length of the caller's key is known before the entry arrives.
-                let length = key.len() as u64;
+                let length = u64::from(likely_some!(u16::try_from(key.len()).ok()));
                 require!(outline.key_length == length);
                 require!(are_equal(key, likely_some!(map.lend(key_at, length))));
                 Some(key_at + length)
@@ -226,27 +228,18 @@ impl PointReader<'_> {
     }
 }
 
-/// Whether the value at `start`, of the entry at `offset`, matches its checksum or needs no check.
+/// Whether the value at `start`, of the entry at `offset`, matches its checksum.
 #[inline(never)]
-fn is_valid(segment: &Segment, offset: u64, start: u64, length: u64, policy: VerifyReads) -> bool {
-    let verified = segment.kept_map().and_then(|map| {
-        let checksum = u32_at(map.lend(offset + Outline::CHECKSUM_AT, 4)?, 0);
-        MappedValue { segment, map, start, length, checksum, entry_start: offset, is_compressed: false }
-            .verified(policy)
-    });
-    verified.is_some()
+fn is_valid(segment: &Segment, offset: u64, start: u64, length: u64) -> bool {
+    let Some(map) = segment.kept_map() else { return false };
+    let Some(checksum) = map.lend(offset + Outline::CHECKSUM_AT, 4) else { return false };
+    let Some(value) = map.lend(start, length) else { return false };
+    will_read_value(value);
+    verify_and_remember(segment, value, u32_at(checksum, 0), offset..start + length)
 }
 
-/// Whether neither its deadline nor the drop of its namespace has ended an entry that the view includes.
+/// Whether the view has a keyspace, which may have been dropped.
 #[inline(never)]
-fn still_lives(
-    state: &StoreState,
-    keyspace: Keyspace,
-    view: Option<&View>,
-    deadline: Option<Timestamp>,
-) -> bool {
-    let is_dropped = state.namespaces.may_be_dropped(keyspace)
-        && !state.namespaces.is_visible(keyspace, PointReader { state, keyspace, view }.timeless_view());
-    let now = |deadline| view.map_or_else(|| state.time.now_for(deadline), |view| view.time);
-    !is_dropped && deadline.is_none_or(|deadline| deadline > now(deadline))
+fn is_visible(state: &StoreState, keyspace: Keyspace, view: Option<&View>) -> bool {
+    state.namespaces.is_visible(keyspace, PointReader { state, keyspace, view }.timeless_view())
 }

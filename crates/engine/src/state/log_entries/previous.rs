@@ -2,12 +2,12 @@
 //!
 //! Invariant: for an intact entry, the general decoder would give the same version.
 
-use crate::format::CHUNKED_ABOVE;
 use crate::format::address::Address;
 use crate::format::bytes::u64_at;
 use crate::format::entry::{KeyRevision, Layout, Naming, Outline};
 use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
+use crate::format::{CHUNKED_ABOVE, UNIT};
 use crate::index::{CommitPosition, IndexKey, PreviousVersion, Version, VersionKind, are_equal, size_in};
 use crate::likely::{likely_some, require};
 use crate::log::segment_table::Table;
@@ -27,7 +27,7 @@ pub(super) fn logged_version(
     let verified_end = likely_some!(segment.known_verified_end(offset));
     let outline = Outline::of_logged(likely_some!(map.lend(offset, Outline::BYTES)));
 
-    let name_length = name.key.len() as u64;
+    let name_length = u64::from(likely_some!(u32::try_from(name.key.len()).ok()));
     let (naming, key_length) = match name.space {
         Space::Keys => (Naming::Key, name_length),
         Space::Named => (Naming::NamespaceAndKey, name_length - Keyspace::BYTES as u64),
@@ -58,7 +58,15 @@ pub(super) fn logged_version(
     } else {
         None
     };
-    let layout = Layout::new(offset, offset + header_length, outline.payload_length, false, alignment);
+    // With the usual alignment as a constant, the arithmetic is shorter.
+    let layout_with =
+        |alignment| Layout::new(offset, offset + header_length, outline.payload_length, false, alignment);
+    let layout = if alignment == UNIT {
+        layout_with(UNIT)
+    } else {
+        std::hint::cold_path();
+        layout_with(alignment)
+    };
     let version = Version {
         address,
         bytes: layout.end - offset,

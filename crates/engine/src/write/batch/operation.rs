@@ -36,7 +36,7 @@ use super::condition::{Condition, IfUnmet};
 use super::payload::{Payload, PayloadSource};
 use super::reads::{RangeCondition, bytes_of};
 use super::{Expect, Expiry};
-use crate::env::reserve_large;
+use crate::env::{push_in_place, reserve_large};
 use crate::format::keyspace::Bounds;
 use crate::format::limits::KEY_BYTES_MAX;
 use crate::numbers::Sequence;
@@ -100,6 +100,10 @@ impl Contents {
             value_bytes_max,
             ..
         } = self;
+        if !summary.owns_values && operations.len() > 1 {
+            // This saves a pass over the operations, which own nothing.
+            operations.drain(..).for_each(std::mem::forget);
+        }
         let vector_capacity =
             operations.capacity() + conditions.capacity() + range_conditions.capacity() + system.capacity();
         if buffer.capacity() > KEPT_BYTES_MAX || vector_capacity > KEPT_OPERATIONS_MAX {
@@ -161,11 +165,15 @@ impl Contents {
         &self.buffer[span.start..span.start + span.length]
     }
 
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn put(&mut self, key: &[u8], value: Payload<'_>, expiry: Expiry) {
-        match &value.0 {
-            PayloadSource::Borrowed(bytes) if is_short_row(key, bytes) => {
-                self.put_copied(key, bytes, expiry);
+        match value.0 {
+            PayloadSource::Borrowed(bytes) if is_short_row(key.len(), bytes.len()) => {
+                // It owns nothing, but its drop would be a call.
+                std::mem::forget(value);
+                self.reserve_bytes(key.len() + bytes.len());
+                let (key, value) = self.copy_row(key, bytes);
+                self.put_buffered(key, value, expiry);
             }
             _ => {
                 let key = self.copy_key(key);
@@ -174,15 +182,13 @@ impl Contents {
         }
     }
 
-    /// Adds a put of a short value, and copies its key and its value into the buffer.
+    /// Copies a short key and its value into the buffer.
     #[cfg_attr(optimized, inline(always))]
-    fn put_copied(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
-        let start = self.make_room(key.len() + value.len());
+    fn copy_row(&mut self, key: &[u8], value: &[u8]) -> (Span, Span) {
+        let start = self.buffer.len();
         self.buffer.extend_from_slice(key);
         self.buffer.extend_from_slice(value);
-        let value = Span { start: start + key.len(), length: value.len() };
-        let key = Span { start, length: key.len() };
-        self.put_buffered(key, value, expiry);
+        (Span { start, length: key.len() }, Span { start: start + key.len(), length: value.len() })
     }
 
     /// Adds a put whose key and value are in the buffer already.
@@ -194,10 +200,13 @@ impl Contents {
             Expiry::Keep => self.note_kept_deadline(),
             _ => self.summary.note_plain_put(key.length + value.length),
         }
-        // This builds the operation right in the vector. `push` would build it on the stack, and the
-        // processor would stall on the copy from there.
-        let put = || Operation::Put { key, value: Content::Copied(value), expiry };
-        self.operations.extend(std::iter::once_with(put));
+        self.push_buffered(key, value, expiry);
+    }
+
+    /// [`Self::put_buffered`] for a caller that updates the summary itself.
+    #[cfg_attr(optimized, inline(always))]
+    fn push_buffered(&mut self, key: Span, value: Span, expiry: Expiry) {
+        push_in_place(&mut self.operations, || Operation::Put { key, value: Content::Copied(value), expiry });
     }
 
     /// Adds a put of any kind of value, whose key is in the buffer already.
@@ -430,6 +439,7 @@ impl Contents {
             }
         };
         self.count_value(length);
+        self.summary.owns_values |= !matches!(content, Content::Copied(_));
         content
     }
 

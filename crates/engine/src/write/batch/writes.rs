@@ -7,7 +7,7 @@
 use pentad_core::draft::{Change, Entry, HeldValue, Log, Value, Write};
 
 use super::{Contents, Expiry, Payload, Span};
-use crate::env::{prefetch, prefetch_bytes};
+use crate::env::{prefetch, prefetch_lines};
 use crate::index::sort_positions;
 
 /// How many writes are prefetched together while they are copied in key order.
@@ -68,7 +68,7 @@ impl Contents {
                 prefetch(&log.entries[position]);
             }
             for &(_, position) in chunk {
-                prefetch_bytes::<PREFETCH_LINES>(&log.bytes[log.entries[position].key.start..]);
+                prefetch_lines::<PREFETCH_LINES, _>(&log.bytes[log.entries[position].key.start..]);
             }
             for &(_, position) in chunk {
                 let key = log.key(position);

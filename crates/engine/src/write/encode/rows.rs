@@ -40,7 +40,7 @@ fn unplaced<'s>(name: IndexKey<'s>, kind: VersionKind, size: u64, value: Option<
 
 /// Gives the changes from `first` on their ranks and their key revisions. They are the entries of the frame with
 /// `header`, and the changes before them are those of the earlier commits of the group.
-#[cfg_attr(optimized, inline(always))]
+#[inline(never)]
 pub(super) fn number_changes(
     changes: &mut [Change<'_>],
     first: usize,
@@ -53,17 +53,20 @@ pub(super) fn number_changes(
         let (earlier, [change, ..]) = changes.split_at_mut(at) else {
             unreachable!("`at` is below the length")
         };
-        let commit = header.rank_of(change.subject());
+        let commit = if change.space.is_versioned() { sequence } else { header.rank_of(change.subject()) };
         change.rank = (commit, ordinal);
         // `note` hides an earlier change of the same key and commit from the index.
-        let (newest, revision) = match repeats.note(&change.name(), commit, earlier) {
-            Some(at) if !planted(Bug::CountFromBeforeTheGroup) => {
-                (Some(&earlier[at].version), earlier[at].revision)
-            }
-            _ => (change.before.as_ref(), change.revision),
+        let counts_versions = records_revisions && change.counts_versions();
+        let next = |newest: Option<&Version>, revision: KeyRevision| {
+            let continues = counts_versions && newest.is_some_and(|newest| newest.is_live_at(time));
+            if continues { revision.next() } else { KeyRevision::first(sequence) }
         };
-        let continues = newest.is_some_and(|newest| newest.is_live_at(time)) && change.counts_versions();
-        change.revision =
-            if continues && records_revisions { revision.next() } else { KeyRevision::first(sequence) };
+        change.revision = match repeats.note(&change.name(), commit, earlier) {
+            Some(at) if !planted(Bug::CountFromBeforeTheGroup) => {
+                std::hint::cold_path();
+                next(Some(&earlier[at].version), earlier[at].revision)
+            }
+            _ => next(change.before.as_ref(), change.revision),
+        };
     }
 }

@@ -31,6 +31,8 @@ pub(crate) struct Plan<'g> {
     pub(crate) sequence: Option<Sequence>,
     /// The batch, if its operations are all [blind puts](super::puts). They are the first entries.
     pub(super) blind: Option<&'g Batch>,
+    /// The number of these puts.
+    pub(super) blind_puts: usize,
     /// The other entries to write, in order.
     pub(crate) items: Vec<Item<'g>>,
     /// Whether it is known that no two entries have the same key.
@@ -115,7 +117,7 @@ impl<'g> Plan<'g> {
 
     #[inline]
     pub(crate) fn blind_puts(&self) -> usize {
-        self.blind.map_or(0, Batch::len)
+        self.blind_puts
     }
 
     #[inline]

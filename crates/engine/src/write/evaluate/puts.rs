@@ -1,7 +1,8 @@
 //! The fast path of the evaluation: plans a batch of *blind* puts, which depend on no stored entry.
 //!
 //! The plan refers to the batch, and the encoder reads the puts from there. A put that is compressed, chunked or
-//! weighed against a size bound needs an item, so it takes the general evaluation.
+//! weighed against a size bound needs an item, so it takes the general evaluation. Blind puts without a condition
+//! need no evaluation at all.
 //!
 //! Invariant: the plan writes the same entries as the general evaluation of each operation would, and counts the
 //! same bytes.
@@ -11,53 +12,80 @@ use super::{Evaluation, Plan, deadline_at};
 use crate::compression::Compression;
 use crate::error::Result;
 use crate::format::CHUNKED_ABOVE;
-use crate::format::keyspace::Keyspace;
+use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::limits::BATCH_BYTES_MAX;
 use crate::format::space::Space;
 use crate::index::IndexKey;
 use crate::likely::likely_ok;
 use crate::log::frame_entry::FrameEntry;
-use crate::numbers::Timestamp;
+use crate::numbers::{Sequence, Timestamp};
+use crate::state::store_state::StoreState;
 use crate::write::batch::{Batch, Content, Operation};
 
+/// An unconditional batch stays so far below the limits of a commit that it needs no further check.
+const UNCONDITIONAL_PUTS_MAX: usize = 1 << 16;
+const UNCONDITIONAL_BYTES_MAX: u64 = BATCH_BYTES_MAX / 2;
+
+/// Whether a batch has only blind puts in one keyspace, and nothing that could refuse them or add to them. Alone in
+/// its group, such a batch needs no [`Evaluation`].
+#[cfg_attr(optimized, inline(always))]
+pub(crate) fn is_unconditional(state: &StoreState, batch: &Batch) -> bool {
+    let contents = &batch.contents;
+    // Every condition reads the state.
+    !contents.summary.reads_state
+        && contents.system.is_empty()
+        && contents.summary.keyspace_switches == 0
+        && (1..=UNCONDITIONAL_PUTS_MAX).contains(&contents.operations.len())
+        && contents.summary.plain_bytes <= UNCONDITIONAL_BYTES_MAX
+        && batch.at.is_none()
+        && batch.keys_max.is_none()
+        && batch.receipt.is_none()
+        && contents.has_only_plain_puts()
+        && has_blind_puts(state, batch, batch.merges_hashes && state.index.has_seen_hash_only())
+        && (batch.keyspace.is_own() || state.namespaces.exists(batch.keyspace))
+}
+
+/// Whether the batch has only plain puts that need no lookup and no item. They must be all by key or all by hash.
+/// `merges_hashes` says whether the batch merges hashes, and a hash-only entry may exist.
+#[cfg_attr(optimized, inline(always))]
+fn has_blind_puts(state: &StoreState, batch: &Batch, merges_hashes: bool) -> bool {
+    let contents = &batch.contents;
+    let is_own = batch.keyspace.is_own() && contents.summary.keyspace_switches == 0;
+    // In a batch that merges hashes, a put by key replaces the hash-only entry under its hash, and a put by hash
+    // replaces the value of the key with that hash. Both need a lookup.
+    let is_independent = if contents.has_only_plain_puts() {
+        // A batch from another process, or from the log of a cluster, has no prepared full keys.
+        !merges_hashes && (is_own || contents.summary.named_puts.is_some())
+    } else {
+        let may_replace_key = merges_hashes && state.index.has_seen_key();
+        contents.has_only_plain_hash_puts() && !may_replace_key && is_own
+    };
+    let needs_items = state.compression != Compression::None
+        || state.size.bound.is_some()
+        || contents.summary.longest_value > CHUNKED_ABOVE;
+    // The previous values need lookups too.
+    is_independent && !batch.previous && !needs_items
+}
+
 impl<'g> Evaluation<'g> {
-    /// Whether the batch has only plain puts that need no lookup and no item. They must be all by key or all by hash.
+    /// Whether the batch has only blind puts.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn is_blind(&self, batch: &Batch) -> bool {
-        let contents = &batch.contents;
-        let is_own = batch.keyspace.is_own() && contents.summary.keyspace_switches == 0;
-        // In a batch that merges hashes, a put by key replaces the hash-only entry under its hash, and a put
-        // by hash replaces the value of the key with that hash. Both need a lookup.
-        let is_independent = if contents.has_only_plain_puts() {
-            // A batch from another process, or from the log of a cluster, has no prepared full keys.
-            !self.merges_hashes && (is_own || contents.summary.named_puts.is_some())
-        } else {
-            let may_replace_key = self.merges_hashes && self.state.index.has_seen_key();
-            contents.has_only_plain_hash_puts() && !may_replace_key && is_own
-        };
-        // An overlay must record each put for later operations, and the previous values need lookups too.
-        let is_read = self.overlay.is_some() || batch.previous;
-        let needs_items = self.state.compression != Compression::None
-            || self.state.size.bound.is_some()
-            || contents.summary.longest_value > CHUNKED_ABOVE;
-        is_independent && !is_read && !needs_items
+        // An overlay must record each put for later operations.
+        self.overlay.is_none() && has_blind_puts(self.state, batch, self.merges_hashes)
     }
 
     /// Plans a batch that [`Self::is_blind`] has accepted.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn plan_blind_puts(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
-        let summary = &batch.contents.summary;
-        if summary.keyspace_switches > 0 {
+        if batch.contents.summary.keyspace_switches > 0 {
             for operation in &batch.contents.operations {
                 if let Operation::Enter(place) = operation {
                     likely_ok!(self.enter(batch, Some(*place), &[]));
                 }
             }
         }
-        let alignment = self.state.log.identity.alignment.bytes();
-        plan.blind = Some(batch);
-        plan.bytes = summary.plain_bytes + (Keyspace::BYTES * summary.named_puts.unwrap_or(0)) as u64;
-        plan.bytes_max = plan.bytes + batch.len() as u64 * FrameEntry::plain(&[], &[]).bytes_max(alignment);
+        plan.take_blind_puts(self.state, batch);
         // The batch passed its limits before it was queued. But that check did not count the namespace
         // numbers in the full keys, so the length can still be too great.
         if plan.bytes > BATCH_BYTES_MAX { check_entries(plan, batch, self.entries_max) } else { Ok(()) }
@@ -65,6 +93,32 @@ impl<'g> Evaluation<'g> {
 }
 
 impl<'g> Plan<'g> {
+    /// Fills an empty plan with a batch that [`is_unconditional`], as the commit after `last_sequence`.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn take_unconditional(
+        &mut self,
+        state: &StoreState,
+        batch: &'g Batch,
+        time: Timestamp,
+        last_sequence: Sequence,
+    ) {
+        self.applied = true;
+        self.time = time;
+        self.sequence = Some(last_sequence.next());
+        self.has_distinct_keys = batch.has_distinct_keys;
+        self.take_blind_puts(state, batch);
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn take_blind_puts(&mut self, state: &StoreState, batch: &'g Batch) {
+        let summary = &batch.contents.summary;
+        let alignment = state.log.identity.alignment.bytes();
+        self.blind = Some(batch);
+        self.blind_puts = batch.len();
+        self.bytes = summary.plain_bytes + (Keyspace::BYTES * summary.named_puts.unwrap_or(0)) as u64;
+        self.bytes_max = self.bytes + batch.len() as u64 * FrameEntry::plain(&[], &[]).bytes_max(alignment);
+    }
+
     /// Calls `visit` with the key, the value and the deadline of each blind put, in order.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn each_blind_put(&self, mut visit: impl FnMut(IndexKey<'g>, &'g [u8], Option<Timestamp>)) {
@@ -75,10 +129,11 @@ impl<'g> Plan<'g> {
             let (name, value, deadline) = match operation {
                 Operation::Put { key, value, expiry } => {
                     let key = contents.bytes(*key);
-                    let hash = keyspace.hash(key);
+                    let hash = key_hash(key);
                     let name = if keyspace.is_own() {
                         IndexKey { space: Space::Keys, key, hash }
                     } else {
+                        let hash = keyspace.mixed(hash);
                         let full_key = full_keys.split_off(..Keyspace::BYTES + key.len());
                         IndexKey { space: Space::Named, key: full_key.expect("it is prepared"), hash }
                     };
@@ -107,8 +162,36 @@ impl<'g> Plan<'g> {
 mod tests {
     use std::time::Duration;
 
-    use super::{Batch, Evaluation, Plan};
-    use crate::Store;
+    use super::{Batch, Evaluation, Plan, is_unconditional};
+    use crate::{Expect, Store};
+
+    #[test]
+    fn only_a_batch_that_nothing_can_refuse_skips_the_evaluation() {
+        let store = Store::in_memory().unwrap();
+        let shop = store.namespace("shop").unwrap();
+        let (state, time) = (&store.locked().state, store.now());
+        let mut puts = Batch::new();
+        puts.put("a", "1").put("owned", vec![7; 40_000]).put_expiring("a", "2", Duration::from_secs(9));
+        assert!(is_unconditional(state, &puts));
+        let [mut taken, mut evaluated] = [Plan::default(), Plan::default()];
+        taken.take_unconditional(state, &puts, time, store.sequence());
+        let mut evaluation = Evaluation::new(state, time, store.sequence(), [&puts].into_iter());
+        evaluation.plan(&puts, &mut evaluated).unwrap();
+        assert_eq!(format!("{taken:?}"), format!("{evaluated:?}"));
+
+        let additions: [&dyn Fn(&mut Batch) -> &mut Batch; 6] = [
+            &|batch| batch.when("a", Expect::Absent),
+            &|batch| batch.delete("a"),
+            &|batch| batch.with_previous(),
+            &|batch| batch.put_system("system", "entry"),
+            &|batch| batch.put_hashed(5, "1"),
+            &|batch| batch.in_namespace(&shop).put("b", "3"),
+        ];
+        for (number, add) in additions.into_iter().enumerate() {
+            assert!(!is_unconditional(state, add(&mut puts.clone())), "addition {number}");
+        }
+        assert!(!is_unconditional(state, &Batch::new()));
+    }
 
     #[test]
     fn blind_puts_have_the_entries_and_the_bytes_of_the_general_evaluation() {

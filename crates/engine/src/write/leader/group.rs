@@ -13,6 +13,8 @@ pub(super) struct Group<'s> {
     pub(super) streams: &'s [Arc<StreamFile>],
     pub(super) time: Timestamp,
     pub(super) needs_sync: bool,
+    /// Whether the log is known to have the space and the features, so that the write needs no preparation.
+    pub(super) is_prepared: bool,
     pub(super) purpose: WritePurpose,
     /// The most bytes that the frames can take.
     pub(super) bytes: u64,
@@ -35,6 +37,7 @@ impl<'s> Group<'s> {
             streams,
             time,
             needs_sync: false,
+            is_prepared: false,
             purpose,
             bytes: 0,
             entries: 0,

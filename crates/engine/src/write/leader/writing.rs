@@ -36,7 +36,7 @@ impl Committer {
         encoded.clear();
         let mut changes = std::mem::take(&mut buffers.changes);
         if bytes > 0 {
-            let linking = likely_ok!(self.prepare_write(writer, group));
+            let linking = if group.is_prepared { None } else { self.prepare_write(writer, group)? };
             let mut frames = writer.begin();
             frames.reserve(entries, bytes);
             self.encode((encoded, &mut changes), writer, &mut frames, steps, time, linking.as_ref());
@@ -47,7 +47,7 @@ impl Committer {
                 planted::publish_then_write(
                     self,
                     writer,
-                    frames,
+                    &mut frames,
                     steps,
                     (encoded, &changes),
                     time,
@@ -57,7 +57,7 @@ impl Committer {
             }
             // The readers in other processes stay awake from here until `writer.publish`.
             likely_ok!(writer.announce_group());
-            likely_ok!(writer.write(frames));
+            likely_ok!(writer.write(&mut frames));
         }
         if needs_sync {
             writer.sync()?;
@@ -72,7 +72,7 @@ impl Committer {
 
     /// Does the steps that can refuse a group before its frames are encoded: enables its features, reserves
     /// its space, and lists its streams. Returns the linked segment, if values may refer to a record log.
-    #[cfg_attr(optimized, inline(always))]
+    #[inline(never)]
     fn prepare_write(
         &self,
         writer: &mut LogWriter,

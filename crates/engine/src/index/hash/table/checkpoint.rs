@@ -26,6 +26,7 @@ use crate::index::hash::mapped::Groups;
 use crate::index::hash::page::{GROUP_PAGES, Lines};
 use crate::index::hash::secret::Secret;
 use crate::index::hash::slot::Fingerprint;
+use crate::index::hash::state::State;
 
 impl SlotTable {
     /// The table of a checkpoint, or `None` if the checkpoint is inconsistent.
@@ -38,7 +39,7 @@ impl SlotTable {
         let directory = Directory::of(header.pages()?, groups, helpers);
         Some(Self {
             secret: Secret::new(secret),
-            state: AtomicU64::new(header.state),
+            state: AtomicU64::new(State::of_stored(header.state)?.0),
             directory,
             len: Len(AtomicU64::new(header.len)),
             freeze: Freeze::new(),
@@ -104,7 +105,7 @@ impl SlotTable {
 
     /// Preserves the current contents until [`SlotTable::thaw`].
     pub(crate) fn freeze(&self, scratch: &Scratch) -> TableHeader {
-        let header = TableHeader { state: self.state().0, len: self.len() };
+        let header = TableHeader { state: self.state().stored(), len: self.len() };
         self.freeze.begin(header, self.state().pages(), scratch);
         header
     }

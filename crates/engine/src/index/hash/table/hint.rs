@@ -7,7 +7,7 @@
 use super::{Probe, Search, SlotTable, WriteTarget, search};
 use crate::format::address::Address;
 use crate::index::hash::directory::PAGES_MAX;
-use crate::index::hash::page::{LINE_SLOTS, LINES, Lines, Page, SlotPosition, after, home};
+use crate::index::hash::page::{LINE_SLOTS, LINES, Lines, Page, SlotPosition, home};
 use crate::index::hash::slot::{Fingerprint, Slot};
 use crate::index::hash::state::State;
 
@@ -43,8 +43,7 @@ impl SlotHint<'_> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn prefetch(&self) {
         if let Some(page) = self.page {
-            page.prefetch(after(self.line.into(), 0));
-            page.prefetch(after(self.line.into(), 1));
+            page.prefetch_pair(self.line.into());
         }
     }
 

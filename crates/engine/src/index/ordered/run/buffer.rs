@@ -20,7 +20,7 @@ use super::builder::{Record, build_unsorted};
 use super::pointer::{EntryPointer, KeyChange};
 use super::seek::{Bounds, Target};
 use super::sorted_run::Run;
-use crate::env::Scratch;
+use crate::env::{Scratch, push_in_place};
 use crate::index::version::VersionKind;
 use crate::planted::{NewerBug, planted};
 
@@ -82,11 +82,15 @@ impl WriteBuffer {
     /// Adds records, oldest first.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn extend<'k>(&mut self, records: impl Iterator<Item = Record<&'k [u8]>>) {
-        for (key, address, kind) in records {
-            let start = self.keys.len();
-            self.keys.extend_from_slice(key);
-            self.records.push((start..self.keys.len(), address, kind));
-        }
+        // A `for` loop would pass each record of a filtered iterator through memory.
+        records.for_each(
+            #[inline(always)]
+            |(key, address, kind)| {
+                let start = self.keys.len();
+                self.keys.extend_from_slice(key);
+                push_in_place(&mut self.records, || (start..start + key.len(), address, kind));
+            },
+        );
     }
 
     pub(crate) fn is_sorted(&self) -> bool {

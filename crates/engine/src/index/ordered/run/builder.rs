@@ -16,7 +16,7 @@ use super::front_coding::{BLOCK, CodedKeys, encode, shared, stored};
 use super::pointer::{EntryPointer, KeyChange};
 use super::sort::sort_positions;
 use super::sorted_run::Run;
-use crate::env::{Scratch, SpillVec, prefetch_bytes};
+use crate::env::{Scratch, SpillVec, prefetch_lines};
 use crate::format::address::Address;
 use crate::format::bytes::length_u64;
 use crate::index::version::VersionKind;
@@ -49,7 +49,7 @@ pub(crate) fn build_unsorted<'k>(
     for positions in sort_positions(0..count, key_at).chunks(PREFETCHED_RECORDS) {
         records.extend(positions.iter().map(|(_, at)| record_at(*at)));
         for (key, ..) in &records {
-            prefetch_bytes::<1>(key);
+            prefetch_lines::<1, _>(*key);
         }
         for (key, address, kind) in records.drain(..) {
             let shared_bytes = previous_key.map_or(0, |previous| shared(previous, key));

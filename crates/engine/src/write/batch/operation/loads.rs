@@ -8,7 +8,7 @@
 //! caller.
 
 use super::{COPIED_BORROWED_MAX, Contents, Operation, is_short_row};
-use crate::env::{BURST, prefetch_bytes};
+use crate::env::{BURST, prefetch_lines};
 use crate::format::keyspace::Keyspace;
 use crate::format::limits::BATCH_BYTES_MAX;
 use crate::write::batch::Expiry;
@@ -67,33 +67,43 @@ impl Contents {
     }
 
     pub(in crate::write::batch) fn put_all<K: AsRef<[u8]>, V: AsRef<[u8]>>(&mut self, rows: &[(K, V)]) {
-        let mut buffer_bytes = 0;
-        let mut other_bytes = 0_u64;
+        let mut bytes = 0_u64;
+        let mut longest_key = 0;
+        let mut longest_value = 0;
         for (key, value) in rows {
-            let row_bytes = key.as_ref().len() + value.as_ref().len();
-            if is_short_row(key.as_ref(), value.as_ref()) {
-                buffer_bytes += row_bytes;
-            } else {
-                other_bytes += row_bytes as u64;
-            }
+            bytes += key.as_ref().len() as u64 + value.as_ref().len() as u64;
+            longest_key = longest_key.max(key.as_ref().len());
+            longest_value = longest_value.max(value.as_ref().len());
         }
         // The rows may share their bytes, so their copies could take far more memory than the caller has.
-        if rows.len() > 1 && buffer_bytes as u64 + other_bytes > BATCH_BYTES_MAX {
+        if rows.len() > 1 && bytes > BATCH_BYTES_MAX {
             for (key, value) in rows {
                 self.put_omitted(key.as_ref().len(), value.as_ref().len());
             }
             return;
         }
-        self.reserve_bytes(buffer_bytes);
         self.operations.reserve(rows.len());
+        if !is_short_row(longest_key, longest_value) {
+            return self.put_each(rows);
+        }
 
+        self.reserve_bytes(usize::try_from(bytes).expect("the rows are within the limit of a batch"));
+        let start = self.buffer.len();
         for (at, (key, value)) in rows.iter().enumerate() {
             prefetch_values(rows, at);
-            if is_short_row(key.as_ref(), value.as_ref()) {
-                self.put_copied(key.as_ref(), value.as_ref(), Expiry::Never);
-            } else {
-                self.put(key.as_ref(), value.as_ref().into(), Expiry::Never);
-            }
+            let (key, value) = self.copy_row(key.as_ref(), value.as_ref());
+            self.push_buffered(key, value, Expiry::Never);
+        }
+        self.summary.note_plain_puts(rows.len(), self.buffer.len() - start, longest_key, longest_value);
+    }
+
+    /// [`Self::put_all`] for rows of which some are too long for the buffer.
+    fn put_each<K: AsRef<[u8]>, V: AsRef<[u8]>>(&mut self, rows: &[(K, V)]) {
+        let lengths = rows.iter().map(|(key, value)| (key.as_ref().len(), value.as_ref().len()));
+        let short = lengths.filter(|(key, value)| is_short_row(*key, *value));
+        self.reserve_bytes(short.map(|(key, value)| key + value).sum());
+        for (key, value) in rows {
+            self.put(key.as_ref(), value.as_ref().into(), Expiry::Never);
         }
     }
 
@@ -112,9 +122,11 @@ impl Contents {
 /// on. Prefetches overlap only if their instructions are close together.
 #[cfg_attr(optimized, inline(always))]
 fn prefetch_values<K, V: AsRef<[u8]>>(rows: &[(K, V)], at: usize) {
-    if at.is_multiple_of(BURST) {
-        for (_, value) in rows.iter().skip(at + ROWS_AHEAD).take(BURST) {
-            prefetch_bytes::<LINES_AHEAD>(value.as_ref());
+    if at.is_multiple_of(BURST)
+        && let Some(burst) = rows.get(at + ROWS_AHEAD..).and_then(<[_]>::first_chunk::<BURST>)
+    {
+        for (_, value) in burst {
+            prefetch_lines::<LINES_AHEAD, _>(value.as_ref());
         }
     }
 }

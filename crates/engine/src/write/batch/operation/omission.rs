@@ -15,10 +15,10 @@ impl Span {
     pub(super) const OMITTED: Self = Self { start: 0, length: 0 };
 }
 
-/// Whether the key and the value of a put are both copied whole into the buffer.
+/// Whether a key and a value of these lengths are both copied whole into the buffer.
 #[cfg_attr(optimized, inline(always))]
-pub(super) fn is_short_row(key: &[u8], value: &[u8]) -> bool {
-    key.len() <= KEY_BYTES_MAX && value.len() <= COPIED_BORROWED_MAX
+pub(super) fn is_short_row(key_bytes: usize, value_bytes: usize) -> bool {
+    key_bytes <= KEY_BYTES_MAX && value_bytes <= COPIED_BORROWED_MAX
 }
 
 impl Contents {

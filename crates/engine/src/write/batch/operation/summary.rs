@@ -38,6 +38,8 @@ pub(crate) struct Summary {
     /// Whether an operation or condition reads the current state of the store. A delete does, because only a
     /// live key gets a tombstone.
     pub(crate) reads_state: bool,
+    /// Whether an operation may have a value outside the buffer, which has to be dropped.
+    pub(super) owns_values: bool,
     /// Whether an operation keeps the deadline of its key.
     pub(crate) keeps_deadlines: bool,
 }
@@ -48,5 +50,21 @@ impl Summary {
     pub(super) fn note_plain_put(&mut self, bytes: usize) {
         self.plain_puts += 1;
         self.plain_bytes += bytes as u64;
+    }
+
+    /// Counts plain puts under keys, and also their `bytes` and their longest key and value.
+    #[inline]
+    pub(super) fn note_plain_puts(
+        &mut self,
+        count: usize,
+        bytes: usize,
+        longest_key: usize,
+        longest_value: usize,
+    ) {
+        self.plain_puts += count;
+        self.plain_bytes += bytes as u64;
+        self.bytes += bytes as u64;
+        self.longest_key = self.longest_key.max(longest_key);
+        self.longest_value = self.longest_value.max(longest_value as u64);
     }
 }

@@ -176,6 +176,35 @@ fn f03_no_flipped_bit_of_a_head_changes_a_get_or_fails_another_page() {
     }
 }
 
+/// A read trusts the rest of a head only when the second page is verified too.
+#[test]
+fn f03_a_verified_page_proves_nothing_about_a_deadline_that_reaches_into_the_next() {
+    let mut world = World::new(5);
+    (world.checkpoint_bytes, world.segment_bytes) = (0, 32 << 10);
+    world.open().unwrap();
+    let put = |key: &[u8], value: &[u8], end| Change::Put { key: key.into(), value: value.into(), end };
+    let changes = vec![
+        put(b"fill", &vec![7; 2 * 4096 - 128 - usize::try_from(world.store().tail().0).unwrap()], End::Never),
+        put(b"neighbour", b"whole", End::Never),
+        put(b"expiring", b"value", End::AfterNs(1 << 40)),
+        put(b"rest of the page", &[7; 4096], End::Never),
+    ];
+    world.commit(&Request::of(Durability::Disk, changes)).unwrap();
+    world.close().unwrap();
+    let image = world.disk.image();
+    let (file, bytes) =
+        image.iter().rfind(|(path, _)| path.extension().is_some_and(|kind| kind == "log")).unwrap();
+    let key_at = bytes.windows(8).rposition(|found| found == b"expiring").unwrap();
+    assert_eq!(key_at, 2 * 4096 + 4, "the upper half of the deadline begins a page");
+
+    let disk = SimDisk::from_image(0, &edited(&image, file, |bytes| bytes[key_at - 1] ^= 0x40));
+    let store = world.options_on(&disk).whole_history(false).open(STORE).unwrap();
+    // The write brings the hash index into memory, where the short path looks.
+    store.put("other", "value").unwrap();
+    assert_eq!(store.get("neighbour").unwrap().unwrap(), "whole");
+    assert_eq!(store.contains_key("expiring").unwrap_err().kind(), ErrorKind::Damaged);
+}
+
 #[test]
 fn f04_a_checkpoint_cut_anywhere_or_lost_is_rebuilt_from_the_log() {
     let world = covered();
