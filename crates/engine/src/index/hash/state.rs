@@ -200,8 +200,10 @@ mod tests {
         let state = State::new(2, 1);
         for (prefix, page) in [0, 4, 2, 2, 1, 1, 3, 3].into_iter().enumerate() {
             let first = (prefix as u64) << 61;
+            let consumed = if prefix < 2 { 3 } else { 2 };
             for hash in [first, first | u64::MAX >> 3] {
-                assert_eq!(state.choose_page(Mixed(hash)).page, page, "{hash:#x}");
+                let choice = state.choose_page(Mixed(hash));
+                assert_eq!((choice.page, choice.consumed), (page, consumed), "{hash:#x}");
             }
         }
     }
