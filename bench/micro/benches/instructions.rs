@@ -27,11 +27,11 @@ const DIRECTORY: &str = "PENTAD_INSTRUCTIONS_DIRECTORY";
 
 /// The most instructions of a call, with the loop around it.
 const BUDGETS: [(&str, f64); 5] = [
-    ("pentad-any: get", 395.0),
-    ("read", 430.0),
-    ("exists", 355.0),
-    ("batch_write of 1,000, overwrites", 1_700_000.0),
-    ("pentad-any: put, overwrites", 6_500.0),
+    ("pentad-any: get", 355.0),
+    ("read", 380.0),
+    ("exists", 310.0),
+    ("batch_write of 1,000, overwrites", 1_300_000.0),
+    ("pentad-any: put, overwrites", 4_850.0),
 ];
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
