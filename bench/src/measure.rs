@@ -10,7 +10,6 @@ pub(crate) use memory::Memory;
 pub use memory_limit::MemoryLimit;
 #[cfg(feature = "cluster")]
 pub(crate) use meter::context_switches;
-pub(crate) use meter::{
-    Meter, Spent, Traffic, page_faults, wait_for_rest, wait_for_rest_within, wait_until_idle,
-};
+pub use meter::wait_until_idle;
+pub(crate) use meter::{Meter, Spent, Traffic, page_faults, wait_for_rest, wait_for_rest_within};
 pub(crate) use pentad_bench_results::Latencies;

@@ -74,7 +74,7 @@ pub(crate) fn context_switches() -> Result<i64> {
 }
 
 /// Waits until the other threads have rested for four seconds. Returns how long they worked.
-pub(crate) fn wait_until_idle() -> Result<Duration> {
+pub fn wait_until_idle() -> Result<Duration> {
     wait_for_rest(Duration::from_secs(4))
 }
 

@@ -7,6 +7,7 @@
 
 mod calls;
 mod compaction;
+mod reads;
 mod rows;
 mod singles;
 mod sizes;
@@ -26,8 +27,13 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + 
 
 const PASSES: usize = 5;
 /// The stage of Pentad, and the stage of its rival.
-const GROUPS: [[&str; 2]; 4] =
-    [["calls", "simd-r-drive"], ["singles", "emdb"], ["singles", "emdb, ordered"], ["compaction", "LMDB"]];
+const GROUPS: [[&str; 2]; 5] = [
+    ["calls", "simd-r-drive"],
+    ["reads", "reads of simd-r-drive"],
+    ["singles", "emdb"],
+    ["singles", "emdb, ordered"],
+    ["compaction", "LMDB"],
+];
 
 fn main() -> Result {
     let arguments = Vec::from_iter(std::env::args().skip(1));
@@ -50,6 +56,8 @@ fn main() -> Result {
         }
         ["calls", directory] => calls::pentad(tempfile::tempdir_in(directory)?.path()),
         ["simd-r-drive", directory] => calls::simd_r_drive(tempfile::tempdir_in(directory)?.path()),
+        ["reads", directory] => reads::pentad(tempfile::tempdir_in(directory)?.path()),
+        ["reads of simd-r-drive", directory] => reads::simd_r_drive(tempfile::tempdir_in(directory)?.path()),
         ["singles", directory] => singles::pentad(tempfile::tempdir_in(directory)?.path()),
         ["emdb", directory] => singles::emdb(tempfile::tempdir_in(directory)?.path(), Order::None),
         ["emdb, ordered", directory] => singles::emdb(tempfile::tempdir_in(directory)?.path(), Order::Keys),
@@ -67,6 +75,7 @@ fn measure() -> Result<String> {
     let directory = scratch_directory()?;
     let mut results = [Results::default(), Results::default()];
     for stages @ [_, rival] in GROUPS {
+        let rival = rival.trim_start_matches("reads of ");
         for pass in 0..PASSES {
             let mut rows = [Vec::new(), Vec::new()];
             for side in [pass % 2, 1 - pass % 2] {
