@@ -10,7 +10,8 @@
 //! 4. [`swap`] replaces the inputs by the output, in the catalog and in the index.
 //!
 //! If the disk has no space for a copy of all inputs, [`stepwise`] repeats these steps for a few segments at a time.
-//! A requested compaction begins with a [`backup_wait`].
+//! A requested compaction begins with a [`backup_wait`]. If background compaction cannot keep up, it
+//! [slows the writer down](crate::log::sealing::compaction_delay).
 //!
 //! A sort is a compaction that restores key order instead of freeing space. [`locality`] finds the segments
 //! that make range scans slow. [`sort`] rewrites them with an external merge sort, which reads each

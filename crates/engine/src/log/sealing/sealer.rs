@@ -24,6 +24,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use super::backlog::Backlog;
+use super::compaction_delay::CompactionDelay;
 use super::next_file::NextFile;
 use super::throttle::Throttle;
 use crate::env::lock::RwLock;
@@ -95,6 +96,10 @@ impl Sealer {
         self.throttle.add_to_backlog(full.sealed.length);
         self.backlog.push(full);
         self.is_due.fire();
+    }
+
+    pub(crate) fn compaction_delay(&self) -> &CompactionDelay {
+        &self.throttle.compaction
     }
 
     /// Runs a sync of the log, unless an earlier one has failed.

@@ -1,4 +1,4 @@
-//! Slows a writer down while the disk cannot keep up with it, in many short pauses.
+//! Slows a writer down while the disk or compaction cannot keep up with it, in many short pauses.
 //!
 //! The backlog has the full log segments that wait for their seal. The time of recent seals shows how long
 //! the disk needs for a write. The pause for a write grows evenly with the backlog:
@@ -12,12 +12,15 @@
 //! So the backlog settles where the writer is as fast as the disk. [`Throttle::charge`] adds the pause for
 //! each write to a *debt*. Once the debt is worth a sleep, the writer calls [`Throttle::pause`].
 //!
+//! The pauses [for compaction](super::compaction_delay) join the same debt.
+//!
 //! All atomics are relaxed, because they only choose the length of a pause.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use super::compaction_delay::CompactionDelay;
 use super::sealer::Sealing;
 use crate::env::Clock;
 
@@ -53,6 +56,7 @@ pub(in crate::log) struct Throttle {
     seal_ns: AtomicU64,
     /// When the current seal began, or [`NO_SEAL`].
     seal_start_ns: AtomicU64,
+    pub(super) compaction: CompactionDelay,
     /// The pause that the writer owes.
     debt_ns: AtomicU64,
 }
@@ -71,6 +75,7 @@ impl Throttle {
             backlog_bytes: AtomicU64::new(0),
             seal_ns: AtomicU64::new(0),
             seal_start_ns: AtomicU64::new(NO_SEAL),
+            compaction: CompactionDelay::new(),
             debt_ns: AtomicU64::new(0),
         }
     }
@@ -87,6 +92,12 @@ impl Throttle {
     #[inline]
     fn excess_bytes(&self) -> u64 {
         self.backlog_bytes.load(Relaxed).saturating_sub(self.free_bytes)
+    }
+
+    /// Whether the disk or compaction lags behind the writer.
+    #[inline]
+    fn is_writer_ahead(&self) -> bool {
+        self.excess_bytes() > 0 || self.compaction.is_behind()
     }
 
     /// Runs the `seal` of a segment of `bytes`, and measures its time. If it succeeds, the bytes leave the
@@ -118,7 +129,8 @@ impl Throttle {
     /// Adds the pause for a write of `bytes` to the debt.
     #[inline]
     pub(in crate::log) fn charge(&self, clock: &dyn Clock, bytes: u64) {
-        if self.excess_bytes() > 0 {
+        self.compaction.count_write(bytes);
+        if self.is_writer_ahead() {
             self.add_debt(clock, bytes);
         }
     }
@@ -132,8 +144,10 @@ impl Throttle {
         let disk_write_ns = seal_ns * u128::from(bytes) / segment_bytes;
         let excess_bytes = self.excess_bytes().min(SLOWED_SEGMENTS * self.segment_bytes);
         let pause_ns = disk_write_ns * u128::from(excess_bytes) / (BALANCED_SEGMENTS * segment_bytes);
-        let debt_ns = self.debt_ns.load(Relaxed).saturating_add(u64::try_from(pause_ns).unwrap_or(u64::MAX));
-        self.debt_ns.store(debt_ns, Relaxed);
+        let disk_pause_ns = u64::try_from(pause_ns).unwrap_or(u64::MAX);
+        // The disk and compaction both work during a pause, so the longer pause serves both.
+        let pause_ns = disk_pause_ns.max(self.compaction.pause_ns(clock, bytes));
+        self.debt_ns.store(self.debt_ns.load(Relaxed).saturating_add(pause_ns), Relaxed);
     }
 
     #[inline]
@@ -141,11 +155,11 @@ impl Throttle {
         self.debt_ns.load(Relaxed) >= PAUSE_NS_MIN
     }
 
-    /// Sleeps for the time that the writer owes, or until the disk has caught up.
+    /// Sleeps for the time that the writer owes, or until the disk and compaction have caught up.
     #[cold]
     pub(in crate::log) fn pause(&self, clock: &dyn Clock) {
         let mut left_ns = self.debt_ns.swap(0, Relaxed);
-        while left_ns > 0 && self.excess_bytes() > 0 {
+        while left_ns > 0 && self.is_writer_ahead() {
             let sleep_ns = left_ns.min(SLEEP_NS_MAX);
             clock.sleep(Duration::from_nanos(sleep_ns));
             left_ns -= sleep_ns;

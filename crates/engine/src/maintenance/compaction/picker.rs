@@ -8,7 +8,7 @@
 //! 2. `Maintenance::garbage` adds up their garbage. A compaction is due when that exceeds a
 //!    `GarbageLimit`, or when too many nearly empty log segments have piled up.
 //! 3. `Maintenance::choose` picks the segments with the largest share of dead bytes, up to about one segment
-//!    of live data. The compaction calls it again after each such part.
+//!    of live data, and no more than the page cache holds. The compaction calls it again after each such part.
 //!
 //! Step 3 has three exceptions. If the hiding bytes exceed the dead ones, `choose` asks for a full
 //! compaction. If there are too many nearly empty log segments, it takes the oldest log segments, whatever
@@ -24,9 +24,11 @@ use std::sync::Arc;
 use super::scan::OlderEntries;
 use super::sort::SortState;
 use super::stepwise::garbage_bytes;
+use crate::env::memory_limit;
 use crate::error::Result;
 use crate::format::segment_header;
 use crate::format::segment_header::SegmentKind;
+use crate::log::sealing::compaction_delay::CompactionBacklog;
 use crate::log::segment::Segment;
 use crate::log::writer::{PAGE_BYTES, WritePurpose};
 use crate::maintenance::tasks::Maintenance;
@@ -43,6 +45,11 @@ const SHORT_LOGS_PER_LONG: usize = 4;
 /// Garbage that the last compaction could not free must grow by a segment's length divided by this number
 /// before the next compaction is due.
 const NEW_GARBAGE_DIVISOR: u64 = 64;
+/// The inputs of a part have at most this many bytes, because the part frees nothing until its end.
+const PART_BYTES_MAX: u64 = 256 << 20;
+/// The inputs of a part also take at most one part in this many of the memory. The part passes over them
+/// several times, and only the first pass should read the disk.
+const PART_MEMORY_DIVISOR: u64 = 4;
 
 /// How much garbage a store tolerates before it compacts. Other maintenance, such as checkpoints, also uses
 /// this type to tell a busy store from an idle one.
@@ -101,6 +108,12 @@ impl Garbage {
     /// Whether the store has more garbage than `limit` tolerates, or too many nearly empty log segments.
     pub(crate) fn exceeds(&self, limit: GarbageLimit) -> bool {
         self.surplus_files > 0 || self.bytes() > limit.bytes(self.live_bytes, self.segment_bytes)
+    }
+
+    /// The report to the writer's throttle before a compaction that frees `part_bytes`.
+    pub(super) fn backlog(&self, part_bytes: u64) -> CompactionBacklog {
+        let Self { live_bytes, segment_bytes, .. } = *self;
+        CompactionBacklog { live_bytes, garbage_bytes: self.bytes(), part_bytes, segment_bytes }
     }
 
     /// Whether a busy store has twice the tolerated garbage. The rate limiter then stops pausing.
@@ -257,8 +270,7 @@ impl Maintenance {
         inputs.retain(|segment| segment.kind == SegmentKind::Log || self.state.is_short(segment));
         // The log segments come first. The sort is stable, so they stay in the order of the log.
         inputs.sort_by_key(|segment| segment.kind != SegmentKind::Log);
-        let count = count_fitting(&inputs, self.state.segment_bytes(), Segment::live_bytes).max(1);
-        inputs.truncate(count);
+        inputs.truncate(part_length(&inputs, self.state.segment_bytes(), memory_limit()));
         Choice::Part(inputs)
     }
 
@@ -322,7 +334,8 @@ impl Maintenance {
         let sealed_logs = logs.len();
         logs.extend(active);
         let candidates = rank_candidates(&compacted, &logs, limit);
-        let mut inputs = self.take_one_part(candidates);
+        let mut inputs = Vec::from_iter(candidates.into_iter().flat_map(|candidate| candidate.segments));
+        inputs.truncate(part_length(&inputs, self.state.segment_bytes(), memory_limit()));
         if inputs.is_empty() {
             return Choice::Nothing;
         }
@@ -332,21 +345,6 @@ impl Maintenance {
         }
         self.add_short_segments(&mut inputs, compacted);
         Choice::Part(inputs)
-    }
-
-    /// The first segments of the candidates, up to one segment's worth of live data, because compaction sorts
-    /// the kept entries in memory. The very first segment is taken whatever its size.
-    fn take_one_part(&self, candidates: Vec<Candidate>) -> Vec<Arc<Segment>> {
-        let mut inputs = Vec::new();
-        let mut live_bytes = 0;
-        for segment in candidates.into_iter().flat_map(|candidate| candidate.segments) {
-            live_bytes += segment.live_bytes();
-            if !inputs.is_empty() && live_bytes > self.state.segment_bytes() {
-                break;
-            }
-            inputs.push(segment);
-        }
-        inputs
     }
 
     /// Adds the shortest of `compacted` to `inputs`, if enough of them fit. A compaction of hot data leaves a
@@ -486,6 +484,15 @@ pub(super) fn count_fitting<'s>(
         count += 1;
     }
     count
+}
+
+/// How many of the first `segments` form one part. They have at most one segment's worth of live data, because
+/// compaction sorts the kept entries in memory. The very first segment is taken whatever its size.
+pub(super) fn part_length(segments: &[Arc<Segment>], segment_bytes: u64, memory_bytes: u64) -> usize {
+    let input_bytes_max = PART_BYTES_MAX.min(memory_bytes / PART_MEMORY_DIVISOR);
+    let by_input = count_fitting(segments, input_bytes_max, Segment::end);
+    let by_output = count_fitting(segments, segment_bytes, Segment::live_bytes);
+    by_input.min(by_output).max(1)
 }
 
 fn count_logs(segments: &[Arc<Segment>]) -> usize {

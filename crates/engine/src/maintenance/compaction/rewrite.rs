@@ -38,8 +38,10 @@ use super::output::Output;
 use super::picker::{Choice, GarbageLimit};
 use super::savings::Savings;
 use super::scan::{Scan, TombstoneRule};
+use super::stepwise::garbage_bytes;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::LogReader;
+use crate::log::sealing::compaction_delay::CompactionDelay;
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
@@ -82,9 +84,27 @@ impl Maintenance {
         wait: Option<&Wait<'_>>,
         must_yield: &dyn Fn() -> bool,
     ) -> Result<CompactReport> {
-        self.run_exclusively(Some(limit), || {
+        let result = self.run_exclusively(Some(limit), || {
             self.compact_parts(limit, &RateLimiter::new(&self.state, wait), must_yield)
-        })
+        });
+        // A compaction that yields goes on at its next turn, and the writer must not get ahead meanwhile.
+        let has_yielded = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Cancelled);
+        if wait.is_none() || !has_yielded {
+            self.end_write_delay();
+        }
+        result
+    }
+
+    /// The pauses of the writer; `None` in a store that does not write.
+    fn write_delay(&self) -> Option<&CompactionDelay> {
+        self.committer.context.as_ref().map(|context| context.sealer.compaction_delay())
+    }
+
+    /// Lets writes run at full speed. The compactor task calls this whenever it does not go on compacting.
+    pub(crate) fn end_write_delay(&self) {
+        if let Some(delay) = self.write_delay() {
+            delay.end();
+        }
     }
 
     /// Runs `work` under the compaction lock, with the steps that precede and follow every compaction.
@@ -212,13 +232,25 @@ impl Maintenance {
         let mut report = CompactReport::default();
         // Whether the log has begun a new segment since the last part, so that the old one could be an input.
         let mut has_rolled = false;
+        let clock = &*self.state.environment.clock;
+        // Only background work slows the writer down. A caller that waits for the result may be that writer.
+        let write_delay = if limiter.never_pauses() { None } else { self.write_delay() };
         loop {
             let choice = if has_rolled {
                 self.choose_after_roll(limit, &damaged)
             } else {
                 self.choose(limit, &damaged)
             };
-            limiter.set_skips_pauses(self.garbage().is_urgent(limit));
+            let garbage = self.garbage();
+            if let Some(delay) = write_delay {
+                let part_bytes = match &choice {
+                    Choice::Part(inputs) => inputs.iter().map(|input| garbage_bytes(input)).sum(),
+                    Choice::Nothing | Choice::Roll | Choice::Whole => garbage.bytes(),
+                };
+                delay.begin_part(clock, garbage.backlog(part_bytes));
+            }
+            let delays_writes = write_delay.is_some_and(CompactionDelay::is_behind);
+            limiter.set_skips_pauses(delays_writes || garbage.is_urgent(limit));
             let inputs = match choice {
                 Choice::Nothing => break,
                 Choice::Part(inputs) => inputs,
@@ -272,6 +304,9 @@ impl Maintenance {
             // Under constant writes this loop may never end, so it writes the checkpoints itself. The
             // statistics report a failed checkpoint.
             self.checkpoint_if_due_locked(GarbageLimit::Busy)?;
+            if let Some(delay) = write_delay {
+                delay.finish_part(clock);
+            }
             if must_yield() {
                 return Err(Error::new(ErrorKind::Cancelled, "the compaction has yielded to other stores"));
             }

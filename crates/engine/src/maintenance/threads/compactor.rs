@@ -77,7 +77,10 @@ impl Compactor {
         self.count_check(maintenance);
         match state.compaction_lock.try_lock() {
             // A backup can hold the lock for long, and other stores need this thread.
-            Err(TryLockError::WouldBlock) => return Some(PERIOD),
+            Err(TryLockError::WouldBlock) => {
+                maintenance.end_write_delay();
+                return Some(PERIOD);
+            }
             // The binding holds the lock. A close waits for it, so no other process can have opened the
             // directory while the reserve grows.
             _compacting => {
@@ -151,6 +154,8 @@ impl Compactor {
                 compacted => record(state, "compacting", compacted, next),
             }
         }
+        // A compaction that has yielded may no longer be due.
+        maintenance.end_write_delay();
         if progress() != progress_before {
             // The next sweep may remove more, and the index may have dead records.
             next.within(PERIOD);

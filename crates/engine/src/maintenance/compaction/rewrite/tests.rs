@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::api::store::Store;
-use crate::env::Environment;
 use crate::env::sim::{HookedDisk, SimClock, SimDisk, SimRandom};
+use crate::env::{Clock, Environment};
 use crate::format::segment_header::SegmentKind;
 use crate::maintenance::compaction::picker::{Choice, GarbageLimit};
 use crate::options::{Durability, Options, Retention};
@@ -104,6 +104,60 @@ fn seal(store: &Store) {
 /// Runs partial compactions until the garbage is within the limit of an idle store.
 fn compact_parts(store: &Store) -> crate::CompactReport {
     store.locked().maintenance.compact_garbage(GarbageLimit::Idle, None).unwrap()
+}
+
+/// A part was bounded only by its live bytes. So it took any number of mostly dead segments, read them twice from
+/// the disk, and freed nothing until its end.
+#[test]
+fn f48_a_part_of_dead_segments_fits_into_the_page_cache() {
+    let store = fixture().options.open("/store").unwrap();
+    for value in 0..20 {
+        fill(&store, 0..100, value);
+        seal(&store);
+    }
+    let maintenance = &store.locked().maintenance;
+    maintenance.release_old_versions();
+    let inputs = maintenance.inputs(&std::collections::BTreeSet::new());
+    let length_with = |memory_bytes| super::super::picker::part_length(&inputs, SEGMENT_BYTES, memory_bytes);
+    assert!(length_with(1 << 30) > 8, "{} of {}", length_with(1 << 30), inputs.len());
+    assert_eq!([length_with(12 * SEGMENT_BYTES), length_with(SEGMENT_BYTES)], [3, 1]);
+}
+
+/// Nothing slowed a writer that was faster than compaction, so the garbage grew to three times the live data.
+#[test]
+fn f48_a_writer_pauses_until_compaction_has_caught_up() {
+    let Fixture { options, clock } = fixture();
+    let store = options.open("/store").unwrap();
+    for first in (0..1000).step_by(10) {
+        for value in 0..4 {
+            fill(&store, first..first + 10, value);
+        }
+    }
+    seal(&store);
+    // A write makes the pause that the previous one owes. The simulated clock moves only while a thread sleeps.
+    let paused_ns = || {
+        let start_ns = clock.monotonic_ns();
+        fill(&store, 0..20, 9);
+        clock.monotonic_ns() - start_ns
+    };
+    assert_eq!(paused_ns(), 0, "no compaction is at work");
+
+    let maintenance = &store.locked().maintenance;
+    let wait = |_| true;
+    // A simulated part takes no time, so an earlier part of a second gives the cost.
+    let delay = maintenance.write_delay().unwrap();
+    delay.begin_part(&clock, maintenance.garbage().backlog(SEGMENT_BYTES));
+    clock.advance(1_000_000_000);
+    delay.finish_part(&clock);
+    delay.end();
+
+    let limit = GarbageLimit::Busy;
+    let yielded = maintenance.compact_garbage_until(limit, Some(&wait), &|| true);
+    assert_eq!(yielded.unwrap_err().kind(), crate::ErrorKind::Cancelled);
+    assert!(paused_ns() > 0, "compaction is behind");
+
+    maintenance.compact_garbage(limit, Some(&wait)).unwrap();
+    assert_eq!(paused_ns(), 0, "compaction has caught up");
 }
 
 #[test]
