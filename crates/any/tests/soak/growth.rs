@@ -54,6 +54,8 @@ enum Call {
     /// A backup to a target that has one already.
     Backup,
     Open,
+    /// The first seek after that open, which knows no empty spans yet.
+    FirstSeek,
 }
 
 struct Costs {
@@ -97,8 +99,15 @@ fn measure(place: Place, pile: &Pile, fate: Fate, count: u64) -> Costs {
     calls.push((Call::Backup, cheapest(|_| site.back_up())));
     site.close();
     calls.push((Call::Open, Meter::new().count_until_return(|| site.open())));
+    if pile.has_first_seek {
+        calls.push((Call::FirstSeek, Meter::new().count_until_return(|| seek(&site))));
+    }
     site.close();
     Costs { calls, files }
+}
+
+fn seek(site: &Site) {
+    site.store().range("item:"..).next().unwrap().unwrap();
 }
 
 fn ordinary_calls(site: &Site) -> [(Call, Work); 6] {
@@ -111,7 +120,7 @@ fn ordinary_calls(site: &Site) -> [(Call, Work); 6] {
         (Call::Get, cheapest(|_| assert!(store.get("row:1").unwrap().is_some()))),
         (Call::Put, cheapest(|_| assert!(store.put("visitor", "ada").unwrap().applied))),
         (Call::List, cheapest(|_| assert_eq!(store.prefix("row:").map(Result::unwrap).count(), 5))),
-        (Call::Seek, cheapest(|_| drop(store.range("item:"..).next().unwrap().unwrap()))),
+        (Call::Seek, cheapest(|_| seek(site))),
         (Call::RangeDelete, cheapest(delete_range)),
         (Call::Stats, cheapest(|_| assert!(store.stats().unwrap().keys > 0))),
     ]

@@ -261,6 +261,17 @@ impl<E: Entries> Index<E> {
         }
     }
 
+    /// An upper bound on the keys that a sweep of the range tombstones would remove: all records of the runs
+    /// that are not live, or 0 if no tombstone waits for its sweep. Reads neither the runs nor the log.
+    pub(crate) fn hidden_keys_max(&self) -> u64 {
+        let has_unswept = self.range_tombstones().iter().any(|tombstone| !tombstone.is_swept);
+        if !has_unswept {
+            return 0;
+        }
+        let records = [Space::Keys, Space::Named].map(|space| self.ordered(space).current_records() as u64);
+        records.iter().sum::<u64>().saturating_sub(self.total_len())
+    }
+
     /// The disk bytes hidden by range tombstones that not every view includes.
     pub(super) fn range_deleted_bytes(&self) -> u64 {
         self.range_tombstones().bytes()

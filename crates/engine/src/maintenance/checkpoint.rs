@@ -26,17 +26,22 @@
 //!
 //! Lock order: the compaction lock for the whole time, then the group leadership for the freeze.
 
+mod sections;
+
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use self::sections::{
+    NO_SHAPE, describe_segment, with_written_slots, write_index_lists, write_segment_sections,
+};
 use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::checkpoint::{CoveredSegment, Header, SectionKind, Table};
-use crate::index::{FrozenIndex, TableHeader};
+use crate::format::checkpoint::{CoveredSegment, Header, SectionKind};
+use crate::index::FrozenIndex;
 use crate::log::checkpoint;
 use crate::log::checkpoint::reader::CheckpointFile;
 use crate::log::checkpoint::writer::{CheckpointWriter, discard_unfinished};
@@ -50,6 +55,12 @@ use crate::planted::{Bug, planted};
 /// At close, after a compaction and in an idle store, a checkpoint is written if an open would have to read
 /// at least `Options::checkpoint_bytes` divided by this number.
 const OPPORTUNE_DIVISOR: u64 = 256;
+/// A close replaces a checkpoint only for work of at least its length divided by this number, so that a short
+/// run does not rewrite large indexes. A smaller divisor saves writes, but each open then replays more of the log,
+/// and reads a page for each replaced entry.
+const CLOSE_DIVISOR: u64 = 64;
+/// A key under a range tombstone costs an open or a seek about as much as this many bytes of the log.
+const HIDDEN_KEY_BYTES: u64 = 32;
 /// In an idle store and at close, a checkpoint is also written when the ordered index has shrunk to half, if
 /// the last checkpoint had at least this many versions.
 const SHRINK_RECORDS_MIN: u64 = 1 << 15;
@@ -61,8 +72,6 @@ const OBSOLETE_FACTOR: u64 = 2;
 const NEVER: u64 = u64::MAX;
 /// A store must be idle for at least this long before it renews its checkpoint.
 const RENEWAL_SECONDS_MIN: u64 = 2;
-/// The `shape` of a section that is not a run. The shape of a run begins with the number of its records.
-const NO_SHAPE: [u64; 3] = [0; 3];
 
 /// The state of an open store's checkpoints.
 #[derive(Debug, Default)]
@@ -249,9 +258,25 @@ impl Maintenance {
 
     /// Whether a checkpoint would shorten the next open enough. See [`OPPORTUNE_DIVISOR`].
     fn checkpoint_pays(&self, tail: LogOffset) -> bool {
-        let checkpoint_bytes = self.state.options.checkpoint_bytes;
-        let uncovered_bytes_min = (checkpoint_bytes / OPPORTUNE_DIVISOR).max(1);
-        checkpoint_bytes != NEVER && self.uncovered_bytes(tail) >= uncovered_bytes_min
+        let is_automatic = self.state.options.checkpoint_bytes != NEVER;
+        is_automatic && self.uncovered_bytes(tail) >= self.opportune_bytes()
+    }
+
+    fn opportune_bytes(&self) -> u64 {
+        (self.state.options.checkpoint_bytes / OPPORTUNE_DIVISOR).max(1)
+    }
+
+    /// The least work, in bytes of the log, for which a close writes a checkpoint. See [`CLOSE_DIVISOR`].
+    fn close_bytes_min(&self) -> u64 {
+        let file_bytes = self.checkpoints.current().map_or(0, |(bytes, _)| bytes);
+        let share_of_file = (file_bytes / CLOSE_DIVISOR).min(self.state.options.checkpoint_bytes);
+        share_of_file.max(self.opportune_bytes())
+    }
+
+    /// Whether the log has grown enough for a checkpoint at close: since the last checkpoint, or in this run.
+    fn has_grown_for_close(&self, tail: LogOffset) -> bool {
+        let grown_bytes = self.uncovered_bytes(tail).max(self.state.counters.appended(tail));
+        self.checkpoint_pays(tail) && grown_bytes >= self.close_bytes_min()
     }
 
     /// Writes a checkpoint of the current state.
@@ -291,9 +316,16 @@ impl Maintenance {
         if state.options.checkpoint_bytes == NEVER {
             return;
         }
-        // Without this merge, the next open would find recently dead versions among the present ones.
-        state.index.move_history(state.view());
-        let is_due = self.has_pending() || self.checkpoint_pays(writer.tail()) || self.index_has_shrunk();
+        // The history keeps the keys of a deleted range in the index. Each later process would walk over them.
+        let sweeps_ranges = HIDDEN_KEY_BYTES * state.index.hidden_keys_max() >= self.close_bytes_min();
+        if !sweeps_ranges {
+            // Without this merge, the next open would find recently dead versions among the present ones.
+            state.index.move_history(state.view());
+        }
+        let is_due = sweeps_ranges
+            || self.has_pending()
+            || self.has_grown_for_close(writer.tail())
+            || self.index_has_shrunk();
         if !is_due {
             return;
         }
@@ -306,6 +338,10 @@ impl Maintenance {
         // The next open does not need the versions that only older views see.
         state.end_history();
         state.collect(state.oldest_snapshot());
+        if sweeps_ranges {
+            // An undo needs none of these keys, because it replays the log after any open from a checkpoint.
+            self.sweep_ranges();
+        }
         // The store can be closed properly without a checkpoint, and the next open then undoes the pending
         // compactions. The statistics report the failure.
         let log_is_synced = || Ok(());
@@ -513,77 +549,4 @@ impl Maintenance {
         }
         Ok(())
     }
-}
-
-/// The entry of a segment in the table of a checkpoint.
-fn describe_segment(segment: &Segment, writer: &LogWriter, image: &FrozenIndex) -> CoveredSegment {
-    let is_active = segment.id == writer.active.segment.id;
-    let slot = usize::try_from(segment.slot()).expect("20 bits");
-    // These bytes are live only for the older views that are in use, and the next open has no such view.
-    let bytes_for_old_views = image.waiting_bytes.get(slot).copied().unwrap_or(0);
-    CoveredSegment {
-        id: segment.id,
-        nonce: segment.nonce,
-        slot: segment.slot(),
-        end: if is_active { writer.active.tail } else { segment.end() },
-        live_bytes: segment.live_bytes().saturating_sub(bytes_for_old_views),
-        hiding_bytes: segment.hiding_bytes(),
-        last_sequence: segment.last_sequence(),
-        starts: u32::try_from(segment.frame_starts().all().len()).expect("one in 4 KiB"),
-        streams: segment.streams().into_iter().collect(),
-        linked_end: u32::try_from(segment.linked_end()).expect("an entry has 32 bits for it"),
-    }
-}
-
-/// Writes the sections that consist of tuples of words: the deadlines, counts and sizes of the live keys, the
-/// keys with colliding hashes, the tombstones, and the range tombstones.
-fn write_index_lists(image: &FrozenIndex, writer: &mut CheckpointWriter) -> Result<()> {
-    writer.tuples(SectionKind::Deadlines, image.live_keys.deadlines())?;
-    writer.tuples(SectionKind::KeyCounts, image.live_keys.counts())?;
-    writer.tuples(SectionKind::Sizes, image.live_keys.sizes.encode())?;
-    let buckets = image.buckets.iter().flat_map(|entry| {
-        let (sequence, ordinal) = entry.rank;
-        [[entry.hash, entry.address.get()], [sequence.0, u64::from(ordinal)]]
-    });
-    writer.tuples(SectionKind::Collisions, buckets)?;
-    let tombstones = image.tombstones.iter().map(|(hash, address)| [*hash, address.get()]);
-    writer.tuples(SectionKind::Tombstones, tombstones)?;
-    if !image.ranges.is_empty() {
-        let ranges = image.ranges.iter().map(|(sequence, number)| [sequence.0, u64::from(*number)]);
-        writer.tuples(SectionKind::HidingRanges, ranges)?;
-    }
-    Ok(())
-}
-
-/// Writes the page checksums and the frame starts of the segments, and adds the segments to the table.
-fn write_segment_sections(
-    segments: &[(CoveredSegment, Arc<Segment>)],
-    writer: &mut CheckpointWriter,
-) -> Result<()> {
-    writer.begin(SectionKind::PageSums, NO_SHAPE);
-    for (covered, segment) in segments {
-        let sums = segment.page_sums().encode(covered.end);
-        writer.put(&sums)?;
-    }
-    writer.end_chunk()?;
-
-    writer.begin(SectionKind::FrameStarts, NO_SHAPE);
-    for (covered, segment) in segments {
-        // Commits may have added starts since the freeze, and the checkpoint does not cover those.
-        let count = usize::try_from(covered.starts).expect("it was counted in memory");
-        for start in segment.frame_starts().all().iter().take(count) {
-            writer.put(&start.to_le_bytes())?;
-        }
-        writer.table.segments.push(covered.clone());
-    }
-    writer.end_chunk()
-}
-
-/// A copy of `header` that counts the hash index entries that were really written, because an open checks
-/// this number. The index's own count can be too high: a part that was rebuilt from the log omits dead keys.
-fn with_written_slots(header: &Header, table: &Table) -> Header {
-    let (state, len) = header.slots;
-    let section = table.sections.iter().find(|section| section.kind == SectionKind::Slots);
-    let written_len = section.and_then(|section| TableHeader { state, len }.entries_in(section.length));
-    Header { slots: (state, written_len.unwrap_or(len)), ..header.clone() }
 }

@@ -27,6 +27,8 @@ pub(super) struct Pile {
     pub(super) options: Tuning,
     /// Whether each item may have a file.
     pub(super) has_files: bool,
+    /// Whether the first seek after an open counts too.
+    pub(super) has_first_seek: bool,
 }
 
 const EVERYWHERE: &[Place] = &[Directory, Node, Bucket];
@@ -47,6 +49,7 @@ const fn pile(name: &'static str, make: Action, drop: Action) -> Pile {
         places: EVERYWHERE,
         options: |options| options,
         has_files: false,
+        has_first_seek: false,
     }
 }
 
@@ -82,6 +85,13 @@ pub(super) const PILES: &[Pile] = &[
         places: &[Directory],
         options: TOMBSTONES,
         ..pile("tombstones in a batch", delete_nested_ranges, forget)
+    },
+    Pile {
+        percent: 500,
+        places: &[Directory],
+        options: TOMBSTONES,
+        has_first_seek: true,
+        ..pile("keys in a deleted range", put_keys, delete_all_items)
     },
     Pile { percent: 50, places: ON_DISKS, ..pile("undos", undo_deletes, forget) },
     Pile { percent: 500, ..pile("deadlines", put_deadlines, expire) },
@@ -171,6 +181,11 @@ fn put_keys(site: &mut Site, numbers: Range<u64>) {
 
 fn delete_keys(site: &mut Site, numbers: Range<u64>) {
     commit(site, numbers, |batch, key| batch.delete(key));
+}
+
+/// The undo of this delete keeps the keys in the index.
+fn delete_all_items(site: &mut Site, numbers: Range<u64>) {
+    assert_eq!(site.store().delete_prefix("item:").unwrap(), numbers.end - numbers.start);
 }
 
 /// The ordinary calls read this row.

@@ -1,10 +1,12 @@
 //! A store that is opened for each write, as by a cron job.
 
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use pentad_engine::env::Environment;
-use pentad_engine::env::sim::SimClock;
-use pentad_engine::{Durability, Options, Retention};
+use pentad_engine::env::sim::{SimClock, steps};
+use pentad_engine::{Batch, Durability, Options, Retention, Store};
 
 const SEGMENT_BYTES: u64 = 16 << 10;
 
@@ -31,4 +33,71 @@ fn f26_short_runs_free_their_garbage() {
         let stats = store.stats();
         assert!(stats.log_bytes + stats.compacted_bytes < 3 * SEGMENT_BYTES, "{stats:?}");
     }
+}
+
+/// A close writes a checkpoint after 256 bytes of log, unless the last one is long. No thread runs.
+fn large_index_options() -> Options {
+    let environment = Environment { background: false, ..Environment::real() };
+    Options::new().environment(environment).checkpoint_bytes(64 << 10).durability(Durability::Os)
+}
+
+fn put_rows(store: &Store, rows: Range<u32>) {
+    let mut batch = Batch::new();
+    for row in rows {
+        batch.put(row.to_be_bytes(), "value");
+    }
+    store.commit(batch).unwrap();
+}
+
+fn checkpoint_file(dir: &Path) -> PathBuf {
+    let mut paths = Environment::real().disk.list(dir).unwrap().into_iter().map(|name| dir.join(name));
+    paths.find(|path| path.extension().is_some_and(|it| it == "checkpoint")).unwrap()
+}
+
+/// Each close after 256 KiB of log rewrote both indexes, whatever their size.
+#[test]
+fn f48_short_runs_share_one_rewrite_of_large_indexes() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = large_index_options();
+    put_rows(&options.open(dir.path()).unwrap(), 0..50_000);
+    let mut file = checkpoint_file(dir.path());
+    let file_bytes = std::fs::metadata(&file).unwrap().len();
+
+    let mut rewrites = 0;
+    for run in 0..60 {
+        let store = options.open(dir.path()).unwrap();
+        assert!(store.stats().replayed_bytes <= file_bytes / 64 + 4096, "run {run}");
+        put_rows(&store, 10 * run..10 * run + 10);
+        store.close().unwrap();
+        let newest = checkpoint_file(dir.path());
+        rewrites += u32::from(newest != file);
+        file = newest;
+    }
+    assert!((1..=4).contains(&rewrites), "{rewrites} rewrites of {file_bytes} bytes");
+}
+
+/// The history of the undo kept the deleted keys in the index, so each new process walked over all of them.
+#[test]
+fn f44_a_new_process_seeks_past_a_deleted_range_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = large_index_options().range_tombstone_keys(1000);
+    put_rows(&options.open(dir.path()).unwrap(), 0..20_000);
+    let store = options.open(dir.path()).unwrap();
+    let first_kept = 18_000_u32.to_be_bytes();
+    assert_eq!(store.delete_range(..first_kept).unwrap(), 18_000);
+    let delete = store.sequence();
+    store.close().unwrap();
+
+    steps::take();
+    let store = options.open_read_only(dir.path()).unwrap();
+    assert_eq!(store.iter().next().unwrap().unwrap().0[..], first_kept);
+    let visited = steps::take();
+    assert!(visited < 100, "{visited} versions");
+    drop(store);
+
+    let store = options.open(dir.path()).unwrap();
+    store.maintain().unwrap();
+    assert!(store.keeps_undo_of(delete));
+    let before = store.at(pentad_engine::Sequence(delete.0 - 1)).unwrap();
+    assert_eq!(before.iter().map(Result::unwrap).count(), 20_000);
 }
