@@ -123,8 +123,6 @@ impl Leader<Job, JobResult> for Committer {
         let adds_files = summary.has_stream_file || summary.has_shared;
         let cost_bytes = || job.bytes() + QUICK_BYTES_PER_ENTRY * batch.contents.entries() as u64;
         !self.waits_for_disk(job)
-            // Otherwise the commit would first have to verify the whole checkpoint.
-            && self.state.checkpoint_verified.get().is_some()
             && !scans
             && !adds_files
             // A job that turns out not to be quick is evaluated again, and a callback must not run twice.
@@ -208,7 +206,6 @@ impl Committer {
         let ready = state
             .lifecycle
             .check_writable()
-            .and_then(|()| state.verify_checkpoint())
             .and_then(|()| guard.as_mut().ok_or_else(|| state.lifecycle.closed_error()));
         let writer = match ready {
             Ok(writer) => writer,
@@ -233,6 +230,14 @@ impl Committer {
             }
             _ => self.evaluate(writer, &mut buffers, (jobs, steps), time, attempt),
         };
+        // A lookup may have found a part of the index lost. It then saw no keys, so the evaluation is void.
+        if let Err(error) = state.lifecycle.check_open() {
+            std::hint::cold_path();
+            for _ in jobs {
+                report(Err(error.clone()));
+            }
+            return None;
+        }
         let job_count = evaluated.job_count;
         if job_count == 0 {
             std::hint::cold_path();

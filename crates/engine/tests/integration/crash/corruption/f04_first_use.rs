@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use pentad_engine::env::sim::SimDisk;
-use pentad_engine::{Batch, ErrorKind, Options, Result, Retention, Store};
+use pentad_engine::{Batch, ErrorKind, Expect, Options, Result, Retention, Store};
 
 use crate::crash::seeds::each_seed;
 use crate::harness::collisions::colliding_key;
@@ -144,12 +144,21 @@ fn f04_damage_in_both_checkpoint_and_log_fails_every_call() {
     log[at] ^= 1;
     let open = |image: &Image| options(&world, &SimDisk::from_image(0, image)).open(STORE);
     type Call = fn(&Store) -> Result<()>;
-    let lookups: [Call; 3] = [
+    let lookups: [Call; 4] = [
         |store| (9000..KEYS).try_for_each(|it| store.get(key(it)).map(|found| assert!(found.is_some()))),
         |store| (9000..KEYS).try_for_each(|it| store.contains_key(key(it)).map(|found| assert!(found))),
         |store| store.with_values(&Vec::from_iter((9000..KEYS).map(key)), |found| assert!(found.is_some())),
+        // A lost group looks empty, so a commit that ignored the loss would put a key that exists.
+        |store| {
+            (9000..KEYS).try_for_each(|it| {
+                let mut batch = Batch::new();
+                batch.when(key(it), Expect::Absent).put(key(it), "");
+                store.commit(batch).map(|outcome| assert!(!outcome.applied))
+            })
+        },
     ];
-    let scans: [Call; 6] = [
+    let scans: [Call; 7] = [
+        |store| store.delete_range(key(9000)..).map(drop),
         |store| store.iter().next_back().unwrap().map(drop),
         |store| store.iter().keys().next_back().unwrap().map(drop),
         |store| store.iter().visit_back(|_, _| ControlFlow::Break(())).map(drop),
@@ -157,8 +166,7 @@ fn f04_damage_in_both_checkpoint_and_log_fails_every_call() {
         |store| store.snapshot()?.estimate("1"..).map(drop),
         |store| store.snapshot()?.newest_first().map(drop),
     ];
-    let changes: [Call; 3] =
-        [|store| store.put("new", "").map(drop), |store| store.compact().map(drop), Store::checkpoint];
+    let changes: [Call; 2] = [|store| store.compact().map(drop), Store::checkpoint];
     for (kinds, reads) in [(SLOTS, &lookups[..]), (RUNS, &scans)] {
         let image = (0..16).map(|at| damaged(&image, kinds, at)).find(|image| open(image).is_ok()).unwrap();
         for (number, call) in reads.iter().chain(&changes).enumerate() {
@@ -172,4 +180,25 @@ fn f04_damage_in_both_checkpoint_and_log_fails_every_call() {
             store.close().unwrap_err();
         }
     }
+}
+
+/// The first commit verified the whole checkpoint, so a short run read both indexes for a single put.
+#[test]
+fn f48_a_put_reads_no_run_of_the_checkpoint_and_their_damage_is_found_later() {
+    let world = World::new(1);
+    fill(&options(&world, &world.disk).open(STORE).unwrap(), KEYS);
+    let disk = SimDisk::from_image(0, &damaged(&world.disk.image(), RUNS, 8));
+    let store = options(&world, &disk).open(STORE).unwrap();
+    store.put(key(7), "again").unwrap();
+    store.delete(key(8)).unwrap();
+    assert!(store.stats().checkpoint_failure.is_none());
+
+    // The next checkpoint must not copy the damage.
+    store.checkpoint().unwrap();
+    drop(store);
+    let store = options(&world, &disk).open(STORE).unwrap();
+    let rows = store.iter().collect::<Result<Vec<_>>>().unwrap();
+    assert_eq!(rows.len(), KEYS as usize - 1);
+    assert_eq!([&rows[7].1[..], &rows[8].1[..]], [b"again", b"00009"]);
+    assert!(store.stats().checkpoint_failure.is_none());
 }

@@ -64,9 +64,10 @@ impl Fixture {
         Self { disk: world.disk.clone(), options, keys }
     }
 
-    /// Opens the store. Its first commit verifies the whole checkpoint.
+    /// Opens the store. Its first range verifies the runs of the checkpoint, and uses them from then on.
     fn writer(&self) -> Store {
         let store = self.options.open(STORE).unwrap();
+        store.iter().next().unwrap().unwrap();
         store.put("x", "first").unwrap();
         store
     }
