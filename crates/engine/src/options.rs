@@ -87,6 +87,9 @@ pub enum Retention {
     Bytes(u64),
     /// The commits in the last 64 MiB of the log, or in a quarter of the size of the live data if that is
     /// more. It keeps more for a day after a range delete, and only the last 64 short runs that were killed.
+    ///
+    /// It drops the commits of a bulk load in random order when the store [sorts](Options::auto_sort) or compacts,
+    /// unless a watch, an undo or another process may need them.
     Automatic,
 }
 
@@ -404,8 +407,8 @@ impl Options {
     ///
     /// The inputs of a compaction stay on the disk until the next checkpoint. So a checkpoint is also due
     /// when those inputs take twice this size, when the writes pause, and after a requested compaction. A
-    /// close writes a checkpoint if the log has grown by 1/256 of this size, and so does a store that stays
-    /// idle.
+    /// store that stays idle writes a checkpoint if the log has grown by 1/256 of this size. So does a close, unless
+    /// the growth is below both this size and 1/64 of the last checkpoint.
     ///
     /// A checkpoint takes about 25 bytes of disk per key, and twice that while the next one is written.
     pub fn checkpoint_bytes(mut self, bytes: u64) -> Self {
@@ -434,10 +437,11 @@ impl Options {
     /// | a get | One page, or two if the hash index exceeds the memory. After an open, gets compete with the preload of that index. |
     /// | an overwrite | The page of the older version, and a search in the file of deadlines if it has one. |
     /// | a range, an export, a range delete, dropping a namespace | One page per row, until the idle store has sorted its rows. |
-    /// | the sort after a large load | Writes each row twice, and takes several times as long as the load. Rows in the batch log stay unsorted; `Retention::Bytes` limits them. |
-    /// | an open | Reads the keys that expired meanwhile. After a crash, also one page per version replaced since the checkpoint. |
+    /// | the sort after a large load | Writes each row twice, and takes several times as long as the load. Rows in the batch log stay unsorted, but the default retention gives up a bulk load. A new process first waits 20 s for each GB, at most a minute. |
+    /// | an open | Reads the keys that expired meanwhile. Also one page per version replaced since the checkpoint. |
     /// | an open without a checkpoint | Reads the whole store: minutes for 100 million rows. `verify` needs about the same time and temporary space to compare the indexes. |
-    /// | the first range, the first write | Verify about 25 and 35 bytes per key of the checkpoint. |
+    /// | the first range | Verifies about 25 bytes per key of the checkpoint. |
+    /// | a short run | Each written key reads about 50 KB of the hash index, until that is in memory. The open does the same for the keys of earlier runs since the checkpoint. |
     /// | a reading command without a checkpoint | An estimated 75 bytes of memory per key. `--index-memory-bytes` lets it use files. |
     /// | `repair` | Holds the hash indexes of both stores. Give it `--index-memory-bytes` too. |
     pub fn index_memory_bytes(mut self, bytes: u64) -> Self {

@@ -15,7 +15,7 @@
 //!
 //! A sort is a compaction that restores key order instead of freeing space. [`locality`] finds the segments
 //! that make range scans slow. [`sort`] rewrites them with an external merge sort, which reads each
-//! [`sorted_run`].
+//! [`sorted_run`]. [`loaded_rows`] first takes the end of a bulk load out of the batch log.
 //!
 //! With compression, [`dictionaries`] chooses a dictionary for each new segment from a [`sample`] of the values.
 //! [`savings`] finds the cold segments that still need one, and a sort takes them too.
@@ -37,6 +37,7 @@ mod copy;
 mod dictionaries;
 mod full;
 mod key_range;
+mod loaded_rows;
 mod locality;
 mod output;
 mod picker;

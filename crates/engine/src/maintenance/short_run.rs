@@ -18,11 +18,14 @@
 //! compactions. A run that has replayed the whole log while a range delete can still be undone compacts
 //! without a limit, because a later run may have to wait for that undo.
 //!
+//! A short run also starts no sort that it is unlikely to finish; see `Maintenance::time_until_sort`.
+//!
 //! Invariant: a run that crosses no boundary does no work at its close, unless it writes to a store with long
 //! streams, or has replayed the whole log for [an undo](super::undo).
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
@@ -42,8 +45,24 @@ const PARTS_FOR_STREAMS: u64 = 4;
 const UNCLOSED_RUNS_MIN: usize = 3;
 /// The compactions of an open copy at most about this many bytes.
 const OPEN_BYTES_MAX: u64 = 256 << 20;
+/// A sort takes about this long for each byte, with its pauses.
+const SORT_NS_PER_BYTE: u64 = 20;
+/// A store is quiet for this long before any sort, so a shorter wait has passed already.
+const SORT_WAIT_NS_MIN: u64 = 2_000_000_000;
 
 impl Maintenance {
+    /// How long this run must go on before it looks for segments to sort; `None` if it may do so now.
+    ///
+    /// The search verifies the whole checkpoint, and a close discards an unfinished sort. So a run first lasts about
+    /// as long as a sort of the data of earlier runs would take.
+    pub(super) fn time_until_sort(&self) -> Option<Duration> {
+        let state = &self.state;
+        let inherited_bytes =
+            state.live_bytes().saturating_sub(state.counters.appended(state.published.tail()));
+        let run_ns = state.environment.clock.monotonic_ns().saturating_sub(self.started_ns);
+        time_until_sort(inherited_bytes, run_ns)
+    }
+
     /// Runs the compactions that earlier runs owe, if those runs did not close the store. The statistics
     /// report a failure.
     pub(crate) fn compact_at_open(&self) {
@@ -169,5 +188,30 @@ impl Maintenance {
             // close of a shared store may write no checkpoint, so the checkpoint is written here.
             _ => self.checkpoint_if_due(GarbageLimit::Idle).map(drop),
         }
+    }
+}
+
+/// The rest of the wait before a sort, in a run that has lasted `run_ns` and found `inherited_bytes` at its open.
+fn time_until_sort(inherited_bytes: u64, run_ns: u64) -> Option<Duration> {
+    let wait_ns = inherited_bytes.saturating_mul(SORT_NS_PER_BYTE).min(SHORT_RUN_NS);
+    let has_waited = run_ns >= wait_ns || wait_ns < SORT_WAIT_NS_MIN;
+    if has_waited { None } else { Some(Duration::from_nanos(wait_ns - run_ns)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::time_until_sort;
+
+    /// Each run began to sort a large store after two quiet seconds, and its close discarded that work.
+    #[test]
+    fn f48_a_run_waits_for_a_sort_in_proportion_to_the_older_data_and_at_most_a_minute() {
+        let seconds_left = |megabytes: u64, run_seconds: u64| {
+            time_until_sort(megabytes * 1_000_000, run_seconds * 1_000_000_000).map(|left| left.as_secs())
+        };
+        assert_eq!(
+            [50, 1000, 100_000].map(|megabytes| seconds_left(megabytes, 0)),
+            [None, Some(20), Some(60)]
+        );
+        assert_eq!([5, 20].map(|run_seconds| seconds_left(1000, run_seconds)), [Some(15), None]);
     }
 }

@@ -81,7 +81,7 @@ impl StoreState {
 
     /// Whether another process has raised a flag. If the test fails, the answer is no; at worst, the backup
     /// then reports a gap.
-    fn has_flag(&self, flag: Flag) -> bool {
+    pub(super) fn has_flag(&self, flag: Flag) -> bool {
         let Some(publisher) = self.log.catalog.publisher.get() else { return false };
         publisher.flags.is_raised(flag).unwrap_or(false)
     }

@@ -9,8 +9,9 @@
 //! - For a day after a range delete, a window of bytes grows so that the undo of that delete fits
 //!   (`undo.rs`).
 //!
-//! One thing cuts the window short: with the default retention, `limit_short_segments` drops the oldest
-//! commits once the log has too many nearly empty segments.
+//! Two things cut the window of the default retention short:
+//! - `limit_short_segments` drops the oldest commits once the log has too many nearly empty segments.
+//! - A sort takes the commits of a bulk load (`load.rs`).
 //!
 //! A log segment may have a linked segment. The bytes of that segment count towards the window too.
 //!
@@ -19,6 +20,7 @@
 //! pages of the log are read only now and then, and not at every commit. It lags by up to a segment where the
 //! values lie in linked segments.
 
+pub(crate) mod load;
 pub(crate) mod watch_window;
 
 use std::sync::PoisonError;

@@ -7,8 +7,9 @@
 //!    step 2 are merged in by key.
 //! 4. It verifies the inputs and the index again, and checks that it has omitted no live entry.
 //!
-//! If memory is short and neighbouring keys lie far apart, step 3 would cost a disk read for each entry.
-//! `compact_inputs` then runs a sort in place of these steps, if no segment is damaged and the disk has space
+//! If the inputs exceed the memory, steps 1, 3 and 4 would each read them from the disk. If memory is short and
+//! neighbouring keys lie far apart, step 3 would even cost a disk read for each entry. In both cases
+//! `compact_inputs` runs a sort in place of these steps, if no segment is damaged and the disk has space
 //! for the sort.
 //!
 //! In key order, each entry costs several cache misses. So if a caller waits for the compaction and the store
@@ -27,6 +28,7 @@ use super::copy::CopyAs;
 use super::key_range::KeyRange;
 use super::output::{Origin, Output};
 use super::source::{Source, Sources, frames_of, note_damage, verified_header};
+use crate::env::memory_limit;
 use crate::error::{Error, Result};
 use crate::format::entry::{EntryHeader, Layout, Moved};
 use crate::format::keyspace::Bounds;
@@ -82,8 +84,8 @@ struct RangeWriter<'a, 'o, 'l> {
 }
 
 impl Maintenance {
-    /// Runs a full compaction: `inputs` must include every compacted segment that is not damaged. If the walk
-    /// would cost a disk read for each entry, this sorts the segments instead.
+    /// Runs a full compaction: `inputs` must include every compacted segment that is not damaged. If memory is
+    /// too short for the walk, this sorts the segments instead.
     pub(super) fn compact_inputs(
         &self,
         inputs: &[Arc<Segment>],
@@ -92,7 +94,7 @@ impl Maintenance {
     ) -> Result<CompactReport> {
         // The choice of the method and the walk both rely on the runs of the ordered index.
         self.state.index.verify_runs()?;
-        if damaged.is_empty() && self.sort_is_faster(inputs) {
+        if damaged.is_empty() && self.sort_is_faster(inputs, memory_limit()) {
             return self.sort(inputs, self.older_entries(inputs), damaged, limiter);
         }
         self.report_start(inputs);

@@ -113,6 +113,14 @@ impl Maintenance {
         unsorted_entries * SPARSE_DIVISOR > sample.entries()
     }
 
+    /// Whether at least half of the live bytes of these log segments lie in unsorted ones.
+    pub(super) fn are_mostly_unsorted(&self, logs: &[Arc<Segment>]) -> bool {
+        let sample = Sample::take(&self.state);
+        let unsorted = logs.iter().filter(|log| sample.unsorted_entries(log) > 0);
+        let unsorted_bytes: u64 = unsorted.map(|log| log.live_bytes()).sum();
+        2 * unsorted_bytes >= self.sizes(logs).live_bytes
+    }
+
     /// The segments that are worth sorting together; often none. `cold` has the segments that a compaction
     /// may take. `count_fitting` gets a list of segments, and returns how many of the first ones a sort can
     /// take.

@@ -7,7 +7,8 @@
 //! 2. It merges all runs into the real output, which replaces the inputs.
 //!
 //! Both steps read the disk sequentially, and need the page cache for only one segment. One or two segments
-//! are compacted directly, without runs. Other compactions and checkpoints wait meanwhile.
+//! are compacted directly, without runs. Other compactions and checkpoints wait meanwhile, so a
+//! background sort gives up if new writes make a compaction due.
 //!
 //! A store with few writes calls `Maintenance::sort_if_due`. That function also uses a sort to rewrite the
 //! segments that [a dictionary would shrink](super::savings), those with a *fragile* dictionary, which one
@@ -27,6 +28,7 @@
 //! - The output replaces the inputs like the output of any compaction.
 //! - Every attempt of `sort_if_due` is charged in advance to the budget of [`WRITE_BUDGET`].
 
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -35,7 +37,7 @@ use std::sync::Arc;
 use pentad_core::reports::CompactReport;
 
 use super::output::{Origin, Output};
-use super::picker::Sizes;
+use super::picker::{GarbageLimit, Sizes};
 use super::savings::Savings;
 use super::scan::{OlderEntries, Scan, TombstoneRule};
 use super::sorted_run::SortedRun;
@@ -44,7 +46,7 @@ use crate::error::Result;
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
-use crate::numbers::SegmentId;
+use crate::numbers::{LogOffset, SegmentId, Sequence};
 use crate::planted::{NewerBug, planted};
 use crate::progress::Wait;
 
@@ -61,6 +63,8 @@ const CHECKS_PER_SEGMENT: u64 = 64;
 pub(super) struct SortState {
     /// The cold segments at the last check, and their rough lengths. Nothing is due until they change.
     last_checked: Vec<(SegmentId, u64)>,
+    /// The last commit of the load in the batch log whose order was last examined.
+    pub(super) last_sampled_load: Option<Sequence>,
     /// The estimates of what a dictionary would save in each cold segment.
     savings: Savings,
     /// The live bytes from before the open, estimated at the first check.
@@ -104,7 +108,10 @@ impl Maintenance {
             return Ok(false);
         }
         let sorts = &mut compaction_state.sorts;
-        let limiter = RateLimiter::new(state, wait);
+        self.release_old_load(sorts)?;
+        let checked_tail = Cell::new(state.published.tail());
+        let wait_or_stop = |time| !self.must_sort_stop(&checked_tail) && wait.is_none_or(|wait| wait(time));
+        let limiter = RateLimiter::new(state, if wait.is_some() { Some(&wait_or_stop) } else { None });
         let Some(inputs) = self.choose_sort(sorts, &limiter)? else { return Ok(false) };
 
         let damaged_before = sorts.damaged.len();
@@ -130,6 +137,17 @@ impl Maintenance {
             }
         }
         Ok(true)
+    }
+
+    /// Whether writes have made a compaction due, which the running sort would hold up. The garbage is measured
+    /// whenever the log has grown by a segment since `checked_tail`.
+    fn must_sort_stop(&self, checked_tail: &Cell<LogOffset>) -> bool {
+        let tail = self.state.published.tail();
+        if tail.0 - checked_tail.get().0 < self.state.segment_bytes() {
+            return false;
+        }
+        checked_tail.set(tail);
+        self.garbage().exceeds(GarbageLimit::Busy)
     }
 
     /// Chooses the inputs of a sort that the budget and the disk allow, and charges the budget. Returns
@@ -214,19 +232,23 @@ impl Maintenance {
         }
     }
 
-    /// Whether a full compaction should use a sort, and the disk has space for that. Otherwise it reads all
-    /// entries in key order, which costs one disk read per entry if memory is short.
-    pub(super) fn sort_is_faster(&self, inputs: &[Arc<Segment>]) -> bool {
+    /// Whether a full compaction should use a sort, and the disk has space for that. Otherwise it passes over its
+    /// inputs three times, and once in key order, which costs one disk read per entry if memory is short.
+    pub(super) fn sort_is_faster(&self, inputs: &[Arc<Segment>], memory_bytes: u64) -> bool {
         let state = &self.state;
-        // The index has files in `scratch` if it has outgrown its own memory limit.
-        let is_memory_short = !state.log.segments.now().fits_in_memory() || state.scratch.file_bytes() > 0;
-        if !is_memory_short {
-            return false;
-        }
         // A quarter of the free space stays for the writes that arrive meanwhile.
         let has_space =
             state.log.reserve.free_bytes().is_none_or(|free| write_cost(inputs) <= free - free / 4);
-        has_space && self.has_poor_locality()
+        if !has_space {
+            return false;
+        }
+        // Each pass would read such inputs from the disk, whatever their order. A sort reads them once.
+        if self.sizes(inputs).total_bytes > memory_bytes {
+            return true;
+        }
+        // The index has files in `scratch` if it has outgrown its own memory limit.
+        let is_memory_short = !state.log.segments.now().fits_in_memory() || state.scratch.file_bytes() > 0;
+        is_memory_short && self.has_poor_locality()
     }
 
     /// Sorts the inputs, and replaces them by the result. `older_entries` decides which tombstones the

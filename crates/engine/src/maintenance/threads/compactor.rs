@@ -198,6 +198,12 @@ impl Compactor {
     /// Sorts cold segments by key, if enough of them need it.
     fn sort(&mut self, maintenance: &Maintenance, stop: &StopSignal, next: &mut NextRun) {
         let state = &maintenance.state;
+        if let Some(time_left) = maintenance.time_until_sort() {
+            return next.within(time_left.max(PERIOD));
+        }
+        if let Some(time_left) = maintenance.time_until_load_release() {
+            next.within(time_left.max(PERIOD));
+        }
         // Compactions and checkpoints wait for the sort, so the sort skips its pauses once the log has grown
         // by a segment.
         let is_late =

@@ -4,10 +4,13 @@
 //! each entry twice. The stores here have no threads; `Store::maintain` runs a sort if one is due. The
 //! statistics count each sort as one compaction.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::env::Environment;
+use crate::env::{Clock, Environment};
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::{Alignment, Batch, Compression, Durability, Options, Retention, Store};
 
@@ -107,6 +110,57 @@ fn a_requested_compaction_sorts_if_memory_is_short_and_leaves_the_same_bytes() {
 
 /// Frames of one entry, of many and of one long value lie unevenly in a segment, and a merge copies only the
 /// short frames of its runs.
+/// Long values never count as unsorted, so a full compaction read them from the disk in each of its three passes.
+#[test]
+fn f48_a_full_compaction_of_inputs_beyond_the_memory_is_a_sort() {
+    let store = options().open_in_memory().unwrap();
+    load(&store, 0..200, mixed, 4096);
+    let maintenance = &store.locked().maintenance;
+    maintenance.roll_if_compactable().unwrap();
+    let inputs = maintenance.inputs(&BTreeSet::new());
+    assert!(maintenance.sort_is_faster(&inputs, 400 << 10));
+    assert!(!maintenance.sort_is_faster(&inputs, 4 << 20));
+}
+
+/// Each reading is 2 ms later than the previous one, so the rate limiter pauses at every check.
+#[derive(Debug, Default)]
+struct TickingClock(AtomicU64);
+
+impl Clock for TickingClock {
+    fn wall_ns(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn monotonic_ns(&self) -> u64 {
+        self.0.fetch_add(2_000_000, Ordering::Relaxed)
+    }
+}
+
+/// A sort held up all compactions until its end, however much garbage the writes made meanwhile.
+#[test]
+fn f48_a_background_sort_gives_way_to_overwrites_but_not_to_new_rows() {
+    for (first_written, is_sorted) in [(0, false), (5000, true)] {
+        let clock = Arc::new(TickingClock::default());
+        let environment = Environment { clock, background: false, ..Environment::real() };
+        let store = options().environment(environment).open_in_memory().unwrap();
+        load(&store, 0..5000, mixed, 64);
+        let maintenance = &store.locked().maintenance;
+        maintenance.roll_if_compactable().unwrap();
+
+        let has_written = Cell::new(false);
+        let write_in_first_pause = |_| {
+            if !has_written.replace(true) {
+                load(&store, first_written..first_written + 5000, mixed, 64);
+            }
+            true
+        };
+        let sorted = maintenance.sort_if_due(Some(&write_in_first_pause));
+        assert_eq!((sorted.is_ok(), store.stats().compactions), (is_sorted, u64::from(is_sorted)));
+        assert_eq!(maintenance.compaction_is_due(super::GarbageLimit::Busy), !is_sorted);
+        assert_eq!(store.iter().map(Result::unwrap).count() as u64, first_written + 5000);
+    }
+}
+
 #[test]
 fn a_sort_keeps_values_and_commits_of_very_different_lengths() {
     for alignment in [Alignment::default(), Alignment::CacheLine] {
