@@ -36,15 +36,7 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
         } else {
             Durability::Unsynced
         },
-        retention_off: matches!(
-            arguments.stage,
-            Stage::Short
-                | Stage::Records
-                | Stage::Mixed
-                | Stage::LargeLoad
-                | Stage::LargeFill
-                | Stage::LargeRead
-        ),
+        retention_off: matches!(arguments.stage, Stage::Short | Stage::Records | Stage::Mixed),
         compressed: arguments.stage == Stage::Compressed,
     };
     let outcome = match arguments.engine {

@@ -64,6 +64,9 @@ pub(crate) enum Size {
     /// 100,000,000 values of 100 bytes, for the workload `large`.
     #[value(name = "v100-100m")]
     V100Hundred,
+    /// 500,000 values of 4,096 bytes, for the workload `large`.
+    #[value(name = "v4k-500k")]
+    V4kHalf,
 }
 
 impl Size {
@@ -77,6 +80,7 @@ impl Size {
             Self::V100Half => "v100-500k",
             Self::V100Ten => "v100-10m",
             Self::V100Hundred => "v100-100m",
+            Self::V4kHalf => "v4k-500k",
         }
     }
 
@@ -84,7 +88,7 @@ impl Size {
         match self {
             Self::V100 | Self::V8 | Self::V1k => 1_000_000,
             Self::V4k => 100_000,
-            Self::V100Half => 500_000,
+            Self::V100Half | Self::V4kHalf => 500_000,
             Self::V100Ten => 10_000_000,
             Self::V100Hundred => 100_000_000,
         }
@@ -95,7 +99,7 @@ impl Size {
             Self::V100 | Self::V100Half | Self::V100Ten | Self::V100Hundred => 100,
             Self::V8 => 8,
             Self::V1k => 1000,
-            Self::V4k => 4096,
+            Self::V4k | Self::V4kHalf => 4096,
         }
     }
 }

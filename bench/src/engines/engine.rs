@@ -38,6 +38,8 @@ pub(crate) enum Ability {
     Order,
     /// One put that is durable when it returns.
     DurablePut,
+    /// A second open in one process.
+    Reopen,
 }
 
 /// Which way a range goes.

@@ -159,6 +159,7 @@ impl Engine for Limit {
         match ability {
             Ability::Order => Some(NO_ORDER),
             Ability::DurablePut => Some(NO_DURABLE_PUT),
+            Ability::Reopen => None,
         }
     }
 }

@@ -13,7 +13,7 @@ use heed::{Env, EnvFlags, RoTxn, RwTxn, WithoutTls};
 
 use super::rows::add_rows;
 use super::{
-    Direction, Durability, Engine, NO_ROW, Place, Reader, Setup, Snapshot, StoreResult, Transaction,
+    Ability, Direction, Durability, Engine, NO_ROW, Place, Reader, Setup, Snapshot, StoreResult, Transaction,
     Transactional,
 };
 use crate::data::Sum;
@@ -91,6 +91,10 @@ impl Engine for Lmdb {
 
     fn sync(&self) -> StoreResult {
         Ok(self.environment.force_sync()?)
+    }
+
+    fn lacks(ability: Ability) -> Option<&'static str> {
+        (ability == Ability::Reopen).then_some("its adapter keeps the environment until the process ends")
     }
 }
 

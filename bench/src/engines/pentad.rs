@@ -18,7 +18,7 @@ use super::{
 use crate::data::Sum;
 
 const SETTINGS: &str = "defaults; durability Os with one sync at the end where nothing has to be durable before, else \
-                        Disk; retention off in `large` and where rows are overwritten";
+                        Disk; retention off where rows are overwritten, except in `large`";
 
 pub(crate) struct Adapter<S> {
     store: S,

@@ -50,8 +50,20 @@ pub(crate) enum Stage {
     LargeLoad,
     /// Adds the missing rows.
     LargeFill,
-    /// Opens and reads it.
+    /// Opens it and reads ranges.
+    LargeRanges,
+    /// Opens it and gets rows.
     LargeRead,
+    /// Compacts it.
+    LargeCompact,
+    /// Reads ranges again.
+    LargeCompactedRanges,
+    /// Opens it many times for a few writes.
+    LargeShortRuns,
+    /// Overwrites some rows and ends without closing.
+    LargeKill,
+    /// Opens it after that, and overwrites rows steadily.
+    LargeOverwrite,
     /// Loads and reads values that would compress.
     Documents,
     /// Loads and reads those values with compression.
@@ -64,7 +76,7 @@ pub(crate) enum Stage {
 
 impl Stage {
     /// In the order in which they run.
-    pub(crate) const ALL: [Self; 14] = [
+    pub(crate) const ALL: [Self; 20] = [
         Self::Load,
         Self::Open,
         Self::Read,
@@ -75,7 +87,13 @@ impl Stage {
         Self::Durable,
         Self::LargeLoad,
         Self::LargeFill,
+        Self::LargeRanges,
         Self::LargeRead,
+        Self::LargeCompact,
+        Self::LargeCompactedRanges,
+        Self::LargeShortRuns,
+        Self::LargeKill,
+        Self::LargeOverwrite,
         Self::Documents,
         Self::Compressed,
         Self::Records,
@@ -91,18 +109,30 @@ impl Stage {
             Self::Kill => &["W8"],
             Self::Mixed => &["mixed"],
             Self::Durable => &["W2"],
-            Self::LargeLoad | Self::LargeFill | Self::LargeRead => &["large"],
+            Self::LargeLoad
+            | Self::LargeFill
+            | Self::LargeRanges
+            | Self::LargeRead
+            | Self::LargeCompact
+            | Self::LargeCompactedRanges
+            | Self::LargeShortRuns
+            | Self::LargeKill
+            | Self::LargeOverwrite => &["large"],
             Self::Documents | Self::Compressed => &["documents"],
             Self::Records => &["records"],
             Self::Short => &[short::NAME],
         }
     }
 
+    fn is_large(self) -> bool {
+        self.workloads() == ["large"]
+    }
+
     /// The name of the directory that it works in, under the one of the engine.
     pub(crate) fn store(self) -> &'static str {
         match self {
             Self::Durable => "durable",
-            Self::LargeLoad | Self::LargeFill | Self::LargeRead => "large",
+            _ if self.is_large() => "large",
             Self::Documents => "documents",
             Self::Compressed => "compressed",
             Self::Records => "records",
@@ -119,7 +149,7 @@ impl Stage {
             Self::Durable | Self::Documents | Self::Compressed | Self::Records => position == Position::First,
             // It would show nothing with ten million entries that it does not show with one.
             Self::Mixed => data.size != Size::V100Ten,
-            Self::LargeLoad | Self::LargeFill | Self::LargeRead => data.memory_part.is_some(),
+            _ if stage.is_large() => data.memory_part.is_some(),
             _ => true,
         };
         let mut stages: Vec<Self> =
@@ -131,7 +161,7 @@ impl Stage {
         stages
     }
 
-    /// Does it. Only [`Stage::Kill`] leaves the store open.
+    /// Does it. Only [`Stage::Kill`] and [`Stage::LargeKill`] leave the store open.
     pub(crate) fn perform<E: Engine>(self, place: &Place) -> Result<Outcome> {
         let mut outcome = Outcome::default();
         if place.data.memory_part.is_none() && self != Self::ColdRead {
@@ -157,7 +187,13 @@ impl Stage {
             Self::Documents | Self::Compressed => documents::run::<E>(place, &mut outcome)?,
             Self::Records => records::run::<E>(place, &mut outcome)?,
             Self::LargeFill => large::fill::<E>(place)?,
+            Self::LargeRanges => large::read_ranges::<E>(place, "loaded", &mut outcome)?,
             Self::LargeRead => large::read::<E>(place, &mut outcome)?,
+            Self::LargeCompact => large::compact::<E>(place, &mut outcome)?,
+            Self::LargeCompactedRanges => large::read_ranges::<E>(place, "compacted", &mut outcome)?,
+            Self::LargeShortRuns => large::run_briefly::<E>(place, &mut outcome)?,
+            Self::LargeKill => large::overwrite_and_leave::<E>(place)?,
+            Self::LargeOverwrite => large::overwrite_steadily::<E>(place, &mut outcome)?,
         }
         Ok(outcome)
     }
