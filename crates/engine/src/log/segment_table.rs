@@ -142,7 +142,7 @@ impl Table {
 #[derive(Debug, Default)]
 pub(crate) struct SegmentTable {
     current: ArcSwap<Table>,
-    /// The same table, for the short path of reads. A thread has only one loan at a time, so others cannot use it.
+    /// The same table, for the short path of reads and the lookups of a commit. A thread has only one loan at a time.
     lender: Lender<Table>,
     /// The number of replacements, from which a reader learns whether its table is current.
     changes: AtomicU64,

@@ -1,7 +1,7 @@
 //! Evaluates batches: checks their conditions and converts their operations to the entries of a frame.
 //!
-//! The group leader creates one `Evaluation` for a group of commits, and calls `plan` for each batch. A batch
-//! passes through these steps:
+//! The group leader creates one `Evaluation` for a group of commits, and calls `plan` for each batch. Only a
+//! group of one [unconditional](is_unconditional) batch needs none. A batch passes through these steps:
 //!
 //! 1. Its conditions are checked.
 //! 2. Each operation becomes items. A batch of blind [`puts`], which read nothing, takes a fast path.

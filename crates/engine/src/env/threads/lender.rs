@@ -107,7 +107,7 @@ impl<T> Drop for Lender<T> {
 impl Hazard {
     /// Leaves a gift if the word names `value`.
     fn give_if_named(&self, value: *mut (), owner: &Gift) {
-        // Unlike a load, this update is ordered with the swaps of the reader.
+        // Unlike a load, this update is ordered with those of the reader.
         if self.0.try_update(AcqRel, Acquire, Some) != Ok(value) {
             return;
         }

@@ -176,7 +176,7 @@ impl PointReader<'_> {
         let end = found.start + found.length;
         if !(policy == VerifyReads::FirstTouch && segment.verified_values().contains_entry(offset..end)) {
             std::hint::cold_path();
-            require!(policy == VerifyReads::Never || is_valid(segment, offset, found.start, found.length));
+            require!(is_valid(segment, offset, found.start, found.length, policy));
         }
         found.bytes = likely_some!(map.lend(found.start, found.length));
         Some(Some(found))
@@ -228,14 +228,15 @@ impl PointReader<'_> {
     }
 }
 
-/// Whether the value at `start`, of the entry at `offset`, matches its checksum.
+/// Whether the value at `start`, of the entry at `offset`, matches its checksum or need not.
 #[inline(never)]
-fn is_valid(segment: &Segment, offset: u64, start: u64, length: u64) -> bool {
+fn is_valid(segment: &Segment, offset: u64, start: u64, length: u64, policy: VerifyReads) -> bool {
     let Some(map) = segment.kept_map() else { return false };
     let Some(checksum) = map.lend(offset + Outline::CHECKSUM_AT, 4) else { return false };
     let Some(value) = map.lend(start, length) else { return false };
     will_read_value(value);
-    verify_and_remember(segment, value, u32_at(checksum, 0), offset..start + length)
+    policy == VerifyReads::Never
+        || verify_and_remember(segment, value, u32_at(checksum, 0), offset..start + length)
 }
 
 /// Whether the view has a keyspace, which may have been dropped.

@@ -23,7 +23,7 @@ static SEATS: [Seat; THREADS_MAX] =
     [const { Seat { hazard: Hazard(AtomicPtr::new(null_mut())), is_taken: AtomicBool::new(false) } }; _];
 /// No seat from this one on has ever been taken.
 static USED: AtomicUsize = AtomicUsize::new(0);
-/// The word of each thread without a seat. It always seems to have a loan.
+/// The word of each thread without a seat. It always seems to have a loan, so nobody releases it.
 static BUSY: Hazard = Hazard(AtomicPtr::new(dangling_mut()));
 
 thread_local! {
