@@ -12,7 +12,7 @@
 //! So the garbage settles where the writer is as fast as compaction. A small store has more free garbage, so that a
 //! burst of a few segments passes at full speed. The [throttle](super::throttle) makes the pauses.
 //!
-//! Invariant: a writer pauses only while compaction is at work. Garbage that a backup, an undo or damage holds back
+//! Invariant: a writer pauses only while compaction is at work. Garbage that a backup or an undo holds back
 //! slows no writer.
 //!
 //! All atomics are relaxed, because they only choose the length of a pause.
@@ -55,8 +55,9 @@ pub(crate) struct CompactionDelay {
     free_until: AtomicI64,
     /// The excess at which the pause equals the time of compaction. It is never 0.
     ramp_bytes: AtomicU64,
-    /// The moving average of the time in which compaction frees 1 KiB; 0 before the first part.
-    cost_ns_per_kib: AtomicU64,
+    /// The time of the recent parts, and the garbage that they have freed. With sums, a short part weighs little.
+    recent_ns: AtomicU64,
+    recent_bytes: AtomicU64,
     /// When the running part began, or [`NO_PART`].
     part_start_ns: AtomicU64,
     part_bytes: AtomicU64,
@@ -68,7 +69,8 @@ impl CompactionDelay {
             written_bytes: AtomicI64::new(0),
             free_until: AtomicI64::new(UNLIMITED),
             ramp_bytes: AtomicU64::new(1),
-            cost_ns_per_kib: AtomicU64::new(0),
+            recent_ns: AtomicU64::new(0),
+            recent_bytes: AtomicU64::new(0),
             part_start_ns: AtomicU64::new(NO_PART),
             part_bytes: AtomicU64::new(0),
         }
@@ -86,14 +88,11 @@ impl CompactionDelay {
 
     /// Notes the end of the part. The pauses go on until [`Self::end`].
     pub(crate) fn finish_part(&self, clock: &dyn Clock) {
-        let cost = self.running_cost(clock);
+        // Only some parts are followed by a checkpoint, so the earlier parts keep three quarters of their weight.
+        let add = |sum: &AtomicU64, part: u64| sum.store(sum.load(Relaxed) / 4 * 3 + part, Relaxed);
+        add(&self.recent_ns, self.running_ns(clock));
+        add(&self.recent_bytes, self.part_bytes.load(Relaxed));
         self.part_start_ns.store(NO_PART, Relaxed);
-        // Only some parts are followed by a checkpoint, so the newest part has a quarter of the weight.
-        let average = match self.cost_ns_per_kib.load(Relaxed) {
-            0 => cost,
-            earlier => earlier - earlier / 4 + cost / 4,
-        };
-        self.cost_ns_per_kib.store(average, Relaxed);
     }
 
     /// Lets the writer run at full speed, because compaction does not go on.
@@ -118,19 +117,26 @@ impl CompactionDelay {
         let excess = self.written_bytes.load(Relaxed).saturating_sub(self.free_until.load(Relaxed));
         let ramp_bytes = self.ramp_bytes.load(Relaxed);
         let excess_bytes = excess.max(0).cast_unsigned().min(FACTOR_MAX * ramp_bytes);
-        // If compaction has just become slow, the running part shows that before the average does.
-        let cost_ns_per_kib = self.cost_ns_per_kib.load(Relaxed).max(self.running_cost(clock));
+        // If compaction has just become slow, the running part shows that before its end.
+        let recent_ns = self.recent_ns.load(Relaxed);
+        let recent_bytes = self.recent_bytes.load(Relaxed);
+        let with_running =
+            cost(recent_ns + self.running_ns(clock), recent_bytes + self.part_bytes.load(Relaxed));
+        let cost_ns_per_kib = cost(recent_ns, recent_bytes).max(with_running);
         let compaction_ns = u128::from(cost_ns_per_kib) * u128::from(bytes) / 1024;
         let pause_ns = compaction_ns * u128::from(excess_bytes) / u128::from(ramp_bytes);
         u64::try_from(pause_ns).unwrap_or(u64::MAX).min(PAUSE_NS_MAX)
     }
 
-    /// The time that the running part has taken so far, for each KiB that it will free.
-    fn running_cost(&self, clock: &dyn Clock) -> u64 {
-        let took_ns = clock.monotonic_ns().saturating_sub(self.part_start_ns.load(Relaxed));
-        let part_kib = self.part_bytes.load(Relaxed).div_ceil(1024).max(1);
-        (took_ns / part_kib).min(COST_NS_PER_KIB_MAX)
+    /// The time that the running part has taken so far.
+    fn running_ns(&self, clock: &dyn Clock) -> u64 {
+        clock.monotonic_ns().saturating_sub(self.part_start_ns.load(Relaxed))
     }
+}
+
+/// The time in which compaction frees 1 KiB.
+fn cost(took_ns: u64, freed_bytes: u64) -> u64 {
+    (took_ns / freed_bytes.div_ceil(1024).max(1)).min(COST_NS_PER_KIB_MAX)
 }
 
 #[cfg(test)]
@@ -169,6 +175,24 @@ mod tests {
         let pauses = [0, 120, 130, 140, 150, 160, 1000].map(|garbage_mib| pause_ns(160, garbage_mib, 0));
         assert_eq!(pauses, [0, 0, 500, 1000, 1500, 2000, 2000]);
         assert_eq!([pause_ns(1, 4, 0), pause_ns(1, 6, 0)], [0, 2000], "a small store");
+    }
+
+    #[test]
+    fn a_short_part_that_frees_nothing_hardly_lengthens_the_pauses() {
+        let clock = SimClock::new(1);
+        let delay = CompactionDelay::new();
+        for (part_bytes, took_ns) in [(64 * MIB, 64 * 1_024_000), (0, 1_000_000)] {
+            let backlog = CompactionBacklog {
+                live_bytes: 160 * MIB,
+                garbage_bytes: 140 * MIB,
+                part_bytes,
+                segment_bytes: MIB,
+            };
+            delay.begin_part(&clock, backlog);
+            clock.advance(took_ns);
+            delay.finish_part(&clock);
+        }
+        assert_eq!(delay.pause_ns(&clock, 1024), 1020);
     }
 
     #[test]
