@@ -317,7 +317,9 @@ impl Maintenance {
             return;
         }
         // The history keeps the keys of a deleted range in the index. Each later process would walk over them.
-        let sweeps_ranges = HIDDEN_KEY_BYTES * state.index.hidden_keys_max() >= self.close_bytes_min();
+        let hides_many = HIDDEN_KEY_BYTES * state.index.hidden_keys_max() >= self.close_bytes_min();
+        // The sweep reads the entry of each key, and nobody can cancel a close.
+        let sweeps_ranges = hides_many && state.log.segments.now().fits_in_memory();
         if !sweeps_ranges {
             // Without this merge, the next open would find recently dead versions among the present ones.
             state.index.move_history(state.view());
