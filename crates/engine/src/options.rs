@@ -89,7 +89,7 @@ pub enum Retention {
     /// more. It keeps more for a day after a range delete, and only the last 64 short runs that were killed.
     ///
     /// It drops the commits of a bulk load in random order when the store [sorts](Options::auto_sort) or compacts,
-    /// unless a watch, an undo or another process may need them.
+    /// unless a watch, an undo or another process may need them. The load ends before any overwrite or delete.
     Automatic,
 }
 

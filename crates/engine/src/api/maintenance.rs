@@ -27,9 +27,9 @@ use crate::progress::{Answer, Progress};
 /// # Maintenance
 impl Store {
     /// Rewrites the live entries of old segments in key order, and removes those segments. Segments with
-    /// retained commits stay until [`Store::prune`] drops the commits. Reads and writes continue meanwhile.
-    /// Compaction needs free space for a copy of the live data. If the disk has less, it works in steps of
-    /// about one segment, and rewrites only as much as frees space.
+    /// retained commits stay until [`Store::prune`] drops the commits, or [`Retention::Automatic`] gives up a bulk
+    /// load. Reads and writes continue meanwhile. Compaction needs free space for a copy of the live data. If the disk
+    /// has less, it works in steps of about one segment, and rewrites only as much as frees space.
     ///
     /// It waits up to half a minute for a continuous backup to copy the end of those segments.
     /// [`CompactReport::held_back_segments`] counts the segments that the backup still keeps, and the store
@@ -48,7 +48,7 @@ impl Store {
     /// # Errors
     ///
     /// As [`Store::compact`]; [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled) when `progress` returned
-    /// [`ControlFlow::Break`](std::ops::ControlFlow::Break), and then nothing has changed.
+    /// [`ControlFlow::Break`](std::ops::ControlFlow::Break), and then no entry has moved.
     pub fn compact_with<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<CompactReport> {
         let report = self.route_compaction(progress)?;
         if report.damaged_segments == 0 && report.held_back_segments > 0 {

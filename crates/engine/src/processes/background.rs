@@ -243,7 +243,7 @@ fn maintain(follower: &Follower, reload_at_ns: &mut u64) -> Option<Duration> {
         return Some(Duration::ZERO);
     }
     let state = &generation.store.state;
-    // The checkpoint is verified ahead of time, or the first commit after a takeover would wait for that. The
+    // The checkpoint is verified ahead of time, or the first commits after a takeover would wait for that. The
     // error can be dropped, because every later call of the store reports it.
     if follower.options.shared {
         state.verify_checkpoint().ok()?;

@@ -55,10 +55,11 @@ impl Maintenance {
     /// Runs a full compaction that the user has requested.
     pub(crate) fn compact(&self, limiter: &RateLimiter<'_>) -> Result<CompactReport> {
         self.state.lifecycle.check_writable()?;
+        // This comes first, because a load stays for an undo.
+        self.release_load_now()?;
         // A requested compaction puts space first, so earlier range deletes can no longer be undone.
         self.give_up_undo()?;
         self.sweep_receipts();
-        self.release_load_now()?;
         let held_for_backup = self.wait_for_backup(limiter)?;
         let mut report = self.run_exclusively(None, || self.compact_whole(limiter))?;
         if report.damaged_segments == 0 {

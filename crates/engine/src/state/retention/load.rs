@@ -6,16 +6,19 @@
 //!
 //! - The window is full. So a reader that stopped before the load has lost its place already.
 //! - They were written at a MiB per second or more. The log of a store that grows slowly stays.
-//! - Nearly all bytes of the store are current. So a bulk overwrite can still be read back.
+//! - Nearly all bytes of the store are current.
 //!
-//! Invariant: no load is found with another retention than the automatic one, or while a watch, an undo or another
-//! process may need the commits. A continuous backup holds its log segments whatever the retention.
+//! These tests are cheap, and take the average of many commits. The caller examines each commit before it gives one up.
+//!
+//! Invariant: no load is found with another retention than the automatic one, in a replica, or while a watch, an undo or
+//! another process may need the commits. A continuous backup holds its log segments whatever the retention.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::AUTOMATIC_BYTES_MIN;
+use super::{AUTOMATIC_BYTES_MIN, LAG_DIVISOR};
 use crate::error::Result;
+use crate::log::commit_search::CommitLocation;
 use crate::log::head::Flag;
 use crate::log::segment::Segment;
 use crate::numbers::Sequence;
@@ -23,7 +26,7 @@ use crate::options::Retention;
 use crate::state::store_state::StoreState;
 
 /// A load takes at most this long for each byte, which is a second for each MiB.
-const LOAD_NS_PER_BYTE: u64 = 1_000_000_000 >> 20;
+pub(crate) const LOAD_NS_PER_BYTE: u64 = 1_000_000_000 >> 20;
 /// Beside a load, the bytes that are not current are at most the window divided by this number.
 const REPLACED_DIVISOR: u64 = 16;
 
@@ -32,6 +35,7 @@ const REPLACED_DIVISOR: u64 = 16;
 pub(crate) struct Load {
     /// The log segments with its commits, oldest first. The last one may be active.
     pub(crate) segments: Vec<Arc<Segment>>,
+    pub(crate) first: CommitLocation,
     pub(crate) last_commit: Sequence,
     /// The store time since its last commit.
     pub(crate) age: Duration,
@@ -44,7 +48,9 @@ impl StoreState {
             return Ok(None);
         }
         let Some(retained_bytes) = self.retained_bytes(self.published.tail())? else { return Ok(None) };
-        if retained_bytes < AUTOMATIC_BYTES_MIN || self.replaced_bytes() > retained_bytes / REPLACED_DIVISOR {
+        let window = self.automatic_bytes();
+        let is_full = retained_bytes >= AUTOMATIC_BYTES_MIN.max(window - window / LAG_DIVISOR);
+        if !is_full || self.replaced_bytes() > retained_bytes / REPLACED_DIVISOR {
             return Ok(None);
         }
         let Some(first) = self.find_commit(self.batches.oldest_or_next(), None)? else { return Ok(None) };
@@ -66,13 +72,13 @@ impl StoreState {
             return Ok(None);
         }
         let age = Duration::from_nanos(self.time.now().0.saturating_sub(last.header.time.0));
-        Ok(Some(Load { segments, last_commit: last.header.sequence, age }))
+        Ok(Some(Load { segments, first, last_commit: last.header.sequence, age }))
     }
 
-    /// Drops the commits of a load from the batch log, unless they have become needed since it was found.
-    pub(crate) fn give_up_load(&self, load: &Load) -> Result<()> {
+    /// Drops the commits of a load up to `last_commit`, unless they have become needed since it was found.
+    pub(crate) fn give_up_load(&self, last_commit: Sequence) -> Result<()> {
         if self.may_give_up_load() {
-            self.drop_while(|commit| commit.header.sequence <= load.last_commit)?;
+            self.drop_while(|commit| commit.header.sequence <= last_commit)?;
             self.apply_retention(self.published.tail());
         }
         Ok(())
@@ -80,6 +86,8 @@ impl StoreState {
 
     fn may_give_up_load(&self) -> bool {
         self.current_retention() == Retention::Automatic
+            // A replica has another default. A watch may come to it from any other node.
+            && self.options.default_retention == Retention::Automatic
             && !self.wakeups.has_watches()
             && self.undo_window().is_none()
             && !self.has_flag(Flag::Reader)

@@ -91,6 +91,39 @@ fn f48_only_a_fast_load_of_new_unsorted_rows_leaves_the_default_retention() {
     load(Options::new().auto_sort(false), random_order, 0).assert_keeps_its_commits("no sorts");
     let stated = Options::new().retention(Retention::Bytes(64 << 20));
     load(stated, random_order, 0).assert_keeps_its_commits("a stated retention");
+    let grown = Options::new().retention(Retention::Automatic).default_retention(Retention::Bytes(1));
+    load(grown, random_order, 0).assert_keeps_its_commits("a replica that was a directory");
+}
+
+/// The speed of a load made the next minutes count as a part of it, so the sort erased what they had replaced.
+#[test]
+fn f48_a_load_ends_before_a_change_of_its_rows_and_before_a_pause() {
+    let key = random_order(5).to_be_bytes();
+    let changes: [&dyn Fn(&Loaded); 3] = [
+        &|loaded| _ = loaded.store.put(key, "wrong").unwrap(),
+        &|loaded| _ = loaded.store.delete(key).unwrap(),
+        &|loaded| {
+            loaded.clock.advance(10 * SECOND_NS);
+            loaded.store.put("new", "row").unwrap();
+        },
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let loaded = load(Options::new(), random_order, 0);
+        change(&loaded);
+        loaded.rest(Duration::from_hours(1));
+        loaded.store.compact().unwrap();
+        assert_eq!(loaded.retained_commits(), 2, "change {number}");
+        assert_eq!(loaded.store.at(Sequence(COMMITS)).unwrap().get(key).unwrap().unwrap(), [7; 1024]);
+    }
+}
+
+#[test]
+fn f48_the_end_of_a_sorted_load_stays_readable_in_its_process() {
+    let key = random_order(5).to_be_bytes();
+    let loaded = load(Options::new(), random_order, 0);
+    loaded.store.compact().unwrap();
+    loaded.store.delete(key).unwrap();
+    assert_eq!(loaded.store.at(Sequence(COMMITS)).unwrap().get(key).unwrap().unwrap(), [7; 1024]);
 }
 
 #[test]
