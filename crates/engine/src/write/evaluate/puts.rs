@@ -169,7 +169,8 @@ mod tests {
     fn only_a_batch_that_nothing_can_refuse_skips_the_evaluation() {
         let store = Store::in_memory().unwrap();
         let shop = store.namespace("shop").unwrap();
-        let (state, time) = (&store.locked().state, store.now());
+        let state = &store.locked().state;
+        let time = store.now();
         let mut puts = Batch::new();
         puts.put("a", "1").put("owned", vec![7; 40_000]).put_expiring("a", "2", Duration::from_secs(9));
         assert!(is_unconditional(state, &puts));

@@ -100,8 +100,12 @@ fn f48_only_a_fast_load_of_new_unsorted_rows_leaves_the_default_retention() {
 fn f48_a_load_ends_before_a_change_of_its_rows_and_before_a_pause() {
     let key = random_order(5).to_be_bytes();
     let changes: [&dyn Fn(&Loaded); 3] = [
-        &|loaded| _ = loaded.store.put(key, "wrong").unwrap(),
-        &|loaded| _ = loaded.store.delete(key).unwrap(),
+        &|loaded| {
+            loaded.store.put(key, "wrong").unwrap();
+        },
+        &|loaded| {
+            loaded.store.delete(key).unwrap();
+        },
         &|loaded| {
             loaded.clock.advance(10 * SECOND_NS);
             loaded.store.put("new", "row").unwrap();
