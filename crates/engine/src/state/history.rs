@@ -125,8 +125,13 @@ impl StoreState {
     /// The oldest sequence at which a snapshot can be taken, with or without a replay of the log.
     pub(crate) fn oldest_view(&self) -> Sequence {
         let oldest = self.oldest_replayable().unwrap_or_else(|| self.oldest_indexed());
-        // If that commit is a range delete that can be undone, the state before it is readable too.
-        if self.keeps_undo_of(oldest) { Sequence(oldest.0 - 1) } else { oldest }
+        if self.keeps_state_before(oldest) { Sequence(oldest.0 - 1) } else { oldest }
+    }
+
+    /// Whether the state before a commit is readable even if the history begins with that commit: for the undo of a
+    /// range delete, and at the end of a sorted load.
+    pub(crate) fn keeps_state_before(&self, commit: Sequence) -> bool {
+        self.keeps_undo_of(commit) || self.follows_load(commit)
     }
 
     /// The oldest sequence that is readable without a replay: the base, or else the first commit of the

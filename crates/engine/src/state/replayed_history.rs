@@ -18,7 +18,8 @@
 //! 4 and 5 in the example. The last two bounds differ there because the index also serves the base.
 //!
 //! An *undo* reaches one commit further back. While a range delete can be undone (`undo.rs`), the state just
-//! before that delete is readable too. So if commit 4 is such a delete, a replay also serves commit 3.
+//! before that delete is readable too. So if commit 4 is such a delete, a replay also serves commit 3. The same
+//! holds for the commit after a sorted load (`retention/load.rs`).
 //!
 //! Invariants:
 //! - No compaction has dropped a version that a retained commit from `ReplayedHistory::first` on sees.
@@ -146,10 +147,9 @@ impl StoreState {
         if self.oldest_replayable().is_some_and(|oldest| oldest <= sequence) {
             return true;
         }
-        // The state just before a range delete is readable too, as long as that delete can be undone. If the
-        // delete lies in the history, the index has that state, and `PinnedView::at` needs no replay.
+        // If the next commit lies in the history, the index has the state before it, and `PinnedView::at` needs no replay.
         let next = sequence.next();
-        next < self.pins.history_begin() && self.keeps_undo_of(next)
+        next < self.pins.history_begin() && self.keeps_state_before(next)
     }
 
     /// Caches a replayed state, and starts the timer that releases it.

@@ -10,14 +10,17 @@ use std::time::Duration;
 
 use super::sort::SortState;
 use super::source::{frames_of, verified_header};
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::format::entry::{EntryHeader, Place, Subject};
 use crate::format::frame::FrameKind;
 use crate::format::range::RangeKey;
 use crate::format::segment_header;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::Sequence;
-use crate::state::retention::load::{LOAD_NS_PER_BYTE, Load};
+use crate::state::retention::load::{END_KEY, LOAD_NS_PER_BYTE, Load};
+use crate::write::batch::Batch;
+use crate::write::executor::Executor as _;
+use crate::write::job::Job;
 
 /// The idle sort leaves a load in the batch log for this long, so that a program which polls the commits, or a
 /// watch which has lost its connection, can read the end of the load.
@@ -53,7 +56,9 @@ impl Maintenance {
     /// The load in the batch log, if the store sorts. The statistics report an unreadable frame.
     fn sortable_load(&self) -> Option<Load> {
         let state = &self.state;
-        if !state.options.auto_compact || !state.options.auto_sort {
+        // A release commits under the compaction lock, so it would queue up behind a write that waits for a compaction.
+        let may_writes_wait = state.waits_for_space() || state.log.reserve.is_in_memory();
+        if !state.options.auto_compact || !state.options.auto_sort || may_writes_wait {
             return None;
         }
         let mut load = None;
@@ -70,6 +75,13 @@ impl Maintenance {
         let examined = self.end_of_additions(load).map(|found| last_commit = found);
         self.state.background_errors.record("examining a load to sort", examined);
         let Some(last_commit) = last_commit else { return Ok(()) };
+        let mut batch = Batch::new();
+        batch.contents.put_system(END_KEY, last_commit.0.to_le_bytes()[..].into());
+        match self.committer.run(Job::Commit(Box::new(batch))) {
+            // A sort needs space anyway, and a requested compaction must go on to free some.
+            Err(error) if error.kind() == ErrorKind::DiskFull => return Ok(()),
+            committed => committed?,
+        };
         self.state.give_up_load(last_commit)?;
         // The end of the load lies in the active segment, and only a sealed segment can be sorted.
         self.roll_if_compactable()
@@ -94,8 +106,7 @@ impl Maintenance {
                         .map_err(|e| Error::io("read", &segment.path, &e))?;
                     let allowed_ns = PAUSE_NS_MAX + header.frame_length() * LOAD_NS_PER_BYTE;
                     if !only_adds || header.time.0.saturating_sub(last_time.0) > allowed_ns {
-                        // The state before this commit is readable only while the commit before it is retained.
-                        return Ok(last_commit.map(|commit| Sequence(commit.0 - 1)));
+                        return Ok(last_commit);
                     }
                     last_commit = Some(header.sequence);
                     last_time = header.time;

@@ -10,6 +10,9 @@
 //!
 //! These tests are cheap, and take the average of many commits. The caller examines each commit before it gives one up.
 //!
+//! The state at the end of a load stays readable, so that the first mistake after it can be taken back. The system
+//! entry [`END_KEY`] tells that to later processes, because after a prune the state before the batch log is not readable.
+//!
 //! Invariant: no load is found with another retention than the automatic one, in a replica, or while a watch, an undo or
 //! another process may need the commits. A continuous backup holds its log segments whatever the retention.
 
@@ -25,6 +28,8 @@ use crate::numbers::Sequence;
 use crate::options::Retention;
 use crate::state::store_state::StoreState;
 
+/// The key of the system entry with the last commit of the load that was given up, as a little-endian word.
+pub(crate) const END_KEY: &[u8] = b"pentad/settings/load-end";
 /// A load takes at most this long for each byte, which is a second for each MiB.
 pub(crate) const LOAD_NS_PER_BYTE: u64 = 1_000_000_000 >> 20;
 /// Beside a load, the bytes that are not current are at most the window divided by this number.
@@ -82,6 +87,18 @@ impl StoreState {
             self.apply_retention(self.published.tail());
         }
         Ok(())
+    }
+
+    /// Whether the batch log begins with `commit` because the load before it was given up, and no compaction has dropped
+    /// a version of that load since.
+    pub(crate) fn follows_load(&self, commit: Sequence) -> bool {
+        let keeps_old_versions = self.history_bytes != Some(0);
+        if !keeps_old_versions || commit != self.batches.oldest_or_next() || commit < self.replayed.first() {
+            return false;
+        }
+        // `verify` reports a damaged entry.
+        let Ok(Some(end)) = self.verified_system_value(END_KEY) else { return false };
+        end[..] == (commit.0 - 1).to_le_bytes()
     }
 
     fn may_give_up_load(&self) -> bool {

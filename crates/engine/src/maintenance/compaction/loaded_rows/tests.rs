@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::env::Environment;
 use crate::env::sim::SimClock;
 use crate::numbers::Sequence;
-use crate::{Batch, Durability, Options, Retention, Store, WatchFilter};
+use crate::{Batch, Durability, ErrorKind, Options, Retention, Store, WatchFilter};
 
 const COMMITS: u64 = 70;
 const COMMIT_ROWS: u64 = 1000;
@@ -16,7 +16,8 @@ const SECOND_NS: u64 = 1_000_000_000;
 struct Loaded {
     store: Store,
     clock: SimClock,
-    _dir: tempfile::TempDir,
+    options: Options,
+    dir: tempfile::TempDir,
 }
 
 fn random_order(number: u64) -> u64 {
@@ -39,7 +40,7 @@ fn load(options: Options, order: fn(u64) -> u64, pause_ns: u64) -> Loaded {
         store.commit(batch).unwrap();
         clock.advance(pause_ns);
     }
-    Loaded { store, clock, _dir: dir }
+    Loaded { store, clock, options, dir }
 }
 
 impl Loaded {
@@ -116,18 +117,37 @@ fn f48_a_load_ends_before_a_change_of_its_rows_and_before_a_pause() {
         change(&loaded);
         loaded.rest(Duration::from_hours(1));
         loaded.store.compact().unwrap();
-        assert_eq!(loaded.retained_commits(), 2, "change {number}");
+        assert_eq!(loaded.retained_commits(), 1, "change {number}");
         assert_eq!(loaded.store.at(Sequence(COMMITS)).unwrap().get(key).unwrap().unwrap(), [7; 1024]);
     }
 }
 
+/// A later process could not read back the value that the first commit after a sorted load had replaced.
 #[test]
-fn f48_the_end_of_a_sorted_load_stays_readable_in_its_process() {
+fn f48_the_end_of_a_sorted_load_stays_readable_until_a_prune() {
     let key = random_order(5).to_be_bytes();
-    let loaded = load(Options::new(), random_order, 0);
-    loaded.store.compact().unwrap();
-    loaded.store.delete(key).unwrap();
-    assert_eq!(loaded.store.at(Sequence(COMMITS)).unwrap().get(key).unwrap().unwrap(), [7; 1024]);
+    let loaded_value =
+        |store: &Store| store.at(Sequence(COMMITS)).map(|view| view.get(key).unwrap().unwrap());
+    for reopens_before_delete in [false, true] {
+        let Loaded { mut store, options, dir, .. } = load(Options::new(), random_order, 0);
+        let reopen = |store: Store| {
+            store.close().unwrap();
+            options.open(dir.path()).unwrap()
+        };
+        store.compact().unwrap();
+        if reopens_before_delete {
+            store = reopen(store);
+        }
+        store.delete(key).unwrap();
+        assert_eq!(loaded_value(&store).unwrap(), [7; 1024]);
+        store.checkpoint().unwrap();
+        store = reopen(store);
+        assert_eq!(loaded_value(&store).unwrap(), [7; 1024]);
+        assert_eq!(store.at(Sequence(COMMITS - 1)).unwrap_err().kind(), ErrorKind::NotRetained);
+
+        store.prune(store.sequence().next()).unwrap();
+        assert_eq!(loaded_value(&store).unwrap_err().kind(), ErrorKind::NotRetained);
+    }
 }
 
 #[test]
