@@ -83,13 +83,15 @@ mod version;
 mod versions_page;
 mod visibility;
 
-pub(crate) use checkpoint::{FrozenIndex, IndexParts};
+pub(crate) use checkpoint::{FrozenIndex, FrozenRuns, IndexParts};
 pub(crate) use entries::{Entries, Entry, LogReader, Rank};
 pub use expiry::entry_size;
 pub(crate) use expiry::{Sizes, size_in};
 pub(crate) use gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet, SpanSet};
 pub(crate) use hash::Probe;
-pub(crate) use hash::{BucketEntry, GroupBuilder, Groups, TableHeader};
+pub(crate) use hash::{
+    BucketEntry, PageBuilder, Pages, SlotChange, TableHeader, changed_page, joined_changes, pages_in,
+};
 pub(crate) use key::{Change, IndexKey, KeyBuffer};
 pub(crate) use lookup_fast_path::{Newest, PendingLookup, UserKey, are_equal};
 pub(crate) use ordered::{Direction, LONG_KEY_BYTES, Run, Runs, sort_positions};

@@ -407,8 +407,8 @@ impl Options {
     ///
     /// The inputs of a compaction stay on the disk until the next checkpoint. So a checkpoint is also due
     /// when those inputs take twice this size, when the writes pause, and after a requested compaction. A
-    /// store that stays idle writes a checkpoint if the log has grown by 1/256 of this size. So does a close, unless
-    /// the growth is below both this size and 1/64 of the last checkpoint.
+    /// store that stays idle writes a checkpoint if the log has grown by 1/256 of this size. So does a close, which saves
+    /// only the changes if they are few.
     ///
     /// A checkpoint takes about 25 bytes of disk per key, and twice that while the next one is written.
     pub fn checkpoint_bytes(mut self, bytes: u64) -> Self {
@@ -440,8 +440,8 @@ impl Options {
     /// | the sort after a large load | Writes each row twice, and takes several times as long as the load. Rows in the batch log stay unsorted, but the default retention gives up a bulk load. A new process first waits 20 s for each GB, at most a minute. |
     /// | an open | Reads the keys that expired meanwhile. Also one page per version replaced since the checkpoint. |
     /// | an open without a checkpoint | Reads the whole store: minutes for 100 million rows. `verify` needs about the same time and temporary space to compare the indexes. |
-    /// | the first range | Verifies about 25 bytes per key of the checkpoint. |
-    /// | a short run | Each written key reads about 50 KB of the hash index, until that is in memory. The open does the same for the keys of earlier runs since the checkpoint. |
+    /// | the first range | Reads a tenth of a byte per key. An estimate, or the read of an older version, first verifies about 13 bytes per key. |
+    /// | a short run | Each written key reads about 7 KB of the hash index. When the runs have changed about 4 % of the keys, one of them rewrites the indexes. |
     /// | a reading command without a checkpoint | An estimated 75 bytes of memory per key. `--index-memory-bytes` lets it use files. |
     /// | `repair` | Holds the hash indexes of both stores. Give it `--index-memory-bytes` too. |
     pub fn index_memory_bytes(mut self, bytes: u64) -> Self {

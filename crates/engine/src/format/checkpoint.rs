@@ -10,6 +10,9 @@
 //! *chunks*, which have a checksum each. The *table* locates the sections, and lists the *covered* segments,
 //! whose entries the saved indexes include. The *header* locates the table and has its checksum.
 //!
+//! A *delta* is a checkpoint with a *parent*. It omits the large sections that its ancestors have; see
+//! [`SectionKind::is_inherited`].
+//!
 //! The word "slot" has two meanings here. `Header::slots` and `SectionKind::Slots` are about the hash index,
 //! whose cells are slots. `Header::next_slot` and `CoveredSegment::slot` are about segment slots, which stand
 //! for segments in addresses.
@@ -30,7 +33,9 @@ use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 const MAGIC: [u8; 16] = magic(b"CKPT");
 /// The version of new checkpoints. All versions have the same header and table. Versions 1 and 2 lack the
 /// section [`SectionKind::Sizes`], and the runs of version 1 hold no keys.
-pub(crate) const VERSION: u32 = 3;
+pub(crate) const VERSION: u32 = 4;
+/// The oldest version whose indexes an open uses. It has longer chunks, no fences, and no parent.
+pub(crate) const USABLE_VERSION_MIN: u32 = 3;
 /// Length of the header; the sections follow it.
 pub(crate) const HEADER_BYTES: usize = 256;
 /// The alignment of sections.
@@ -83,6 +88,16 @@ pub(crate) struct Header {
     pub(crate) segments: u32,
     /// The number of sections in the table.
     pub(crate) sections: u32,
+    /// `None` unless the checkpoint is a delta.
+    pub(crate) parent: Option<Parent>,
+}
+
+/// The checkpoint that a delta continues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Parent {
+    pub(crate) id: SegmentId,
+    /// The checksum of its table. A copy of the store may have given the same id to another checkpoint.
+    pub(crate) table_sum: u32,
 }
 
 /// The table at the end of the file.
@@ -119,7 +134,7 @@ pub(crate) struct CoveredSegment {
 /// The contents of a section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SectionKind {
-    /// The pages of the hash index. Each chunk is a group of pages.
+    /// The pages of the hash index. Each chunk is a page, or a group of pages in version 3.
     Slots,
     /// A run of keys. Newer runs come first.
     KeyRun,
@@ -148,6 +163,10 @@ pub(crate) enum SectionKind {
     PageSums,
     /// The sizes of the live entries of each keyspace.
     Sizes,
+    /// A run with some of the keys of the run in the section before it, so that a seek need not read all of that run.
+    Fences,
+    /// The slots of the hash index that differ from the parent: the number of each in the table, and its word.
+    SlotChanges,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -203,7 +222,7 @@ impl std::ops::Deref for Chunks {
 
 impl SectionKind {
     /// Each kind with its code in the file.
-    const ALL: [(Self, u32); 14] = [
+    const ALL: [(Self, u32); 16] = [
         (Self::Slots, 1),
         (Self::KeyRun, 2),
         (Self::HashRun, 3),
@@ -218,7 +237,19 @@ impl SectionKind {
         (Self::HidingRanges, 12),
         (Self::PageSums, 13),
         (Self::Sizes, 14),
+        (Self::Fences, 15),
+        (Self::SlotChanges, 16),
     ];
+
+    /// Whether the sections of this kind in the ancestors of a delta belong to the delta too.
+    pub(crate) fn is_inherited(self) -> bool {
+        match self {
+            Self::Slots | Self::SlotChanges | Self::FrameStarts | Self::PageSums => true,
+            Self::KeyRun | Self::HashRun | Self::NamedRun | Self::NamedHashRun | Self::Fences => true,
+            Self::SystemRun | Self::Deadlines | Self::Collisions | Self::Tombstones => false,
+            Self::KeyCounts | Self::HidingRanges | Self::Sizes => false,
+        }
+    }
 
     fn code(self) -> u32 {
         Self::ALL.iter().find(|(kind, _)| *kind == self).map_or(0, |(_, code)| *code)
@@ -266,7 +297,18 @@ impl Header {
             next_slot: 0,
             segments: 0,
             sections: 0,
+            parent: None,
         }
+    }
+
+    /// Whether a reader can verify single pages and stripes of runs, and a delta can continue the checkpoint.
+    pub(crate) fn has_short_parts(&self) -> bool {
+        self.version >= 4
+    }
+
+    /// The name by which a delta refers to this checkpoint.
+    pub(crate) fn as_parent(&self) -> Parent {
+        Parent { id: self.id, table_sum: self.table_sum }
     }
 
     pub(crate) fn encode(&self) -> [u8; HEADER_BYTES] {
@@ -295,6 +337,10 @@ impl Header {
         put_at(&mut bytes, 156, &self.segments.to_le_bytes());
         put_at(&mut bytes, 160, &self.sections.to_le_bytes());
         put_at(&mut bytes, 164, &self.table_sum.to_le_bytes());
+        if let Some(parent) = self.parent {
+            put_at(&mut bytes, 168, &parent.id.0.to_le_bytes());
+            put_at(&mut bytes, 176, &parent.table_sum.to_le_bytes());
+        }
         let sum = checksum::plain(&bytes[..HEADER_SUM_AT]);
         put_at(&mut bytes, HEADER_SUM_AT, &sum.to_le_bytes());
         bytes
@@ -310,14 +356,16 @@ impl Header {
             return None;
         }
         let has_valid_checksum = checksum::plain(&bytes[..HEADER_SUM_AT]) == u32_at(bytes, HEADER_SUM_AT);
-        let reserved_bytes = &bytes[168..HEADER_SUM_AT];
+        let reserved_bytes = &bytes[180..HEADER_SUM_AT];
         if !has_valid_checksum || !is_zero(reserved_bytes) {
             return None;
         }
 
         // Reads a number that must be within the limit of the format. Only the time may exceed that limit.
         let bounded_at = |at: usize| Some(u64_at(bytes, at)).filter(|&number| number < NUMBERS_END);
+        let parent = Parent { id: SegmentId(bounded_at(168)?), table_sum: u32_at(bytes, 176) };
         let header = Self {
+            parent: (parent.id.0 != 0).then_some(parent),
             version,
             epoch: u32_at(bytes, 20),
             length: bounded_at(24)?,
@@ -340,7 +388,8 @@ impl Header {
         };
         let covers_only_durable_frames = header.frame <= header.durable_watermark;
         let table_is_inside_file = (length_u64(HEADER_BYTES)..=header.length).contains(&header.table_at);
-        (covers_only_durable_frames && table_is_inside_file).then_some(header)
+        let is_newer_than_parent = header.parent.is_none_or(|parent| parent.id < header.id);
+        (covers_only_durable_frames && table_is_inside_file && is_newer_than_parent).then_some(header)
     }
 
     /// Decodes the table of this header; `None` if the bytes do not match.

@@ -17,6 +17,10 @@ use pentad_core::limits::clip_key;
 /// The lower and the upper bound of a range of keys.
 pub(crate) type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
+pub(crate) fn borrowed((lower, upper): &Bounds) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice))
+}
+
 /// The number of a keyspace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Keyspace(u32);

@@ -2,7 +2,7 @@
 //!
 //! **Writing.** [`Index::freeze`] captures the small parts, and shares the runs. The hash index is too large
 //! to copy, so [`Index::take_group`] encodes it later, one group of pages at a time, as it was at the freeze.
-//! [`Index::thaw`] ends the freeze.
+//! [`Index::thaw`] ends the freeze. A delta takes only the changed slots, which the freeze lists.
 //!
 //! **Reading.** [`Index::of_parts`] leaves the hash index and most runs in the mapped file. They are verified
 //! and loaded at their first use, or earlier by these methods, in whose names *slots* means the hash index:
@@ -11,8 +11,8 @@
 //! | --- | --- |
 //! | `copy_all_slots` | copies the whole hash index into memory now |
 //! | `expect_changes` | the same, but only if a large batch of changes would need most of it |
-//! | `copy_slots_within` | copies nothing, but lets later lookups copy their groups if the table fits |
-//! | `preload_slots` | copies the remaining groups in the background, once enough were copied |
+//! | `copy_slots_within` | copies nothing, but lets later lookups copy their pages if the table fits |
+//! | `preload_slots` | copies the remaining pages in the background, once enough were copied |
 //! | `load_runs` | loads the runs of one kind of key |
 //! | `verify_checkpoint` | loads all runs, and verifies the hash index |
 //!
@@ -29,13 +29,12 @@ use std::sync::Arc;
 
 use super::entries::Entries;
 use super::expiry::{FrozenLiveKeys, LiveKeys};
-use super::hash::{Bucket, BucketEntry, Groups, SlotTable, TableHeader};
+use super::hash::{Bucket, BucketEntry, Pages, SlotChange, SlotTable, TableHeader};
 use super::ordered::{List, OrderedIndex, Run, Runs};
 use super::state::Index;
 use super::version::Extent;
 use crate::env::{Helpers, Slab, Trigger};
 use crate::format::address::Address;
-use crate::format::bytes::length_u64;
 use crate::format::range::RangeId;
 use crate::format::space::Space;
 use crate::numbers::Sequence;
@@ -49,13 +48,10 @@ const PRELOADED_BYTES_MIN: u64 = 4 << 20;
 pub(crate) struct FrozenIndex {
     /// The size of the hash index.
     slots: TableHeader,
-    /// This list and the next four hold the runs of each space, newest first. Runs that only older views need
-    /// are left out.
-    pub(crate) keys: List,
-    pub(crate) hashes: List,
-    pub(crate) system: List,
-    pub(crate) named: List,
-    pub(crate) named_hashes: List,
+    /// The slots that have changed since the open from a checkpoint, unless they are too many.
+    pub(crate) slot_changes: Option<Vec<SlotChange>>,
+    /// The runs of each space.
+    pub(crate) runs: [FrozenRuns; Space::ALL.len()],
     /// The counts, sizes and deadlines of the live keys.
     pub(crate) live_keys: FrozenLiveKeys,
     /// The keys in collision buckets, which the hash index does not hold.
@@ -70,13 +66,23 @@ pub(crate) struct FrozenIndex {
     pub(crate) waiting_bytes: Vec<u64>,
 }
 
+/// The runs of one space at a freeze.
+#[derive(Debug)]
+pub(crate) struct FrozenRuns {
+    pub(crate) space: Space,
+    /// Newest first. Runs that only older views need are left out.
+    pub(crate) list: List,
+    /// Whether the runs of the checkpoint that the store was opened from follow `list`, because they are not loaded.
+    pub(crate) has_deferred: bool,
+}
+
 /// The parts of an index, as loaded from a checkpoint.
 #[derive(Debug)]
 pub(crate) struct IndexParts {
     /// The size of the hash index.
     pub(crate) slots: TableHeader,
     /// The source of the pages of the hash index.
-    pub(crate) groups: Arc<dyn Groups>,
+    pub(crate) pages: Arc<dyn Pages>,
     /// The runs of the system entries, newest first.
     pub(crate) system: Vec<Run>,
     /// The source of the runs of all other spaces.
@@ -95,11 +101,7 @@ pub(crate) struct IndexParts {
 
 impl FrozenIndex {
     fn runs(&self) -> impl Iterator<Item = &Arc<Run>> {
-        [&self.keys, &self.hashes, &self.system, &self.named, &self.named_hashes].into_iter().flatten()
-    }
-
-    pub(crate) fn records(&self) -> u64 {
-        self.runs().map(|run| length_u64(run.len())).sum()
+        self.runs.iter().flat_map(|runs| &runs.list)
     }
 
     /// Whether its runs and deadlines are free of damage. Reads those that are in files.
@@ -126,19 +128,30 @@ impl<E: Entries> Index<E> {
         let garbage = self.writer();
         let (waiting_bytes, tombstones) = garbage.summary();
         let live_keys = self.live_keys().freeze(garbage.expired());
+        let frozen_runs = |space| {
+            let (list, has_deferred) = self.ordered(space).current();
+            FrozenRuns { space, list, has_deferred }
+        };
         FrozenIndex {
             slots: self.slots.freeze(self.entries.scratch()),
-            keys: self.keys.current(),
-            hashes: self.hashes.current(),
-            system: self.system.current(),
-            named: self.named.current(),
-            named_hashes: self.named_hashes.current(),
+            slot_changes: self.slots.changes(),
+            runs: Space::ALL.map(frozen_runs),
             live_keys,
             buckets: self.buckets.all(),
             tombstones,
             ranges: self.range_ids(),
             waiting_bytes,
         }
+    }
+
+    /// Stops noting the changed slots, because no delta will follow.
+    pub(crate) fn forget_slot_changes(&self) {
+        self.slots.forget_changes();
+    }
+
+    /// Merges adjacent runs of a space into one, for a delta. No compaction may run. Returns `None` if one is damaged.
+    pub(crate) fn merged_copy(&self, space: Space, runs: &[Arc<Run>]) -> Option<Run> {
+        OrderedIndex::merged_copy(runs, &self.keys_of(space), &self.merge_filter(space))
     }
 
     /// Appends the next group of pages of the frozen hash index to `out`. Take each group once, in order.
@@ -164,8 +177,8 @@ impl<E: Entries> Index<E> {
         self.slots.expect_changes(usize::MAX);
     }
 
-    /// Lets lookups copy their groups of the hash index into memory, if the whole table is small or takes at
-    /// most `bytes_max`. Returns whether a background task should preload the other groups.
+    /// Lets lookups copy their pages of the hash index into memory, if the whole table is small or takes at
+    /// most `bytes_max`. Returns whether a background task should preload the other pages.
     pub(crate) fn copy_slots_within(&self, bytes_max: u64) -> bool {
         let bytes = self.slots.source_bytes();
         let is_small = bytes < PRELOADED_BYTES_MIN;
@@ -203,14 +216,15 @@ impl<E: Entries> Index<E> {
 
     /// Whether a space has runs for which [`Self::map_runs`] would free much memory, or an older checkpoint.
     pub(crate) fn has_runs_to_map(&self, space: Space) -> bool {
-        self.ordered(space).current().iter().any(|run| run.is_worth_mapping(self.entries.scratch()))
+        let (runs, _) = self.ordered(space).current();
+        runs.iter().any(|run| run.is_worth_mapping(self.entries.scratch()))
     }
 
     /// Replaces runs of a space by their `copies`, which are mapped from a checkpoint. A run that has changed
     /// since the checkpoint stays. Compaction must not change addresses meanwhile.
     pub(crate) fn map_runs(&self, space: Space, copies: Vec<Run>) {
         let ordered = self.ordered(space);
-        let mut runs = ordered.current();
+        let (mut runs, _) = ordered.current();
         runs.retain(|run| run.is_worth_mapping(self.entries.scratch()));
         for copy in copies {
             if let Some(run) = runs.iter().find(|run| run.has_records_of(&copy))
@@ -225,13 +239,13 @@ impl<E: Entries> Index<E> {
     /// the keys in collision buckets from the log. The new index has no range tombstones, so the caller must
     /// add those that `FrozenIndex::ranges` has named.
     pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts, helpers: Helpers) -> Option<Self> {
-        let IndexParts { slots, groups, sizes, counts, deadlines, buckets, .. } = parts;
+        let IndexParts { slots, pages, sizes, counts, deadlines, buckets, .. } = parts;
         let mut index = Self::new(secret, entries);
 
         // The live keys and the hash index.
         *index.live_keys() = LiveKeys::restore(&counts, deadlines, index.entries.scratch())?;
         index.live_keys().sizes = sizes;
-        index.slots = SlotTable::of_checkpoint(secret, slots, groups, helpers)?;
+        index.slots = SlotTable::of_checkpoint(secret, slots, pages, helpers)?;
 
         // The ordered indexes. All but the system space load their runs at their first use.
         index.system = OrderedIndex::of_runs(parts.system);

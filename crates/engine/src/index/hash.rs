@@ -15,8 +15,7 @@
 //! - The lowest six bits choose the *home line* among the 64 *lines* of the page. A line is a cache line of
 //!   eight slots. If it is full, the entry goes into one of the next lines, wrapping around.
 //!
-//! Sixteen pages form a *group*. The table allocates whole groups, which never move ([`directory`]), and a
-//! checkpoint stores and verifies whole groups.
+//! Sixteen pages form a *group*. The table allocates whole groups, which never move ([`directory`]).
 //!
 //! **Growth.** The table [`split`]s one page at a time, in order. That takes a few microseconds about every
 //! sixty insertions, so growth causes no pause. A split takes the deciding bit from the fingerprint. It reads
@@ -59,22 +58,23 @@
 //! removes a key and sets it again, a lookup in between may find it absent. To avoid that, the caller
 //! replaces the entry.
 //!
-//! **Checkpoints.** Lookups read the pages of a checkpoint in place ([`mapped`]). The writer copies a group
-//! of pages into memory before it changes one. So a lookup that finds no copy reads a page that has not
+//! **Checkpoints.** Lookups read the pages of a checkpoint in place ([`mapped`]). The writer copies a page
+//! into memory before it changes it. So a lookup that finds no copy reads a page that has not
 //! changed since the checkpoint. While a checkpoint is written, [`freeze`] preserves the old contents of the
-//! changed pages.
+//! changed pages. A delta saves only the [`changes`] since the open.
 //!
 //! **Collisions.** No split can separate keys with the same 64-bit hash. The table holds sixteen of them, and
 //! answers [`Set::Overflow`] for the next. The caller then moves them to the collision [`buckets`].
 
 mod buckets;
+mod changes;
 mod chunks;
 mod directory;
 mod encoding;
 mod freeze;
-mod group_builder;
 mod mapped;
 mod page;
+mod page_builder;
 mod secret;
 mod slot;
 mod split;
@@ -84,8 +84,9 @@ mod table;
 mod tests;
 
 pub(crate) use buckets::{Bucket, BucketEntry, CollisionBuckets};
-pub(crate) use encoding::TableHeader;
-pub(crate) use group_builder::GroupBuilder;
-pub(crate) use mapped::Groups;
+pub(crate) use changes::{SlotChange, changed_page, joined_changes};
+pub(crate) use encoding::{TableHeader, pages_in};
+pub(crate) use mapped::Pages;
+pub(crate) use page_builder::PageBuilder;
 pub(crate) use table::SlotHint;
 pub(crate) use table::{PendingProbe, Probe, Set, SlotTable};

@@ -5,13 +5,13 @@
 //! checkpoint, or *spilled* into a temporary file to save memory. This file has the checks that compactions,
 //! checkpoints and the verification of a store call. Each kind of array is verified at these times:
 //!
-//! - A group of pages of the hash index: at each copy into memory or into a checkpoint.
+//! - A page of the hash index: at each copy into memory or into a checkpoint.
 //! - A mapped or spilled run: around each merge and full compaction, and after its copy into a checkpoint.
 //! - Mapped or spilled deadlines: after each merge and copy, and when their array is used up.
 //! - Other spilled arrays: at their drop, and before a compaction or a checkpoint relies on them.
 //!
-//! A damaged group of the hash index is rebuilt from the segments that the checkpoint covers. The first
-//! compaction therefore copies all remaining groups into memory, while those segments still exist. The other
+//! A damaged page of the hash index is rebuilt from the segments that the checkpoint covers. The first
+//! compaction therefore copies all remaining pages into memory, while those segments still exist. The other
 //! arrays cannot be replaced: merges and snapshots depend on a run, for example. After such damage the store
 //! *stops*: it fails all calls, and the next open recovers as after a kill.
 //!

@@ -1,4 +1,4 @@
-//! Decides when to write a checkpoint, and writes it.
+//! Writes checkpoints. The [`schedule`] decides when.
 //!
 //! A checkpoint covers the log up to some frame, so an open replays only the newer frames. A store writes one
 //! at close, after a requested compaction or a sort, when its log has grown enough, and when it is idle. The
@@ -11,6 +11,8 @@
 //! 4. Commit the [pending compactions](super::pending) to the catalog. These have replaced their inputs only
 //!    in memory, because the previous checkpoint still needs those obsolete segments.
 //! 5. Thaw the index, and remove the previous checkpoint.
+//!
+//! A close writes only a [`delta`] if it can.
 //!
 //! In one case the store removes its checkpoint instead of writing one. An index from a checkpoint lacks the
 //! entries that the undo of an earlier range delete needs, so compaction must wait while that undo is
@@ -26,24 +28,28 @@
 //!
 //! Lock order: the compaction lock for the whole time, then the group leadership for the freeze.
 
+mod delta;
+mod schedule;
 mod sections;
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, PoisonError, Weak};
 
+use self::delta::Ancestors;
+use self::schedule::NEVER;
 use self::sections::{
-    NO_SHAPE, describe_segment, with_written_slots, write_index_lists, write_segment_sections,
+    NO_SHAPE, describe_segment, with_written_slots, write_index_lists, write_runs, write_segment_sections,
 };
 use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::checkpoint::{CoveredSegment, Header, SectionKind};
-use crate::index::FrozenIndex;
+use crate::index::{FrozenIndex, pages_in};
 use crate::log::checkpoint;
-use crate::log::checkpoint::reader::CheckpointFile;
+use crate::log::checkpoint::layer::Layer;
+use crate::log::checkpoint::reader::Checkpoint;
 use crate::log::checkpoint::writer::{CheckpointWriter, discard_unfinished};
 use crate::log::create::discard;
 use crate::log::segment::Segment;
@@ -51,27 +57,6 @@ use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{LogWriter, WriteFailure};
 use crate::numbers::LogOffset;
 use crate::planted::{Bug, planted};
-
-/// At close, after a compaction and in an idle store, a checkpoint is written if an open would have to read
-/// at least `Options::checkpoint_bytes` divided by this number.
-const OPPORTUNE_DIVISOR: u64 = 256;
-/// A close replaces a checkpoint only for work of at least its length divided by this number, so that a short
-/// run does not rewrite large indexes. A smaller divisor saves writes, but each open then replays more of the log,
-/// and reads a page for each replaced entry.
-const CLOSE_DIVISOR: u64 = 64;
-/// A key under a range tombstone costs an open or a seek about as much as this many bytes of the log.
-const HIDDEN_KEY_BYTES: u64 = 32;
-/// In an idle store and at close, a checkpoint is also written when the ordered index has shrunk to half, if
-/// the last checkpoint had at least this many versions.
-const SHRINK_RECORDS_MIN: u64 = 1 << 15;
-/// The *interval* is the growth of the log after which a checkpoint is due. A checkpoint is also due when the
-/// obsolete segments take this many intervals. The inputs of a busy store's compactions are about half
-/// garbage, so both limits are reached at about the same time.
-const OBSOLETE_FACTOR: u64 = 2;
-/// The value of `Options::checkpoint_bytes` that turns automatic checkpoints off.
-const NEVER: u64 = u64::MAX;
-/// A store must be idle for at least this long before it renews its checkpoint.
-const RENEWAL_SECONDS_MIN: u64 = 2;
 
 /// The state of an open store's checkpoints.
 #[derive(Debug, Default)]
@@ -93,11 +78,13 @@ struct CheckpointState {
     failure: Option<Error>,
     /// The damage that reads have found in the current checkpoint, if the open has loaded that checkpoint.
     damage: Option<Arc<OnceLock<Error>>>,
+    /// The current checkpoint, if the index was built on it, so that a delta can continue it. The index owns it.
+    opened: Weak<Checkpoint>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Summary {
-    /// The length of the file in bytes.
+    /// The length of its files in bytes.
     bytes: u64,
     /// The end of the covered part of the log.
     tail: LogOffset,
@@ -113,6 +100,16 @@ struct Frozen {
     segments: Vec<(CoveredSegment, Arc<Segment>)>,
     /// The end of the log at the freeze.
     tail: LogOffset,
+    /// The number of versions in the runs, with those of the ancestors.
+    records: u64,
+    /// `None` unless the checkpoint is a delta.
+    ancestors: Option<Ancestors>,
+}
+
+impl Frozen {
+    fn ancestors(&self) -> &[Layer] {
+        self.ancestors.as_ref().map_or(&[], Ancestors::layers)
+    }
 }
 
 /// The effect of a close of the store on a checkpoint that is being written.
@@ -127,14 +124,15 @@ enum OnClose {
 impl Checkpoints {
     /// Begins with the checkpoint that the open found, and the error if one was unreadable.
     pub(crate) fn new(
-        found: Option<&CheckpointFile>,
+        found: Option<&Checkpoint>,
         read_error: Option<Error>,
         segments: &SegmentTable,
     ) -> Self {
         let current = found.and_then(|file| {
-            let (segment, offset) = file.header.end;
+            let (segment, offset) = file.header().end;
             // The shape of a run begins with the number of its records.
-            let records = file.table.sections.iter().map(|section| section.shape[0]).sum();
+            let runs = file.sections().filter(|section| section.kind != SectionKind::Fences);
+            let records = runs.map(|section| section.shape[0]).sum();
             let tail = segments.get(segment)?.log_offset(offset);
             Some(Summary { bytes: file.length(), tail, records })
         });
@@ -145,8 +143,20 @@ impl Checkpoints {
                 unmapped: None,
                 failure: read_error,
                 damage: found.map(|file| Arc::clone(&file.damage)),
+                opened: Weak::new(),
             }),
         }
+    }
+
+    /// Notes that the index was built on the checkpoint that the open found.
+    pub(crate) fn continue_from(&mut self, checkpoint: &Arc<Checkpoint>) {
+        self.state.get_mut().unwrap_or_else(PoisonError::into_inner).opened = Arc::downgrade(checkpoint);
+    }
+
+    /// The checkpoint that a delta can continue.
+    fn opened(&self) -> Option<Arc<Checkpoint>> {
+        let state = self.state();
+        state.current.and_then(|_| state.opened.upgrade())
     }
 
     /// Locks the state, and first applies any damage that reads have found in the current checkpoint.
@@ -190,95 +200,6 @@ impl Checkpoints {
 }
 
 impl Maintenance {
-    /// How many bytes of the log an open would have to read.
-    pub(crate) fn uncovered_bytes(&self, tail: LogOffset) -> u64 {
-        match self.checkpoints.current() {
-            Some((_, covered_tail)) => tail.0.saturating_sub(covered_tail.0),
-            None => {
-                let segments = self.state.log.segments.all();
-                segments.iter().filter(|segment| segment.kind.has_frames()).map(|segment| segment.end()).sum()
-            }
-        }
-    }
-
-    /// Whether to write a checkpoint now.
-    ///
-    /// The log must have grown by `Options::checkpoint_bytes` and by the length of the last checkpoint, so
-    /// that checkpoints write no more than the log does. Obsolete segments count too; see
-    /// [`OBSOLETE_FACTOR`]. In an idle store, a checkpoint is also due if there is none, if a compaction is
-    /// pending, or if it would be much shorter than the last one.
-    pub(super) fn checkpoint_is_due(&self, limit: GarbageLimit) -> bool {
-        let tail = self.state.published.tail();
-        let last = self.checkpoints.last_written();
-        let checkpoint_bytes = self.state.options.checkpoint_bytes;
-        let interval = checkpoint_bytes.max(last.bytes).max(1);
-        let is_idle = limit == GarbageLimit::Idle;
-        let has_much_obsolete = self.obsolete_bytes.load(Ordering::Relaxed) / OBSOLETE_FACTOR >= interval;
-        if has_much_obsolete || (is_idle && self.has_pending()) {
-            return true;
-        }
-        let has_grown = tail.0.saturating_sub(last.tail.0) >= interval;
-        let is_missing = self.checkpoints.current().is_none();
-        if self.needs_history() {
-            // Compaction waits for an undo, and can go on only if the next open replays the whole log. The
-            // attempt to write a checkpoint then removes the current one instead, so it is due while one
-            // exists.
-            return !is_missing;
-        }
-        if checkpoint_bytes == NEVER {
-            return false;
-        }
-        let needs_newer = has_grown || (is_idle && is_missing);
-        if needs_newer && self.checkpoint_pays(tail) {
-            return true;
-        }
-        let may_replace = is_idle && !is_missing;
-        may_replace && self.index_has_shrunk()
-    }
-
-    /// The idle time after which the store should renew its checkpoint, so that other processes that open the
-    /// store replay nothing. `None` if no renewal pays, or if the disk has little free space.
-    ///
-    /// The store waits a second for each time that the uncovered log fits into the checkpoint, and at least
-    /// two. So a large store with rare writes does not keep rewriting its indexes.
-    pub(super) fn renewal_delay(&self) -> Option<Duration> {
-        let (file_bytes, _) = self.checkpoints.current()?;
-        let tail = self.state.published.tail();
-        let seconds = file_bytes.checked_div(self.uncovered_bytes(tail))?.max(RENEWAL_SECONDS_MIN);
-        // `may_defer` tests that the disk has ample space, including that for another checkpoint.
-        let should_renew = self.checkpoint_pays(tail) && self.may_defer(0);
-        should_renew.then(|| Duration::from_secs(seconds))
-    }
-
-    /// Whether the next open would read an index that is much larger than necessary.
-    fn index_has_shrunk(&self) -> bool {
-        let saved_records = self.checkpoints.last_written().records;
-        saved_records >= SHRINK_RECORDS_MIN && self.state.index.current_records() < saved_records / 2
-    }
-
-    /// Whether a checkpoint would shorten the next open enough. See [`OPPORTUNE_DIVISOR`].
-    fn checkpoint_pays(&self, tail: LogOffset) -> bool {
-        let is_automatic = self.state.options.checkpoint_bytes != NEVER;
-        is_automatic && self.uncovered_bytes(tail) >= self.opportune_bytes()
-    }
-
-    fn opportune_bytes(&self) -> u64 {
-        (self.state.options.checkpoint_bytes / OPPORTUNE_DIVISOR).max(1)
-    }
-
-    /// The least work, in bytes of the log, for which a close writes a checkpoint. See [`CLOSE_DIVISOR`].
-    fn close_bytes_min(&self) -> u64 {
-        let file_bytes = self.checkpoints.current().map_or(0, |(bytes, _)| bytes);
-        let share_of_file = (file_bytes / CLOSE_DIVISOR).min(self.state.options.checkpoint_bytes);
-        share_of_file.max(self.opportune_bytes())
-    }
-
-    /// Whether the log has grown enough for a checkpoint at close: since the last checkpoint, or in this run.
-    fn has_grown_for_close(&self, tail: LogOffset) -> bool {
-        let grown_bytes = self.uncovered_bytes(tail).max(self.state.counters.appended(tail));
-        self.checkpoint_pays(tail) && grown_bytes >= self.close_bytes_min()
-    }
-
     /// Writes a checkpoint of the current state.
     pub(crate) fn checkpoint(&self) -> Result<()> {
         let _compacting = self.state.exclude_compaction();
@@ -300,6 +221,7 @@ impl Maintenance {
         if limit == GarbageLimit::Idle {
             state.index.move_history(state.view());
         }
+        state.index.forget_slot_changes();
         let frozen = self.committer.with_log_writer(|writer| Ok(self.freeze(writer)))?;
         let sync_log = || {
             if !planted(Bug::CheckpointAboveMark) {
@@ -316,19 +238,14 @@ impl Maintenance {
         if state.options.checkpoint_bytes == NEVER {
             return;
         }
-        // The history keeps the keys of a deleted range in the index. Each later process would walk over them.
-        let hides_many = HIDDEN_KEY_BYTES * state.index.hidden_keys_max() >= self.close_bytes_min();
         // The sweep reads the entry of each key, and nobody can cancel a close.
-        let sweeps_ranges = hides_many && state.log.segments.now().fits_in_memory();
+        let sweeps_ranges = self.hides_many_keys() && state.log.segments.now().fits_in_memory();
         if !sweeps_ranges {
             // Without this merge, the next open would find recently dead versions among the present ones.
             state.index.move_history(state.view());
         }
-        let is_due = sweeps_ranges
-            || self.has_pending()
-            || self.has_grown_for_close(writer.tail())
-            || self.index_has_shrunk();
-        if !is_due {
+        let needs_whole = sweeps_ranges || self.has_pending() || self.index_has_shrunk();
+        if !needs_whole && !self.needs_whole_after_delta(writer) {
             return;
         }
         // Parts of the index may still lie unverified in the checkpoint that the open loaded.
@@ -337,9 +254,8 @@ impl Maintenance {
             self.checkpoints.state().failure = Some(cause.clone());
             return;
         }
-        // The next open does not need the versions that only older views see.
-        state.end_history();
-        state.collect(state.oldest_snapshot());
+        self.drop_history();
+        state.index.forget_slot_changes();
         if sweeps_ranges {
             // An undo needs none of these keys, because it replays the log after any open from a checkpoint.
             self.sweep_ranges();
@@ -350,12 +266,36 @@ impl Maintenance {
         drop(self.write_and_record(self.freeze(writer), OnClose::Continue, log_is_synced));
     }
 
+    /// Writes a delta at the close, if that pays and is possible. Returns whether a whole checkpoint is due instead.
+    fn needs_whole_after_delta(&self, writer: &LogWriter) -> bool {
+        let has_grown = self.has_grown_for_close(writer.tail());
+        let may_write = self.checkpoint_pays(writer.tail()) && self.state.lifecycle.poisoned.get().is_none();
+        let Some(opened) = self.checkpoints.opened().filter(|_| may_write) else { return has_grown };
+        let has_deltas = opened.header().parent.is_some();
+        self.drop_history();
+        let Some(delta) = self.reduce_to_delta(self.freeze(writer), opened) else {
+            self.state.index.thaw();
+            // Without a new base, each later run would replay more of the log.
+            return has_grown || has_deltas;
+        };
+        // The statistics report a failure.
+        let log_is_synced = || Ok(());
+        drop(self.write_and_record(delta, OnClose::Continue, log_is_synced));
+        false
+    }
+
+    /// Drops the versions that only older views see, because the next open does not need them.
+    fn drop_history(&self) {
+        self.state.end_history();
+        self.state.collect(self.state.oldest_snapshot());
+    }
+
     /// Removes the checkpoints after the catalog has dropped some of their segments.
     pub(super) fn remove_unusable_checkpoints(&self) {
         self.checkpoints.state().current = None;
         // An unusable file only takes space, and the disk may be full. If the removal fails, the next
         // checkpoint tries again.
-        if let Err(error) = self.remove_checkpoints(None) {
+        if let Err(error) = self.remove_checkpoints(&[]) {
             self.checkpoints.state().failure = Some(error);
         }
     }
@@ -393,7 +333,8 @@ impl Maintenance {
         };
         let described = |segment: Arc<Segment>| (describe_segment(&segment, writer, &image), segment);
         let segments = segments.into_iter().map(described).collect();
-        Frozen { header, image, segments, tail: writer.tail() }
+        let records = self.state.index.current_records();
+        Frozen { header, image, segments, tail: writer.tail(), records, ancestors: None }
     }
 
     /// Writes a frozen state and records the result. `sync_log` must make the frames that the state covers
@@ -416,17 +357,19 @@ impl Maintenance {
         result
     }
 
-    /// Records the new file at `path`, of length `bytes`, as the current checkpoint, and removes all others.
+    /// Records the new file at `path`, of length `bytes`, as the current checkpoint, and removes all others but its ancestors.
     fn make_current(&self, path: PathBuf, bytes: u64, frozen: &Frozen) -> Result<()> {
-        let current = Some(Summary { bytes, tail: frozen.tail, records: frozen.image.records() });
+        let inherited_bytes: u64 = frozen.ancestors().iter().map(|layer| layer.header.length).sum();
+        let current =
+            Some(Summary { bytes: bytes + inherited_bytes, tail: frozen.tail, records: frozen.records });
         *self.checkpoints.state() = CheckpointState {
             current,
             last: current,
             unmapped: Some(path.clone()),
-            failure: None,
-            damage: None,
+            ..CheckpointState::default()
         };
-        self.remove_checkpoints(Some(&path))
+        let ancestors = frozen.ancestors().iter().map(|layer| layer.path.clone());
+        self.remove_checkpoints(&Vec::from_iter(ancestors.chain([path])))
     }
 
     /// Writes the file, and commits the pending compactions. Returns the path and the length of the file.
@@ -512,35 +455,28 @@ impl Maintenance {
         };
         let Frozen { image, segments, .. } = frozen;
 
-        writer.begin(SectionKind::Slots, NO_SHAPE);
-        for group in 0..image.groups() {
-            check_closing()?;
-            writer.chunk(|out| state.index.take_group(group, out))?;
-        }
-
-        let runs_by_kind = [
-            (SectionKind::KeyRun, &image.keys),
-            (SectionKind::HashRun, &image.hashes),
-            (SectionKind::SystemRun, &image.system),
-            (SectionKind::NamedRun, &image.named),
-            (SectionKind::NamedHashRun, &image.named_hashes),
-        ];
-        for (kind, runs) in runs_by_kind {
-            for run in runs.iter() {
-                writer.begin(kind, [run.len() as u64, 0, 0]);
-                run.write(|bytes| check_closing().and_then(|()| writer.put(bytes)))?;
-                writer.end_chunk()?;
+        let parent = frozen.ancestors().first();
+        if let Some(changes) = parent.and(image.slot_changes.as_ref()) {
+            writer.tuples(SectionKind::SlotChanges, changes.iter().copied())?;
+        } else {
+            writer.begin(SectionKind::Slots, NO_SHAPE);
+            let mut pages = Vec::new();
+            for group in 0..image.groups() {
+                check_closing()?;
+                pages.clear();
+                state.index.take_group(group, &mut pages);
+                pages_in(&pages).try_for_each(|page| writer.chunk(page))?;
             }
         }
-
+        write_runs(image, &state.scratch, check_closing, writer)?;
         write_index_lists(image, writer)?;
-        write_segment_sections(segments, writer)
+        write_segment_sections(segments, parent.map_or(&[], |parent| &parent.table.segments), writer)
     }
 
-    pub(crate) fn remove_checkpoints(&self, kept: Option<&PathBuf>) -> Result<()> {
+    pub(crate) fn remove_checkpoints(&self, kept: &[PathBuf]) -> Result<()> {
         let disk = &*self.state.environment.disk;
         for (_, path) in checkpoint::reader::list(disk, &self.state.dir)? {
-            if Some(&path) == kept {
+            if kept.contains(&path) {
                 continue;
             }
             if let Err(e) = disk.remove_file(&path)

@@ -18,15 +18,21 @@ use crate::error::Result;
 use crate::format::checkpoint::SectionKind;
 use crate::format::space::Space;
 use crate::index::Run;
-use crate::log::checkpoint::reader::CheckpointFile;
+use crate::log::checkpoint::reader::Checkpoint;
 
 /// The spaces that can be large.
-pub(crate) const SPACES: [(Space, SectionKind); 4] = [
-    (Space::Keys, SectionKind::KeyRun),
-    (Space::Hashes, SectionKind::HashRun),
-    (Space::Named, SectionKind::NamedRun),
-    (Space::NamedHashes, SectionKind::NamedHashRun),
-];
+const SPACES: [Space; 4] = [Space::Keys, Space::Hashes, Space::Named, Space::NamedHashes];
+
+/// The kind of the sections that hold the runs of a space.
+pub(crate) fn kind_of(space: Space) -> SectionKind {
+    match space {
+        Space::Keys => SectionKind::KeyRun,
+        Space::Hashes => SectionKind::HashRun,
+        Space::System => SectionKind::SystemRun,
+        Space::Named => SectionKind::NamedRun,
+        Space::NamedHashes => SectionKind::NamedHashRun,
+    }
+}
 
 impl Maintenance {
     /// Maps the runs of the last checkpoint, once. Runs that were merged since stay in memory. A failure only
@@ -46,23 +52,23 @@ impl Maintenance {
 
     fn map_runs_of(&self, path: &Path) -> Result<()> {
         let state = &self.state;
-        if !SPACES.iter().any(|(space, _)| state.index.has_runs_to_map(*space)) {
+        if !SPACES.iter().any(|space| state.index.has_runs_to_map(*space)) {
             return Ok(());
         }
         // A damaged checkpoint loses nothing. `verify` reports it, and the next open ignores it.
-        let Some(file) = CheckpointFile::open(&*state.environment.disk, path, state.log.identity.store_id)?
+        let Some(file) = Checkpoint::open(&*state.environment.disk, path, state.log.identity.store_id)?
         else {
             return Ok(());
         };
         let file = Arc::new(file);
-        for (space, kind) in SPACES {
-            state.index.map_runs(space, runs_of_checkpoint(&file, kind).unwrap_or_default());
+        for space in SPACES {
+            state.index.map_runs(space, runs_of_checkpoint(&file, kind_of(space)).unwrap_or_default());
         }
         Ok(())
     }
 }
 
 /// The runs of a kind, newest first. Their records are not verified.
-pub(crate) fn runs_of_checkpoint(file: &Arc<CheckpointFile>, kind: SectionKind) -> Option<Vec<Run>> {
+pub(crate) fn runs_of_checkpoint(file: &Arc<Checkpoint>, kind: SectionKind) -> Option<Vec<Run>> {
     file.of_kind(kind).map(|section| Run::of_checkpoint(file, section)).collect()
 }

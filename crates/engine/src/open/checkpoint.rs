@@ -14,8 +14,8 @@
 
 mod replacement;
 mod source;
+mod stored_pages;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -25,14 +25,13 @@ use crate::env::{Disk, Environment, Helpers, Scratch, Slab};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::catalog::Catalog;
-use crate::format::checkpoint::{SectionKind, VERSION};
+use crate::format::checkpoint::{SectionKind, USABLE_VERSION_MIN};
 use crate::format::identity::Identity;
 use crate::format::range::RangeId;
 use crate::index::{BucketEntry, Index, IndexParts, Sizes};
 use crate::log::checkpoint;
-use crate::log::checkpoint::coverage::{Coverage, SegmentSections};
-use crate::log::checkpoint::page_sums::PAGE;
-use crate::log::checkpoint::reader::CheckpointFile;
+use crate::log::checkpoint::coverage::Coverage;
+use crate::log::checkpoint::reader::Checkpoint;
 use crate::log::recovery::followed::{Observed, load_catalog};
 use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::{Checkpointed, Recovered, recover};
@@ -42,6 +41,9 @@ use crate::numbers::Sequence;
 use crate::state::log_entries::LogEntries;
 use crate::state::store_state::StoreState;
 
+/// A short checkpoint is verified in the time that this many scans need to verify their parts of a long one.
+const SHORT_SCANS: u64 = 16;
+
 /// The result of the search for checkpoints.
 #[derive(Debug, Default)]
 pub(super) struct FoundCheckpoint {
@@ -49,11 +51,13 @@ pub(super) struct FoundCheckpoint {
     /// durable.
     checkpointed: Checkpointed,
     /// The checkpoint from which to continue.
-    file: Option<Arc<CheckpointFile>>,
+    file: Option<Arc<Checkpoint>>,
     /// The error of an unreadable checkpoint.
     pub(super) read_error: Option<Error>,
     /// The threads that may help to verify long sections.
     helpers: Helpers,
+    /// A scan of unverified runs costs about as much as loading this many bytes of them.
+    scan_bytes: u64,
 }
 
 /// The result of replaying the log.
@@ -90,7 +94,11 @@ pub(super) fn find(
     short_bytes: u64,
 ) -> Result<FoundCheckpoint> {
     let disk = &*environment.disk;
-    let mut found = FoundCheckpoint { helpers: environment.helpers(), ..FoundCheckpoint::default() };
+    let mut found = FoundCheckpoint {
+        helpers: environment.helpers(),
+        scan_bytes: short_bytes / SHORT_SCANS,
+        ..FoundCheckpoint::default()
+    };
     found.checkpointed.observed = observed;
     let newest_first = checkpoint::reader::list(disk, dir)?;
     if newest_first.is_empty() {
@@ -100,7 +108,10 @@ pub(super) fn find(
         return Ok(found);
     };
     for (_, path) in newest_first {
-        let file = match CheckpointFile::open(disk, &path, store_id) {
+        if found.file.as_ref().is_some_and(|file| file.paths().contains(&path)) {
+            continue;
+        }
+        let file = match Checkpoint::open(disk, &path, store_id) {
             Ok(Some(file)) => Arc::new(file),
             Ok(None) => continue,
             // The open can do without a checkpoint. If the disk keeps failing, reading the log fails too.
@@ -111,12 +122,13 @@ pub(super) fn find(
         };
         // Every readable checkpoint proves how far the log was synced, even one that is not used.
         found.checkpointed.durable_watermark =
-            found.checkpointed.durable_watermark.max(file.header.durable_watermark);
+            found.checkpointed.durable_watermark.max(file.header().durable_watermark);
         if found.file.is_some() {
             continue;
         }
         let Some(covered) = coverage_of(&file, &catalog) else { continue };
-        let is_known_damaged = file.length() <= short_bytes && file.first_fault().is_some();
+        let is_known_damaged =
+            file.length() <= short_bytes && file.layers.iter().any(|layer| layer.first_fault().is_some());
         if !is_known_damaged {
             found.checkpointed.covered = Some(covered);
             found.file = Some(file);
@@ -127,10 +139,10 @@ pub(super) fn find(
 
 /// The newest checkpoint that matches `catalog`, for a reader that becomes the writer and has its indexes
 /// already. Unlike `find`, this verifies no section of the indexes, and fails if it cannot read a file.
-pub(super) fn newest_fitting(state: &StoreState, catalog: &Catalog) -> Result<Option<Arc<CheckpointFile>>> {
+pub(super) fn newest_fitting(state: &StoreState, catalog: &Catalog) -> Result<Option<Arc<Checkpoint>>> {
     let disk = &*state.environment.disk;
     for (_, path) in checkpoint::reader::list(disk, &state.dir)? {
-        let file = CheckpointFile::open(disk, &path, state.log.identity.store_id)?;
+        let file = Checkpoint::open(disk, &path, state.log.identity.store_id)?;
         if let Some(file) = file.map(Arc::new).filter(|file| coverage_of(file, catalog).is_some()) {
             return Ok(Some(file));
         }
@@ -151,7 +163,7 @@ pub(super) fn recover_from(
     secret: u64,
     scratch: &Scratch,
 ) -> Result<Replayed> {
-    let FoundCheckpoint { mut checkpointed, file: mut checkpoint, helpers, .. } = found;
+    let FoundCheckpoint { mut checkpointed, file: mut checkpoint, helpers, scan_bytes, .. } = found;
     // The loop runs at most twice: with the checkpoint, and then without it.
     loop {
         let mut builder = IndexBuilder::new(secret, scratch);
@@ -173,12 +185,14 @@ pub(super) fn recover_from(
         };
         // An address names its segment by a slot in the segment table. The addresses in the checkpoint must
         // stay valid, so the covered segments get their old slots before the others get new ones.
-        segments.set_next_slot(file.header.next_slot);
+        segments.set_next_slot(file.header().next_slot);
         recovered.segments.sort_by_key(|segment| segment.known_slot().is_none());
         segments.change(recovered.segments.iter().cloned(), &[]);
+        // The index reads the keys of its collision buckets.
+        end_read_ahead_if_large(&segments);
         let entries = LogEntries::new(Arc::clone(&segments), identity.alignment.bytes(), scratch.clone());
         if let Some(live_ranges) = live_ranges_of(&file)
-            && let Some(source) = IndexSource::new(file, secret, entries, helpers).map(Arc::new)
+            && let Some(source) = IndexSource::new(file, secret, entries, helpers, scan_bytes).map(Arc::new)
             && let Some(index) = index_of(&source)
         {
             let checkpoint_index = Some(index);
@@ -197,34 +211,24 @@ pub(super) fn recover_from(
     }
 }
 
-/// The covered part of the log, if the checkpoint has the current version and matches the catalog.
-fn coverage_of(file: &Arc<CheckpointFile>, catalog: &Catalog) -> Option<Coverage> {
-    let header = &file.header;
-    // Two sections hold the frame starts and the page checksums of all segments, segment by segment. So the
-    // part of each segment begins where that of the previous segment ends.
-    let mut parts = SegmentSections { file: Arc::downgrade(file), end: 0, starts: 0..0, page_sums: 0..0 };
-    let mut segments = BTreeMap::new();
-    for covered in &file.table.segments {
-        let whole_pages = covered.end / PAGE;
-        parts.end = covered.end;
-        parts.starts = parts.starts.end..parts.starts.end + u64::from(covered.starts);
-        parts.page_sums = parts.page_sums.end..parts.page_sums.end.checked_add(whole_pages)?;
-        segments.insert(covered.id, (covered.clone(), parts.clone()));
+/// Turns the system's read-ahead off if the store does not fit into memory. Returns whether it fits.
+pub(super) fn end_read_ahead_if_large(segments: &SegmentTable) -> bool {
+    let table = segments.now();
+    let fits_in_memory = table.fits_in_memory();
+    if !fits_in_memory {
+        table.all().for_each(|segment| segment.advise_random());
     }
-    let coverage = Coverage {
-        frame: header.frame,
-        sequence: header.sequence,
-        time: header.time,
-        retention_watermark: header.retention_watermark,
-        epoch: header.epoch,
-        end: header.end,
-        segments,
-    };
-    (header.version == VERSION && coverage.fits(catalog)).then_some(coverage)
+    fits_in_memory
+}
+
+/// The covered part of the log, if the checkpoint has a usable version and matches the catalog.
+fn coverage_of(file: &Arc<Checkpoint>, catalog: &Catalog) -> Option<Coverage> {
+    let is_usable = file.header().version >= USABLE_VERSION_MIN;
+    Coverage::of(file).filter(|coverage| is_usable && coverage.fits(catalog))
 }
 
 /// The range tombstones that hide entries in the index of a checkpoint; `None` if they are unreadable.
-fn live_ranges_of(file: &CheckpointFile) -> Option<Vec<RangeId>> {
+fn live_ranges_of(file: &Checkpoint) -> Option<Vec<RangeId>> {
     let id = |[sequence, number]: [u64; 2]| Some((Sequence(sequence), u32::try_from(number).ok()?));
     file.tuples(SectionKind::HidingRanges)?.into_iter().map(id).collect()
 }
@@ -234,7 +238,7 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
     let file = &source.file;
     // The index uses these sections straight from the map of the file, so they must be verified now.
     for kind in [SectionKind::SystemRun, SectionKind::Deadlines] {
-        if !file.of_kind(kind).all(|section| file.verify(section, source.helpers)) {
+        if !file.of_kind(kind).all(|section| file.verified(section, source.helpers).is_some()) {
             return None;
         }
     }
@@ -243,7 +247,7 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
     let (buckets, []) = buckets.as_chunks::<2>() else { return None };
     let deadlines = match file.of_kind(SectionKind::Deadlines).next() {
         Some(section) => {
-            let words = usize::try_from(file.table.sections[section].length / 8).ok()?;
+            let words = usize::try_from(file.section(section).length / 8).ok()?;
             file.words(section, 0, words)?
         }
         None => Slab::default(),
@@ -251,7 +255,7 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
     // Each keyspace has its number, its live keys, and its keys with a deadline. The live keys of all
     // keyspaces must add up to the number in the header.
     let counts: Vec<[u64; 3]> = file.tuples(SectionKind::KeyCounts)?;
-    let mut uncounted = file.header.live;
+    let mut uncounted = file.header().live;
     for [_, live, _] in &counts {
         uncounted = uncounted.checked_sub(*live)?;
     }
@@ -260,7 +264,7 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
     }
     let parts = IndexParts {
         slots: source.header,
-        groups: Arc::<IndexSource>::clone(source),
+        pages: Arc::<IndexSource>::clone(source),
         runs: Arc::<IndexSource>::clone(source),
         system: runs_of_checkpoint(file, SectionKind::SystemRun)?,
         sizes: Sizes::decode(&file.tuples(SectionKind::Sizes)?)?,
@@ -274,7 +278,7 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
 
 /// The hashes and the addresses of the tombstones in the index of a checkpoint; `None` if they are
 /// unreadable.
-fn tombstones_of(file: &CheckpointFile) -> Option<Vec<(u64, Address)>> {
+fn tombstones_of(file: &Checkpoint) -> Option<Vec<(u64, Address)>> {
     let tombstone = |[hash, address]: [u64; 2]| Some((hash, Address::checked(address)?));
     file.tuples(SectionKind::Tombstones)?.into_iter().map(tombstone).collect()
 }

@@ -33,7 +33,7 @@ use crate::env::lock::Mutex;
 use crate::env::{Environment, Lock, LockMode, PoisoningDisk, Process, Scratch, TakeoverGuard};
 use crate::error::{Error, Result};
 use crate::format::identity::Identity;
-use crate::log::checkpoint::reader::CheckpointFile;
+use crate::log::checkpoint::reader::Checkpoint;
 use crate::log::closed_store::trim_sealed;
 use crate::log::create::sync_name;
 use crate::log::directory;
@@ -127,7 +127,10 @@ pub(super) fn load(
 
     // Step 5: the state.
     let checkpoint_file = checkpoint.as_ref().map(|source| &*source.file);
-    let checkpoints = Checkpoints::new(checkpoint_file, checkpoint_error, &log.segments);
+    let mut checkpoints = Checkpoints::new(checkpoint_file, checkpoint_error, &log.segments);
+    if let Some(source) = &checkpoint {
+        checkpoints.continue_from(&source.file);
+    }
     let mut state = loader.into_state(&log, retained, index, lock)?;
     let settings = Mutex::new(state.load_settings());
 
@@ -201,7 +204,7 @@ impl<'a> Loader<'a> {
 fn make_ready(
     committer: Committer,
     checkpoints: Checkpoints,
-    checkpoint: Option<&CheckpointFile>,
+    checkpoint: Option<&Checkpoint>,
     intent: Intent,
 ) -> Result<Maintenance> {
     let state = &committer.state;

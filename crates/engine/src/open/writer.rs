@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::env::{Environment, TakeoverGuard};
 use crate::error::{ErrorKind, Result};
 use crate::format::align_up;
-use crate::log::checkpoint::reader::CheckpointFile;
+use crate::log::checkpoint::reader::Checkpoint;
 use crate::log::directory::ownership;
 use crate::log::publisher::Publisher;
 use crate::log::recovery::resume::resume;
@@ -63,9 +63,9 @@ pub(super) fn resume_and_publish(
 /// Prepares a loaded store for commits. Removes all checkpoints but `kept`, and `kept` too if the open has
 /// found damage in it. Then drops the entries that expired or left the retention while the store was closed,
 /// and records the settings.
-pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&CheckpointFile>) -> Result<()> {
+pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&Checkpoint>) -> Result<()> {
     let intact = kept.filter(|file| file.damage.get().is_none());
-    maintenance.remove_checkpoints(intact.map(|file| &file.path))?;
+    maintenance.remove_checkpoints(&intact.map(Checkpoint::paths).unwrap_or_default())?;
     let committer = &maintenance.committer;
     let state = &committer.state;
     state.note_expiries();

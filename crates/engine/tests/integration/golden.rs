@@ -13,6 +13,7 @@
 mod backups;
 mod bounded;
 mod compressed;
+mod deltas;
 mod dictionary;
 mod histories;
 mod linked;

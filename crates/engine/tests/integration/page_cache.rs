@@ -138,7 +138,7 @@ fn f03_a_few_gets_have_their_segment_preloaded_and_its_damage_still_shows() {
 }
 
 #[test]
-fn a_few_gets_have_the_slot_table_preloaded_and_one_does_not() {
+fn many_gets_have_the_slot_table_preloaded_and_one_does_not() {
     const KEYS: u32 = 240_000;
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
@@ -159,7 +159,7 @@ fn a_few_gets_have_the_slot_table_preloaded_and_one_does_not() {
     std::thread::sleep(Duration::from_millis(200));
     assert!(store.stats().index_bytes < 2 << 20, "one get has loaded the table");
     // The table has 64 groups of 64 KiB.
-    (1..20).for_each(get);
+    (1..500).for_each(get);
     until("the table is loaded", || store.stats().index_bytes > 64 * (64 << 10));
     (0..KEYS).for_each(get);
 }

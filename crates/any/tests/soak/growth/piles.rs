@@ -38,6 +38,8 @@ const ON_DISKS: &[Place] = &[Directory, Node];
 const TOMBSTONES: Tuning = |options| options.range_tombstone_keys(1);
 /// Only 64 streams of 16 KB fit into memory. Those cost nothing, so even the smaller pile must have many more.
 const FEW_STREAMS: Tuning = |options| options.segment_bytes(64 << 10);
+/// The close after a single put writes a checkpoint, or a delta of one.
+const DELTAS: Tuning = |options| options.checkpoint_bytes(16 << 10);
 
 const fn pile(name: &'static str, make: Action, drop: Action) -> Pile {
     Pile {
@@ -99,6 +101,7 @@ pub(super) const PILES: &[Pile] = &[
     pile("snapshots", take_snapshots, |site, _| site.snapshots.clear()),
     Pile { percent: 3, ..pile("backups", back_up, remove_backups) },
     Pile { percent: 5, ..pile("short runs", run_briefly, delete_keys) },
+    Pile { percent: 5, places: &[Directory], options: DELTAS, ..pile("deltas", run_briefly, delete_keys) },
 ];
 
 /// A call that may cost in proportion to a pile.

@@ -255,6 +255,8 @@ struct Extras {
     charge: Option<Charge>,
     /// The checksums of words in a file.
     sums: Option<BlockSums>,
+    /// The slab that owns the items of an alias.
+    _owner: Option<Arc<dyn Send + Sync>>,
 }
 
 /// The memory of a slab.
@@ -266,11 +268,13 @@ enum Backing {
     /// In an arena, or in a mapping of its own. Such a mapping may be that of an unnamed file, which only
     /// `Charge::is_file` tells. A change then goes to that file, and takes no lasting memory.
     Mapping(Arc<Memory>),
+    /// In another slab, which `Extras::_owner` keeps.
+    Alias,
 }
 
 // SAFETY: `Send` requires that the items may move to another thread. A slab owns its items like a box, so `T:
-// Send` suffices. Only words of a map can belong to two slabs, and these are `u64` or `AtomicU64`, which are
-// `Sync`.
+// Send` suffices. Items that belong to two slabs are `Sync`: `alias` requires that, and the words of a map are `u64`
+// or `AtomicU64`.
 unsafe impl<T: Send> Send for Slab<T> {}
 // SAFETY: `Sync` requires that several threads may use a shared slab. It only returns shared references to
 // its items, so `T: Sync` suffices.
@@ -359,6 +363,19 @@ impl Slab<AtomicU64> {
     }
 }
 
+impl<T: Send + Sync + 'static> Slab<T> {
+    /// A slab with the same items. Unlike a clone of the `Arc`, it reaches them without a further load.
+    pub(crate) fn alias(self: &Arc<Self>) -> Self {
+        let extras = Extras { _owner: Some(Arc::<Self>::clone(self)), ..Extras::default() };
+        Self {
+            start: self.start,
+            length: self.length,
+            backing: Backing::Alias,
+            extras: Some(Box::new(extras)),
+        }
+    }
+}
+
 impl<T> Slab<T> {
     /// The memory of the slab in bytes, on the heap or in an anonymous mapping; 0 if it is in a file. The
     /// pages that changes have copied in a private map are not counted.
@@ -382,7 +399,7 @@ impl<T> Slab<T> {
         // mapping of its own is preloaded only as far as the items reach, because the rest is unused
         // capacity.
         let (memory, length) = match &self.backing {
-            Backing::Heap => return,
+            Backing::Heap | Backing::Alias => return,
             Backing::File(memory) => (memory, memory.map.len()),
             Backing::Mapping(memory) => (memory, self.length * size_of::<T>()),
         };
@@ -427,10 +444,10 @@ impl<T> Deref for Slab<T> {
     #[inline]
     fn deref(&self) -> &[T] {
         // SAFETY: `from_raw_parts` requires valid, aligned items in one allocation that change only by
-        // interior mutability while the slice lives. There are three cases. The items come from a boxed slice
+        // interior mutability while the slice lives. There are four cases. The items come from a boxed slice
         // of this length that only `drop` frees. Or they are words in a map that `self.backing` keeps, for which
         // every bit pattern is valid and which nobody changes in another way (`PrivateMap::lend`). Or they
-        // are zeros of a `Zeroable` type that no other slab has.
+        // are zeros of a `Zeroable` type that no other slab has. Or the slab is an alias, which keeps their owner.
         unsafe { std::slice::from_raw_parts(self.start, self.length) }
     }
 }
@@ -546,6 +563,15 @@ mod tests {
         for (offset, count) in [(0, 5), (8, 4), (4, 1), (u64::MAX, 1), (8, usize::MAX)] {
             assert!(Slab::<u64>::in_map(&map, offset, count).is_none(), "{offset} {count}");
         }
+    }
+
+    #[test]
+    fn an_alias_keeps_the_items_of_its_owner() {
+        let owner = std::sync::Arc::new(Slab::from(vec![AtomicU64::new(1)]));
+        let alias = owner.alias();
+        owner[0].store(2, Ordering::Relaxed);
+        drop(owner);
+        assert_eq!(alias[0].load(Ordering::Relaxed), 2);
     }
 
     #[test]

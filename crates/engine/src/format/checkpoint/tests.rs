@@ -4,7 +4,7 @@
 //! The sample checkpoint has its header at the offsets 0..256, two sections at 256..384 and 384..448, and
 //! then its table. `Header::seal` encodes a table, and records its length and checksum in the header.
 
-use super::{CHUNK_MAX, Chunks, CoveredSegment, HEADER_BYTES, Header, Section, SectionKind, Table};
+use super::{CHUNK_MAX, Chunks, CoveredSegment, HEADER_BYTES, Header, Parent, Section, SectionKind, Table};
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 
 /// Chunk rows with these lengths, and an arbitrary checksum.
@@ -61,6 +61,7 @@ fn header() -> Header {
         slots: (2, 5),
         live: 4,
         next_slot: 2,
+        parent: Some(Parent { id: SegmentId(7), table_sum: 5 }),
         ..Header::new([9; 16], SegmentId(8))
     }
 }
@@ -121,6 +122,13 @@ fn f04_a_table_that_leads_out_of_its_file_is_none() {
     long.sections[1].length = u64::from(length);
     let (header, bytes) = Header { table_at: 1 << 20, ..header() }.seal(&long);
     assert_eq!(header.table(&bytes), None, "a chunk that is too long");
+}
+
+/// An open would follow such a chain of parents for ever.
+#[test]
+fn a_header_that_is_its_own_parent_is_none() {
+    let (header, _) = Header { parent: Some(header().as_parent()), ..header() }.seal(&table());
+    assert_eq!(Header::decode(&header.encode()), None);
 }
 
 #[test]

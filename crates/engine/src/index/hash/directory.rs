@@ -4,32 +4,34 @@
 //! at their first use. Every lookup reads the directory, and groups keep it small: at ten million keys it
 //! takes 30 KB, and stays in the cache.
 //!
-//! After an open, the pages are only in the mapped checkpoint, the *source*. A lookup can read a group there
-//! in place. The group is copied into memory:
+//! After an open, the pages are only in the mapped checkpoint, the *source*. A lookup can read a page there
+//! in place. The page is copied into memory before its first change, and by a lookup once `copy_on_lookup` was called.
 //!
-//! - before the first change to one of its pages;
-//! - by a lookup, once `copy_on_lookup` was called;
+//! A short run copies single pages, so that it reads no others. A group enters the directory, where the fast paths
+//! find it, only when all its pages are copied. That happens:
+//!
+//! - when its pages have been used often, or a share of all pages has been copied;
 //! - together with all other groups, before a large batch of changes or by the background *preload*.
 //!
-//! Four methods find a page. They differ only for a page whose group is not in memory:
+//! Three methods find a page. They differ only for a page whose group is not in the directory:
 //!
-//! | method | a page in the checkpoint | any other page |
-//! | --- | --- | --- |
-//! | `in_memory` | returns `None` | returns `None` |
-//! | `with_page` | reads it in place, or copies its group | panics |
-//! | `page` | copies its group | panics |
-//! | `make` | copies its group | allocates its group |
+//! | method | such a page |
+//! | --- | --- |
+//! | `in_memory` | returns `None` |
+//! | `with_page` | reads its copy, or reads it in place, or copies it |
+//! | `page` | copies it from the checkpoint, or else allocates an empty page |
 //!
 //! Invariant: a page never moves. So the directory grows without a copy, and readers need no lock.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 
 use super::chunks::{Chunks, Group};
-use super::encoding::{EncodedPage, pages_of};
-use super::mapped::{Groups, MappedPage, MappedPages};
+use super::encoding::EncodedPage;
+use super::mapped::{MappedPage, MappedPages, Pages};
 use super::page::{GROUP_PAGES, Lines, Page, Words};
 use crate::env::lock::OnceLock;
 use crate::env::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -52,9 +54,11 @@ use size::{LEAF_GROUPS, LEAVES};
 /// The largest number of pages: at the default size more than 8 * 10^9 slots, 64 GiB.
 pub(super) const PAGES_MAX: u64 = (GROUP_PAGES * LEAF_GROUPS * LEAVES) as u64;
 
-/// The preload starts when one in this many groups of the checkpoint has been copied. So a short-lived
+/// The preload starts when one in this many pages of the checkpoint has been copied. So a short-lived
 /// process does not load the whole table.
-const DEMAND_SHARE: u64 = 16;
+const DEMAND_SHARE: u64 = 4;
+/// A group is copied whole after this many uses of its single pages. A write uses its page about four times.
+const GROUP_USES_MAX: u64 = 64;
 /// The preload asks the disk for this many groups ahead.
 const GROUPS_AHEAD: u64 = 16;
 /// A helper thread copies this many groups at a time, about 2 MiB.
@@ -62,6 +66,16 @@ const GROUPS_AT_ONCE: usize = 32;
 
 /// The second level of the directory: the groups of consecutive pages. Each slab holds exactly one group.
 type Leaf = [OnceLock<Slab<Group>>; LEAF_GROUPS];
+
+/// The memory of a group of the checkpoint, which is filled page by page.
+#[derive(Debug)]
+struct GroupCopy {
+    group: Arc<Slab<Group>>,
+    /// The cell of a page is set when the page has been copied.
+    copied: [OnceLock<()>; GROUP_PAGES],
+    /// Relaxed, because it only decides when the other pages are copied.
+    uses: AtomicU64,
+}
 
 /// A page for a lookup: in memory, or still in the checkpoint.
 #[derive(Clone, Copy, Debug)]
@@ -95,13 +109,15 @@ pub(super) struct Directory {
     source: ArcSwapOption<MappedPages>,
     /// The number of pages in the checkpoint; 0 without one.
     source_pages: u64,
+    /// For each group of the checkpoint, its copy if any of its pages has one.
+    copies: Box<[OnceLock<Box<GroupCopy>>]>,
     /// Lets other threads help to copy all groups.
     helpers: Helpers,
-    /// Whether a lookup copies its group, instead of reading it in place. Relaxed, because both ways give the
+    /// Whether a lookup copies its page, instead of reading it in place. Relaxed, because both ways give the
     /// same answers.
     lookups_copy: AtomicBool,
-    /// The number of groups that were copied. Relaxed, because it only decides when more are copied.
-    copied_groups: AtomicU64,
+    /// The number of pages that were copied. Relaxed, because it only decides when more are copied.
+    copied_pages: AtomicU64,
     /// Wakes the task that calls [`Directory::preload`].
     pub(super) in_demand: Trigger,
 }
@@ -119,23 +135,25 @@ impl Directory {
             source_pages: 0,
             helpers: Helpers::default(),
             lookups_copy: AtomicBool::new(false),
-            copied_groups: AtomicU64::new(0),
+            copies: Box::default(),
+            copied_pages: AtomicU64::new(0),
             in_demand: Trigger::default(),
         }
     }
 
-    /// A directory whose first `pages` pages are in the `groups` of a checkpoint.
-    pub(super) fn of(pages: u64, groups: Arc<dyn Groups>, helpers: Helpers) -> Self {
-        let source = ArcSwapOption::from_pointee(MappedPages::new(pages, groups));
-        Self { source, source_pages: pages, helpers, ..Self::new() }
+    /// A directory whose first `pages` pages are in a checkpoint.
+    pub(super) fn of(pages: u64, checkpoint: Arc<dyn Pages>, helpers: Helpers) -> Self {
+        let source = ArcSwapOption::from_pointee(MappedPages::new(pages, checkpoint));
+        let copies = (0..pages).step_by(GROUP_PAGES).map(|_| OnceLock::new()).collect();
+        Self { source, source_pages: pages, copies, helpers, ..Self::new() }
     }
 
-    /// Lets lookups copy their groups into memory, where they are faster.
+    /// Lets lookups copy their pages into memory, where they are faster.
     pub(super) fn copy_on_lookup(&self) {
         self.lookups_copy.store(true, Ordering::Relaxed);
     }
 
-    /// A page, unless it is only in the checkpoint.
+    /// A page, if its group is in the directory.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn in_memory(&self, number: u64) -> Option<&Page> {
         let number = usize::try_from(number).ok()?;
@@ -156,11 +174,12 @@ impl Directory {
     }
 
     /// Calls `read` with a page for a lookup. A page that is only in the checkpoint is read in place, unless
-    /// lookups copy their groups or the group cannot be read in place.
+    /// lookups copy their pages or the page cannot be read in place.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn with_page<T>(&self, number: u64, read: impl FnOnce(AnyPage<'_>) -> T) -> T {
         if self.in_memory(number).is_none()
             && !self.lookups_copy.load(Ordering::Relaxed)
+            && !self.is_copied(number)
             && let Some(source) = &*self.source.load()
             && let Some(page) = source.page(number)
         {
@@ -169,62 +188,113 @@ impl Directory {
         read(AnyPage::InMemory(self.page(number)))
     }
 
-    /// The page with this number, in memory.
-    ///
-    /// # Panics
-    ///
-    /// If the page does not exist.
+    /// The page with this number, in memory. A page that does not exist yet is empty.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn page(&self, number: u64) -> &Page {
-        self.in_memory(number).unwrap_or_else(|| self.copy_from_source(number))
+        self.in_memory(number).unwrap_or_else(|| self.page_outside_directory(number))
     }
 
-    /// Copies the group of a page from the checkpoint, and returns the page.
     #[cold]
-    fn copy_from_source(&self, number: u64) -> &Page {
-        assert!(number < self.source_pages, "a page exists before the state refers to it");
-        self.make(number)
+    fn page_outside_directory(&self, number: u64) -> &Page {
+        let group = number / GROUP_PAGES as u64;
+        if !self.is_in_demand()
+            && let Some(copy) = self.copy_of(group)
+            && copy.uses.fetch_add(1, Ordering::Relaxed) < GROUP_USES_MAX
+        {
+            if !self.is_copied(number) {
+                self.will_read(number..number + 1);
+            }
+            return self.copy_page(copy, number);
+        }
+        &self.enter_group(group).pages[PagePath::of(number).page]
     }
 
-    /// Returns a page. If its group is not in memory yet, allocates it and fills it from the checkpoint.
-    pub(super) fn make(&self, number: u64) -> &Page {
-        let PagePath { leaf, group, page } = PagePath::of(number);
+    /// Whether a page of the checkpoint has a copy in memory.
+    #[cfg_attr(optimized, inline(always))]
+    fn is_copied(&self, number: u64) -> bool {
+        let Ok(number) = usize::try_from(number) else { return false };
+        let copy = self.copies.get(number / GROUP_PAGES).and_then(OnceLock::get);
+        copy.is_some_and(|copy| copy.copied[number % GROUP_PAGES].get().is_some())
+    }
+
+    /// The memory for a group of the checkpoint; `None` for a later group.
+    fn copy_of(&self, group: u64) -> Option<&GroupCopy> {
+        let new_copy = || {
+            self.account(size_of::<GroupCopy>());
+            let group = Arc::new(self.allocate_group());
+            Box::new(GroupCopy { group, copied: Default::default(), uses: AtomicU64::new(0) })
+        };
+        Some(self.copies.get(usize::try_from(group).ok()?)?.get_or_init(new_copy))
+    }
+
+    /// Fills a page of `copy` from the checkpoint, unless that has happened.
+    fn copy_page<'c>(&self, copy: &'c GroupCopy, number: u64) -> &'c Page {
+        let position = PagePath::of(number).page;
+        let page = &copy.group[0].pages[position];
+        copy.copied[position].get_or_init(|| {
+            let Some(bytes) = self.source_page(number) else { return };
+            if let Some(encoded) = EncodedPage::split_off(&mut &bytes[..]) {
+                page.fill(&encoded.decode());
+            }
+            if self.copied_pages.fetch_add(1, Ordering::Relaxed) + 1 == self.preload_threshold() {
+                self.in_demand.fire();
+            }
+        });
+        page
+    }
+
+    /// Enters a group into the directory, unless it is there, with all its pages from the checkpoint.
+    fn enter_group(&self, number: u64) -> &Group {
+        let pages = pages_of(number);
+        let PagePath { leaf, group, .. } = PagePath::of(pages.start);
         let new_leaf = || {
             self.account(size_of::<Leaf>());
             boxed(OnceLock::new)
         };
         let leaf = if leaf == 0 { &self.first_leaf } else { self.leaves[leaf].get_or_init(new_leaf) };
-        let slab = leaf[group].get_or_init(|| self.allocate_group(number / GROUP_PAGES as u64));
-        &slab[0].pages[page]
+        let slab = leaf[group].get_or_init(|| {
+            let Some(copy) = self.copy_of(number) else { return self.allocate_group() };
+            self.will_read(pages.clone());
+            for page in pages {
+                self.copy_page(copy, page);
+            }
+            copy.group.alias()
+        });
+        &slab[0]
     }
 
-    /// Copies all pages of the checkpoint, if `count` changes would need most of them anyway: if there are at
-    /// least as many changes as groups.
+    fn allocate_group(&self) -> Slab<Group> {
+        let (group, allocated_bytes) = self.chunks.group();
+        self.account(allocated_bytes);
+        group
+    }
+
+    /// Copies all pages of the checkpoint, if `count` changes would begin the preload anyway.
     pub(super) fn expect_changes(&self, count: usize) {
         let groups = self.source_groups();
-        if length_u64(count) < groups || self.copied_groups.load(Ordering::Relaxed) >= groups {
+        let is_entered = |group| self.in_memory(pages_of(group).start).is_some();
+        if length_u64(count) < self.preload_threshold() || (0..groups).all(is_entered) {
             return;
         }
         let task_starts = Vec::from_iter((0..groups).step_by(GROUPS_AT_ONCE));
         self.helpers.each(&task_starts, |first| {
             for group in (*first..groups).take(GROUPS_AT_ONCE) {
-                self.copy_group(group);
+                self.enter_group(group);
             }
         });
     }
 
-    /// Copies a group of the checkpoint into memory, unless it is there already.
-    fn copy_group(&self, group: u64) {
-        self.make(group * GROUP_PAGES as u64);
+    /// The preload is due when this many pages have been copied.
+    fn preload_threshold(&self) -> u64 {
+        self.source_pages.div_ceil(DEMAND_SHARE)
     }
 
-    /// The preload is due when this many groups have been copied.
-    fn preload_threshold(&self) -> u64 {
-        self.source_groups().div_ceil(DEMAND_SHARE)
+    fn is_in_demand(&self) -> bool {
+        self.copied_pages.load(Ordering::Relaxed) >= self.preload_threshold()
     }
 
     fn source_groups(&self) -> u64 {
-        self.source_pages.div_ceil(GROUP_PAGES as u64)
+        length_u64(self.copies.len())
     }
 
     /// The memory that all pages of the checkpoint take once they are copied.
@@ -235,56 +305,37 @@ impl Directory {
     /// Copies the rest of the checkpoint, if lookups have needed enough of it. Returns early when `continues`
     /// returns `false`.
     pub(super) fn preload(&self, continues: &dyn Fn() -> bool) {
-        let Some(source) = self.source.load_full() else { return };
-        if self.copied_groups.load(Ordering::Relaxed) < self.preload_threshold() {
+        if !self.is_in_demand() {
             return;
         }
         for group in (0..self.source_groups()).take_while(|_| continues()) {
-            source.checkpoint.will_read(group + GROUPS_AHEAD);
-            self.copy_group(group);
+            self.will_read(pages_of(group + GROUPS_AHEAD));
+            self.enter_group(group);
         }
     }
 
-    /// Allocates a group, and fills it from the checkpoint if that has the group.
-    fn allocate_group(&self, number: u64) -> Slab<Group> {
-        let (group, allocated_bytes) = self.chunks.group();
-        self.account(allocated_bytes);
-        let Some(bytes) = self.source_group(number) else { return group };
-        let copied_groups = self.copied_groups.fetch_add(1, Ordering::Relaxed) + 1;
-        if copied_groups == self.preload_threshold() {
-            self.in_demand.fire();
+    /// Asks the disk for pages of the checkpoint.
+    pub(super) fn will_read(&self, pages: Range<u64>) {
+        if let Some(source) = &*self.source.load() {
+            source.checkpoint.will_read(pages);
         }
-
-        // The last group of a checkpoint may be short.
-        let mut undecoded = &bytes[..];
-        for page in &group[0].pages {
-            let Some(encoded) = EncodedPage::split_off(&mut undecoded) else { break };
-            page.fill(&encoded.decode());
-        }
-        group
     }
 
-    /// The verified bytes of a group; `None` if the checkpoint lacks it, has lost it, or was released. A lost
-    /// group or a release leaves its pages empty, but the store answers no further call in either case.
-    fn source_group(&self, group: u64) -> Option<Bytes> {
-        if group >= self.source_groups() {
+    /// The verified bytes of a page; `None` if the checkpoint lacks it, has lost it, or was released. A lost
+    /// page or a release leaves the page empty, but the store answers no further call in either case.
+    fn source_page(&self, number: u64) -> Option<Bytes> {
+        if number >= self.source_pages {
             return None;
         }
-        self.source.load_full()?.checkpoint.group(group)
+        self.source.load().as_ref()?.checkpoint.page(number)
     }
 
-    /// The bytes of a group in the old checkpoint, if a new checkpoint of `pages` pages can reuse them. The
-    /// group must have no copy in memory, which may have changed, and must have as many pages in both
-    /// checkpoints.
-    pub(super) fn uncopied_group(&self, group: u64, pages: u64) -> Option<Bytes> {
-        let has_same_pages = pages_of(group, pages) == pages_of(group, self.source_pages);
-        if !has_same_pages || self.in_memory(group * GROUP_PAGES as u64).is_some() {
-            return None;
-        }
-        self.source_group(group)
+    /// The bytes of a page in the old checkpoint, unless it has a copy in memory, which may have changed.
+    pub(super) fn uncopied_page(&self, number: u64) -> Option<Bytes> {
+        if self.is_copied(number) { None } else { self.source_page(number) }
     }
 
-    /// Verifies all groups of the checkpoint now. The runs of the checkpoint must be loaded.
+    /// Verifies all pages of the checkpoint now. The runs of the checkpoint must be loaded.
     pub(super) fn verify(&self) {
         if let Some(source) = self.source.load_full() {
             source.checkpoint.verify();
@@ -306,6 +357,11 @@ impl Directory {
     fn account(&self, bytes: usize) {
         self.memory_bytes.fetch_add(length_u64(bytes), Ordering::Relaxed);
     }
+}
+
+/// The numbers of the pages in a group.
+pub(super) fn pages_of(group: u64) -> Range<u64> {
+    group * GROUP_PAGES as u64..(group + 1) * GROUP_PAGES as u64
 }
 
 /// The way from the root of the directory to a page.

@@ -50,18 +50,6 @@ impl TableHeader {
         let bitmap_bytes = self.pages()? * BITMAP_BYTES as u64;
         Some(bytes.checked_sub(bitmap_bytes)? / ENTRY_BYTES as u64)
     }
-
-    /// Whether the bytes are exactly the pages of a group.
-    pub(crate) fn is_group(self, group: u64, bytes: &[u8]) -> bool {
-        self.pages().is_some_and(|pages| is_whole(bytes, pages_of(group, pages)))
-    }
-}
-
-/// The number of pages in group number `group` of a table with `pages` pages. The last group may be short.
-pub(super) fn pages_of(group: u64, pages: u64) -> usize {
-    let first_page = group.saturating_mul(GROUP_PAGES as u64);
-    let pages_from_there = usize::try_from(pages.saturating_sub(first_page)).unwrap_or(usize::MAX);
-    pages_from_there.min(GROUP_PAGES)
 }
 
 /// Appends an encoded page to `out`.
@@ -150,21 +138,19 @@ impl<'b> EncodedPage<'b> {
     }
 }
 
-/// Whether the bytes are exactly this number of pages, without a zeroed sector among their entries. Files of
+/// The encoded pages in `bytes`, up to the first that is truncated or has a zeroed sector among its entries. Files of
 /// earlier releases may have such a sector under a valid checksum.
-fn is_whole(mut bytes: &[u8], pages: usize) -> bool {
-    for _ in 0..pages {
-        let Some(page) = EncodedPage::split_off(&mut bytes) else { return false };
-        if page.has_zeroed_sector() {
-            return false;
-        }
-    }
-    bytes.is_empty()
+pub(crate) fn pages_in(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let before = bytes;
+        EncodedPage::split_off(&mut bytes).filter(|page| !page.has_zeroed_sector())?;
+        Some(&before[..before.len() - bytes.len()])
+    })
 }
 
 #[cfg(all(test, not(loom)))]
 mod tests {
-    use super::{EncodedPage, Slot, Words, encode, is_whole};
+    use super::{EncodedPage, Slot, Words, encode, pages_in};
     use crate::index::hash::page::{LAST, LINE_SLOTS, LINES};
 
     /// A page with entries in about two thirds of its slots. Every fifth line ends with a deleted or empty
@@ -191,7 +177,7 @@ mod tests {
         for page in pages.iter() {
             encode(page, &mut bytes);
         }
-        assert!(is_whole(&bytes, 3) && !is_whole(&bytes, 2) && !is_whole(&bytes, 4));
+        assert_eq!(Vec::from_iter(pages_in(&bytes)).concat(), bytes);
 
         let mut rest = &bytes[..];
         for page in &pages {
@@ -201,7 +187,7 @@ mod tests {
 
         // No truncated encoding is whole.
         for cut in 0..bytes.len() {
-            assert!(!is_whole(&bytes[..cut], 3), "{cut}");
+            assert!(pages_in(&bytes[..cut]).count() < 3, "{cut}");
         }
     }
 }

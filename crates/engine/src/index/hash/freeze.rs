@@ -13,7 +13,7 @@
 //! page, and put the saved slots back, newest first.
 //!
 //! Invariant: the undo logs can restore every frozen page that the checkpoint has not taken yet. So the
-//! writer calls [`Freeze::before_store`] or [`Freeze::before_change`] before it changes a page. The writer
+//! writer calls [`Freeze::save`] before it changes a page. The writer
 //! and the checkpoint both hold the writer lock of the index; readers are not involved.
 
 use std::collections::BTreeMap;
@@ -22,7 +22,6 @@ use super::encoding::{TableHeader, Words};
 use super::page::{LINE_SLOTS, Lines, Page, SlotPosition};
 use super::slot::Slot;
 use crate::env::sync::Mutex;
-use crate::env::sync::atomic::{AtomicBool, Ordering};
 use crate::env::{Scratch, SpillVec, will_read};
 
 /// At most this many single slots are saved for a page. They take a quarter of the memory of a copy.
@@ -31,9 +30,6 @@ const SLOTS_MAX: usize = 64;
 /// The undo logs of a frozen table.
 #[derive(Debug)]
 pub(super) struct Freeze {
-    /// Whether `frozen` is set. The writer tests this flag before each store, without the mutex.
-    // Relaxed: the writer lock of the index orders `begin` before later changes.
-    is_on: AtomicBool,
     frozen: Mutex<Option<Frozen>>,
 }
 
@@ -62,7 +58,7 @@ struct UndoLog {
 
 impl Freeze {
     pub(super) fn new() -> Self {
-        Self { is_on: AtomicBool::new(false), frozen: Mutex::new(None) }
+        Self { frozen: Mutex::new(None) }
     }
 
     /// Freezes the table in its current state.
@@ -74,34 +70,15 @@ impl Freeze {
             undo: BTreeMap::new(),
             copies: SpillVec::new(scratch),
         });
-        self.is_on.store(true, Ordering::Relaxed);
     }
 
     /// Ends the freeze, and frees the undo logs.
     pub(super) fn end(&self) {
-        self.is_on.store(false, Ordering::Relaxed);
         *self.frozen() = None;
     }
 
-    /// Call this before changing one slot of a page.
-    #[inline]
-    pub(super) fn before_store(&self, number: u64, page: &Page, position: SlotPosition) {
-        if self.is_on.load(Ordering::Relaxed) {
-            self.save(number, page, Some(position));
-        }
-    }
-
-    /// Call this before any other change of a page.
-    #[inline]
-    pub(super) fn before_change(&self, number: u64, page: &Page) {
-        if self.is_on.load(Ordering::Relaxed) {
-            self.save(number, page, None);
-        }
-    }
-
     /// Saves the slot at `position` of page `number`, or the whole page if `position` is `None`.
-    #[cold]
-    fn save(&self, number: u64, page: &Page, position: Option<SlotPosition>) {
+    pub(super) fn save(&self, number: u64, page: &Page, position: Option<SlotPosition>) {
         let mut guard = self.frozen();
         let Some(frozen) = &mut *guard else { return };
         let is_still_needed = (frozen.next_page..frozen.pages).contains(&number);
@@ -168,11 +145,6 @@ impl Freeze {
     #[cfg(all(test, not(loom)))]
     pub(super) fn copies(&self) -> usize {
         self.frozen().as_ref().map_or(0, |frozen| frozen.copies.len())
-    }
-
-    /// Whether one of these pages changed since the freeze.
-    pub(super) fn has_kept(&self, pages: std::ops::Range<u64>) -> bool {
-        self.frozen().as_ref().is_some_and(|frozen| frozen.undo.range(pages).next().is_some())
     }
 
     fn frozen(&self) -> crate::env::sync::MutexGuard<'_, Option<Frozen>> {

@@ -27,7 +27,7 @@ mod size {
     pub(in crate::index::hash) const LINE_SLOTS: usize = 8;
     /// The number of hash bits that choose the home line.
     pub(in crate::index::hash) const LINE_BITS: u32 = 6;
-    /// A group has 64 KiB of pages. Checkpoints depend on this number.
+    /// A group has 64 KiB of pages.
     pub(in crate::index::hash) const GROUP_PAGES: usize = 16;
 }
 /// Small enough for a model checker to explore all interleavings.

@@ -32,6 +32,7 @@ mod checkpoint;
 mod hint;
 
 pub(crate) use self::hint::SlotHint;
+use super::changes::ChangeLog;
 use super::directory::{Directory, PAGES_MAX};
 use super::freeze::Freeze;
 use super::page::{
@@ -41,7 +42,7 @@ use super::secret::{Mixed, Secret};
 use super::slot::{Fingerprint, Slot};
 use super::split::Split;
 use super::state::{NextSplit, PageChoice, State};
-use crate::env::sync::atomic::{AtomicU64, Ordering};
+use crate::env::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::format::address::Address;
 
 /// The table holds at most this many keys of one hash. That bounds the entries that a lookup reads.
@@ -78,6 +79,10 @@ pub(crate) struct SlotTable {
     len: Len,
     /// While a checkpoint is written, this saves the old contents of each page before the page changes.
     freeze: Freeze,
+    changes: ChangeLog,
+    /// Set while `freeze` or `changes` must hear of each change. The writer tests it before each store.
+    // Relaxed: the writer lock of the index orders all accesses.
+    is_observed: AtomicBool,
 }
 
 /// The result of a probe on the fast path.
@@ -118,13 +123,15 @@ struct WriteTarget<'t> {
 impl SlotTable {
     pub(crate) fn new(secret: u64) -> Self {
         let directory = Directory::new();
-        directory.make(0);
+        directory.page(0);
         Self {
             secret: Secret::new(secret),
             state: AtomicU64::new(State::FIRST.0),
             directory,
             len: Len(AtomicU64::new(0)),
             freeze: Freeze::new(),
+            changes: ChangeLog::default(),
+            is_observed: AtomicBool::new(false),
         }
     }
 
@@ -225,8 +232,7 @@ impl SlotTable {
         let WriteTarget { page_number, page, home, fingerprint } = self.page_to_write(hash);
         let result = search(page, home, fingerprint, &mut |candidate| candidate == address);
         let Search::Found { position, .. } = result else { return false };
-        self.freeze.before_change(page_number, page);
-        page.erase(position);
+        self.change_page(page_number, page, || page.erase(position));
         self.set_len(self.len() - 1);
         true
     }
@@ -422,7 +428,9 @@ impl SlotTable {
 
     #[inline]
     fn store(&self, page_number: u64, page: &Page, position: SlotPosition, slot: Slot) {
-        self.freeze.before_store(page_number, page, position);
+        if self.is_observed.load(Ordering::Relaxed) {
+            self.before_store(page_number, page, position);
+        }
         page.store(position, slot);
     }
 
@@ -443,14 +451,13 @@ impl SlotTable {
         if new_page >= PAGES_MAX {
             return None;
         }
-        self.freeze.before_change(old_page, self.directory.page(old_page));
         let old = self.directory.page(old_page);
-        let new = self.directory.make(new_page);
+        let new = self.directory.page(new_page);
         let mixed_hash_of = |address| hash_of(address).into().map(|hash| self.secret.mix(hash));
         let split = Split::plan(old, consumed, mixed_hash_of)?;
-        split.fill(new);
+        self.change_page(new_page, new, || split.fill(new));
         self.state.store(state.splitting().0, Ordering::Release);
-        split.rewrite(old);
+        self.change_page(old_page, old, || split.rewrite(old));
         self.state.store(state.after_split().0, Ordering::Release);
         Some(state.after_split())
     }

@@ -10,6 +10,8 @@
 //! 3. [`Cursor::next`] yields each version as a [`Row`]. [`Cursor::fill`] is the fast path, and yields only
 //!    the newest version of each key.
 //!
+//! If the runs of a checkpoint are not loaded, the cursor divides its range into [`windows`], and takes these steps for each.
+//!
 //! A relocation changes the address in a record in place, but only in the runs that are still in the list. So
 //! a cursor whose runs were merged keeps old addresses. It reports that it is *stale* if such an address
 //! leads to no entry. To tell, its methods take `runs`: the list as it is now, in contrast to the snapshot
@@ -23,9 +25,11 @@
 //! adjacent and newest first.
 
 mod skip;
+mod windows;
 
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
+use self::windows::{Reads, Windows};
 use super::list::{RunList, contains};
 use super::merge::{Direction, MergingIterator, Slice, UnreadableKey};
 use super::run::{
@@ -93,6 +97,8 @@ pub(crate) struct Cursor {
     streak: Slice,
     /// The keys after the streak, if the range lies in several sources.
     merge: Option<Box<Merge>>,
+    /// The rest of the range, after the streak and the merge. Only a cursor over unverified runs has one.
+    windows: Option<Box<Windows>>,
     /// The number of runs in which the cursor has sought its bounds. It is only a statistic, from which the
     /// ordered index decides whether a merge pays.
     pub(super) seeks: usize,
@@ -120,6 +126,13 @@ impl RunList {
         direction: Direction,
     ) -> Cursor {
         let [lower, upper] = Target::of(bounds);
+        let has_long_bound = [lower, upper].iter().flatten().any(|target| is_long(target.key));
+        if self.has_deferred()
+            && !has_long_bound
+            && let Some(cursor) = self.cursor_in_windows(keys, bounds, direction)
+        {
+            return cursor;
+        }
         loop {
             let (sources, buffered) = self.sources(bounds);
             let needed_runs = || sources.numbered_runs().filter(|(_, run)| run.is_seen_at(view));
@@ -134,10 +147,8 @@ impl RunList {
                 descend_together(&mut approaches, target);
             }
 
-            // Finish the seeks, and collect the slices that have records. Most ranges lie in one source, and
-            // then `older_slices` allocates nothing.
-            let mut newest_slice = Slice { source: 0, records: buffered };
-            let mut older_slices = Vec::new();
+            // Finish the seeks.
+            let mut slices = Slices::new(buffered);
             let mut seeks = 0;
             for (source, run) in needed_runs() {
                 // `seeks` counts the runs that are finished, so it is also the position of this run in
@@ -147,37 +158,68 @@ impl RunList {
                     _ => run.approach_range(bounds),
                 };
                 seeks += 1;
-                let records = run.finish_range(approach, bounds, keys);
-                if records.is_empty() {
-                    continue;
-                }
-                if newest_slice.records.is_empty() {
-                    newest_slice = Slice { source, records };
-                } else {
-                    older_slices.push(Slice { source, records });
-                }
+                slices.push(Slice { source, records: run.finish_range(approach, bounds, keys) });
             }
 
             // A seek for a long bound reads keys from the log. In a run that has left the list, the seek may
             // have mistaken a moved entry for a dead one, so start again.
-            let has_long_bound = [lower, upper].iter().flatten().any(|target| is_long(target.key));
             if has_long_bound && !self.are_current(&sources.runs) {
                 continue;
             }
 
-            let (streak, merge) = if older_slices.is_empty() {
-                (newest_slice, None)
-            } else {
-                // All keys of the range have the common prefix of its bounds.
-                let prefix_len = lower.zip(upper).map_or(0, |(from, to)| shared(from.key, to.key));
-                let slices = [newest_slice].into_iter().chain(older_slices);
-                let iterator = MergingIterator::new(slices, prefix_len, direction);
-                let merge =
-                    Merge { iterator, older: Vec::new(), damaged: Vec::new(), damaged_key: Vec::new() };
-                (Slice::default(), Some(Box::new(merge)))
+            let (streak, merge) = slices.start_reading(bounds, direction);
+            return Cursor {
+                sources,
+                direction,
+                versions: Slice::default(),
+                streak,
+                merge,
+                windows: None,
+                seeks,
             };
-            return Cursor { sources, direction, versions: Slice::default(), streak, merge, seeks };
         }
+    }
+}
+
+/// The slices that have records. Most ranges lie in one source, and then `older` allocates nothing.
+struct Slices {
+    newest: Slice,
+    older: Vec<Slice>,
+}
+
+impl Slices {
+    /// Begins with the records in the buffer.
+    #[cfg_attr(optimized, inline(always))]
+    fn new(buffered: Range<usize>) -> Self {
+        Self { newest: Slice { source: 0, records: buffered }, older: Vec::new() }
+    }
+
+    /// Adds the slice of the next older source.
+    #[cfg_attr(optimized, inline(always))]
+    fn push(&mut self, slice: Slice) {
+        if slice.records.is_empty() {
+            return;
+        }
+        if self.newest.records.is_empty() {
+            self.newest = slice;
+        } else {
+            self.older.push(slice);
+        }
+    }
+
+    /// The streak and the merge of a cursor that reads these slices, which lie between `bounds`.
+    #[cfg_attr(optimized, inline(always))]
+    fn start_reading(self, bounds: Bounds<'_>, direction: Direction) -> (Slice, Option<Box<Merge>>) {
+        if self.older.is_empty() {
+            return (self.newest, None);
+        }
+        // All keys of the range have the common prefix of its bounds.
+        let [lower, upper] = Target::of(bounds);
+        let prefix_len = lower.zip(upper).map_or(0, |(from, to)| shared(from.key, to.key));
+        let iterator =
+            MergingIterator::new([self.newest].into_iter().chain(self.older), prefix_len, direction);
+        let merge = Merge { iterator, older: Vec::new(), damaged: Vec::new(), damaged_key: Vec::new() };
+        (Slice::default(), Some(Box::new(merge)))
     }
 }
 
@@ -276,7 +318,7 @@ impl Cursor {
             match self.merge.as_mut().and_then(|merge| merge.older.pop()) {
                 Some(older) => self.versions = older,
                 None => {
-                    self.next_key(runs, keys)?;
+                    self.next_key(runs, keys, Reads::Records)?;
                     is_same_key = false;
                 }
             }
@@ -296,7 +338,18 @@ impl Cursor {
 
     /// Goes to the newest versions of the next key. They are empty at the end.
     #[inline]
-    fn next_key(&mut self, runs: &RunList, keys: &dyn Keys) -> Result<(), Stale> {
+    fn next_key(&mut self, runs: &RunList, keys: &dyn Keys, reads: Reads) -> Result<(), Stale> {
+        loop {
+            self.next_key_in_slices(runs, keys)?;
+            if !self.versions.records.is_empty() || self.windows.is_none() {
+                return Ok(());
+            }
+            self.open_window(runs, keys, reads)?;
+        }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn next_key_in_slices(&mut self, runs: &RunList, keys: &dyn Keys) -> Result<(), Stale> {
         if self.streak.records.is_empty() {
             self.versions = Slice::default();
             let Some(merge) = &mut self.merge else { return Ok(()) };
@@ -328,7 +381,7 @@ impl Cursor {
                 return Filled::More;
             }
             // The streak has ended or lies in the buffer, so take one key on the general path.
-            let is_stale = self.next_key(runs, keys).is_err();
+            let is_stale = self.next_key(runs, keys, Reads::Pointers).is_err();
             if is_stale || !self.damaged().is_empty() {
                 return Filled::Unsure;
             }
@@ -449,7 +502,8 @@ impl Cursor {
         end: &[u8],
     ) -> bool {
         let bounds = (Bound::Included(start), Bound::Excluded(end));
-        let (latest, buffered_now) = runs.sources(bounds);
+        // Runs that are still deferred have not changed, so the cursor has their records.
+        let (latest, buffered_now) = runs.listed_sources(bounds);
 
         // The buffer must have the same records in the range as the cursor's snapshot of it.
         let buffered_before = self.sources.buffer.as_ref().map_or(0..0, |buffer| buffer.range(bounds));

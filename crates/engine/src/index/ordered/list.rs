@@ -13,7 +13,7 @@
 //! The current runs come before the history runs. Only in `is_current` and `are_current` does "current" mean
 //! something else: that a run is still in the list.
 //!
-//! After an open, the runs of the checkpoint are *deferred*: they enter the list only at their first use.
+//! After an open, the runs of the checkpoint are *deferred*: they enter the list only when a call needs all of them.
 //! Until then, the list has only newer runs.
 //!
 //! In the arguments, `keys` reads long keys from the log, of which a run stores only the beginning. `filter`
@@ -46,13 +46,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use arc_swap::ArcSwap;
 
 use self::backlog::Backlog;
+use self::deferred::Deferred;
 pub(crate) use self::deferred::Runs;
 use super::merge::{Abort, MergeFilter, Merged, Scope, merge};
 use super::run::{Keys, List, Run, Source, WriteBuffer};
-use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::lock::{Mutex, MutexGuard, RwLock};
 use crate::format::address::Address;
 use crate::format::bytes::length_u64;
-use crate::format::space::Space;
 use crate::index::version::View;
 
 const POISONED: &str = "no thread panicked while changing the list of runs";
@@ -94,7 +94,7 @@ pub(crate) struct RunList {
     // Relaxed: it only decides when the next merge begins.
     removed: AtomicUsize,
     /// The checkpoint whose runs are not loaded yet. These deferred runs are older than all runs in the list.
-    deferred: Mutex<Option<(Arc<dyn Runs>, Space)>>,
+    deferred: RwLock<Option<Deferred>>,
     /// Whether `deferred` has a source, readable without its lock.
     has_deferred: AtomicBool,
 }
@@ -134,8 +134,7 @@ struct Relocation {
 impl RunList {
     /// A list of the runs from a rebuild or a checkpoint, newest first.
     pub(crate) fn of(runs: impl IntoIterator<Item = Run>) -> Self {
-        let list: List = runs.into_iter().filter(|run| run.len() > 0).map(Arc::new).collect();
-        Self { list: ArcSwap::from_pointee(list), ..Self::default() }
+        Self { list: ArcSwap::from_pointee(list_of(runs)), ..Self::default() }
     }
 
     pub(crate) fn clear(&self) {
@@ -229,10 +228,8 @@ impl RunList {
         effort: Effort,
         budget: &dyn Fn() -> Option<usize>,
     ) -> bool {
-        if effort != Effort::Due {
-            self.load_deferred();
-        }
         if !matches!(effort, Effort::Due | Effort::Budget(_)) {
+            self.load_deferred();
             self.flush();
         }
         let _merger = self.merger();
@@ -352,10 +349,9 @@ impl RunList {
         !self.writer().damaged.is_empty()
     }
 
-    /// Whether all these runs are still in the list, as current runs or as history runs.
+    /// Whether all these runs are still in the list, as current runs or as history runs, or are still deferred.
     pub(super) fn are_current(&self, runs: &List) -> bool {
-        let list = self.list.load();
-        runs.iter().all(|run| contains(&list, run))
+        runs.iter().all(|run| self.is_current(Source::Run(run)))
     }
 
     /// Whether relocations still reach a source of a reader, that is, whether it is a run in the list. They
@@ -365,7 +361,8 @@ impl RunList {
             self.flush();
             return false;
         };
-        contains(&self.list.load(), run)
+        // Nothing is relocated before the deferred runs are loaded.
+        contains(&self.list.load(), run) || (run.saved_in.is_some() && self.has_deferred())
     }
 
     /// The memory that relocations can take in the runs of a checkpoint. Their pointers are mapped
@@ -483,6 +480,11 @@ fn locate_version(
     None
 }
 
+/// A list of those runs that have records.
+fn list_of(runs: impl IntoIterator<Item = Run>) -> List {
+    runs.into_iter().filter(|run| run.len() > 0).map(Arc::new).collect()
+}
+
 /// A copy of the list, with a new run in front if there is one.
 fn prepended(new: Option<Run>, list: &List) -> List {
     new.map(Arc::new).into_iter().chain(list.iter().cloned()).collect()
@@ -513,8 +515,7 @@ fn replace(list: &mut List, range: Range<usize>, merged: Merged, filter: &impl M
     let own_cutoff = if list[range.start].is_history() { None } else { Some(filter.cutoff()) };
     let other_cutoffs = list[range.start..].iter().filter_map(|run| run.cutoff_view);
     history.cutoff_view = other_cutoffs.chain(own_cutoff).reduce(View::max);
-    let runs = [current, history].into_iter().filter(|run| run.len() > 0).map(Arc::new);
-    list.splice(range, runs);
+    list.splice(range, list_of([current, history]));
 }
 
 /// Whether the list has this very run. It compares addresses, not contents.

@@ -27,7 +27,7 @@ use std::time::Duration;
 use super::cursor::{Cursor, Filled};
 use super::empty_spans::EmptySpans;
 use super::list::{CurrentSize, Effort, RunList, Runs};
-use super::merge::{Direction, MergeFilter};
+use super::merge::{Direction, MergeFilter, Scope, merge};
 use super::run::{Bounds, Keys, List, Record, Run, SpaceKeys};
 use super::visibility_filter::VisibilityFilter;
 use crate::format::address::Address;
@@ -118,9 +118,15 @@ impl OrderedIndex {
         self.runs.all()
     }
 
-    /// The current runs, newest first.
-    pub(crate) fn current(&self) -> List {
-        self.runs.all().iter().filter(|run| !run.is_history()).cloned().collect()
+    /// The current runs that are loaded, newest first, and whether the checkpoint has older ones.
+    pub(crate) fn current(&self) -> (List, bool) {
+        self.runs.listed_current()
+    }
+
+    /// Merges adjacent runs into a run that no list has. Returns `None` if an input is damaged.
+    pub(crate) fn merged_copy(runs: &[Arc<Run>], keys: &dyn Keys, filter: &impl MergeFilter) -> Option<Run> {
+        let merged = merge(runs, keys, filter, Scope::default(), &mut |_records_left| {});
+        merged.ok().map(|merged| merged.current)
     }
 
     /// Replaces a run by its copy in a checkpoint, unless the run is damaged, is being merged, or has left

@@ -5,6 +5,7 @@
 //! | [`front_coding`], [`pointer`](mod@pointer) | the two parts of a record |
 //! | [`sorted_run`], [`builder`], [`checkpoint`] | a run, its construction, and its form in a file |
 //! | [`separators`], [`seek`] | find the block of a key, and then its record |
+//! | [`unverified`] | seeks in a run of a checkpoint, and verifies only the parts in use |
 //! | [`long_keys`] | reads the keys that a run has cut |
 //! | [`stretches`] | remembers the records that readers pass at once |
 //! | [`buffer`] | the newest records |
@@ -22,6 +23,7 @@ mod sort;
 mod sorted_run;
 mod sources;
 mod stretches;
+mod unverified;
 
 pub(crate) use buffer::{BufferSize, WriteBuffer};
 pub(crate) use builder::{Record, RunBuilder, build_unsorted};

@@ -198,7 +198,10 @@ fn an_idle_store_frees_the_memory_of_invisible_versions() {
 
         // The merge moves every version to a history run. `freeze` takes the state for a checkpoint.
         maintain(&store, 100);
-        assert_eq!(store.index.freeze().keys.len(), 0, "a checkpoint has no history runs");
+        assert!(
+            store.index.freeze().runs.iter().all(|runs| runs.list.is_empty()),
+            "a checkpoint has no history runs"
+        );
         store.index.thaw();
 
         // Once no view needs the history, its memory is freed.

@@ -13,13 +13,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
-use super::page_sums::PageSums;
-use super::reader::CheckpointFile;
+use super::page_sums::{PAGE, PageSums};
+use super::reader::Checkpoint;
 use crate::format::UNIT;
 use crate::format::catalog::{Catalog, SegmentDescription};
-use crate::format::checkpoint::{CoveredSegment, SectionKind};
+use crate::format::checkpoint::{CoveredSegment, Header, SectionKind};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::log::recovery::LogState;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
@@ -49,20 +49,22 @@ pub(crate) struct Coverage {
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentSections {
     /// A weak reference, because the index owns the file until the store is closed.
-    pub(crate) file: Weak<CheckpointFile>,
+    checkpoint: Weak<Checkpoint>,
+    /// The id of the layer that has the words.
+    layer: SegmentId,
     /// The offset at which the covered part of the segment ends.
     pub(crate) end: u64,
     /// The positions of its words in the section of frame starts.
-    pub(crate) starts: Range<u64>,
+    starts: Range<u64>,
     /// The positions of its words in the section of page checksums.
-    pub(crate) page_sums: Range<u64>,
+    page_sums: Range<u64>,
 }
 
 impl SegmentSections {
     /// The offsets at which frames start, divided by [`UNIT`]. Returns `None` if they are damaged or the file
     /// is closed.
     pub(in crate::log) fn starts(&self) -> Option<Vec<u32>> {
-        let starts = self.file.upgrade()?.halves(SectionKind::FrameStarts, &self.starts)?;
+        let starts = self.checkpoint.upgrade()?.halves(self.layer, SectionKind::FrameStarts, &self.starts)?;
         let is_inside = |start: &u32| u64::from(*start) * UNIT < self.end;
         let is_valid = starts.is_sorted() && starts.last().is_none_or(is_inside);
         is_valid.then_some(starts)
@@ -70,11 +72,45 @@ impl SegmentSections {
 
     /// The checksums of the pages; `None` if they are damaged, or if an older release has written none.
     pub(in crate::log) fn page_sums(&self) -> Option<PageSums> {
-        self.file.upgrade()?.halves(SectionKind::PageSums, &self.page_sums).map(PageSums::of)
+        self.checkpoint
+            .upgrade()?
+            .halves(self.layer, SectionKind::PageSums, &self.page_sums)
+            .map(PageSums::of)
     }
 }
 
 impl Coverage {
+    /// The coverage of a checkpoint; `None` if its numbers overflow.
+    pub(crate) fn of(checkpoint: &Arc<Checkpoint>) -> Option<Self> {
+        let mut segments: BTreeMap<SegmentId, (CoveredSegment, SegmentSections)> = BTreeMap::new();
+        for layer in checkpoint.layers.iter().rev() {
+            let mut in_parent = std::mem::take(&mut segments);
+            let mut parts = SegmentSections {
+                checkpoint: Arc::downgrade(checkpoint),
+                layer: layer.header.id,
+                end: 0,
+                starts: 0..0,
+                page_sums: 0..0,
+            };
+            for covered in &layer.table.segments {
+                // A delta has no words for a segment that has not grown since its parent.
+                if let Some((_, inherited)) =
+                    in_parent.remove(&covered.id).filter(|(old, _)| old.end == covered.end)
+                {
+                    segments.insert(covered.id, (covered.clone(), inherited));
+                    continue;
+                }
+                // The words of each segment begin where those of the previous segment end.
+                parts.end = covered.end;
+                parts.starts = parts.starts.end..parts.starts.end + u64::from(covered.starts);
+                parts.page_sums = parts.page_sums.end..parts.page_sums.end.checked_add(covered.end / PAGE)?;
+                segments.insert(covered.id, (covered.clone(), parts.clone()));
+            }
+        }
+        let Header { frame, sequence, time, retention_watermark, epoch, end, .. } = *checkpoint.header();
+        Some(Self { frame, sequence, time, retention_watermark, epoch, end, segments })
+    }
+
     /// The segment in which the last covered frame lies.
     pub(in crate::log) fn end_segment(&self) -> SegmentId {
         self.end.0

@@ -15,11 +15,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::page_sums::PAGE;
 use crate::env::{Access, Disk, File, uninterrupted};
 use crate::error::{Error, Result};
 use crate::format::bytes::length_u64;
 use crate::format::checkpoint::{ALIGN, Chunks, HEADER_BYTES, Header, Section, SectionKind, Table};
-use crate::format::{CHUNK_SIZE, align_up, checksum, names};
+use crate::format::{align_up, checksum, names};
 use crate::log::aligned_writer::AlignedWriter;
 use crate::planted::{Bug, planted};
 
@@ -60,7 +61,7 @@ impl CheckpointWriter {
             appender: AlignedWriter::new(length_u64(HEADER_BYTES)),
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
-            buffer: Vec::with_capacity(FLUSH_BYTES + CHUNK_SIZE),
+            buffer: Vec::with_capacity(2 * FLUSH_BYTES),
             buffer_offset: length_u64(HEADER_BYTES),
             chunk_start: 0,
             table: Table::default(),
@@ -85,15 +86,16 @@ impl CheckpointWriter {
         self.table.sections.push(Section { kind, offset, length: 0, shape, chunks: Chunks::default() });
     }
 
-    /// Appends bytes to the section, and ends a chunk at every 64 KiB. The last chunk stays open until
-    /// [`Self::end_chunk`].
+    /// Appends bytes to the section, and ends a chunk with each page of the file, so that a reader can verify a single
+    /// page. The last chunk stays open until [`Self::end_chunk`].
     pub(crate) fn put(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
-            let free_in_chunk = CHUNK_SIZE - (self.buffer.len() - self.chunk_start);
-            let (part, rest) = bytes.split_at(free_in_chunk.min(bytes.len()));
+            let end = self.buffer_offset + length_u64(self.buffer.len());
+            let free_in_page = usize::try_from(PAGE - end % PAGE).expect("a page is short");
+            let (part, rest) = bytes.split_at(free_in_page.min(bytes.len()));
             self.buffer.extend_from_slice(part);
             bytes = rest;
-            if self.buffer.len() - self.chunk_start == CHUNK_SIZE {
+            if part.len() == free_in_page {
                 self.end_chunk()?;
             }
         }
@@ -129,9 +131,9 @@ impl CheckpointWriter {
         if self.buffer.len() >= FLUSH_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// Appends one chunk. `fill` gets the whole buffer, and must only append to it.
-    pub(crate) fn chunk(&mut self, fill: impl FnOnce(&mut Vec<u8>)) -> Result<()> {
-        fill(&mut self.buffer);
+    /// Appends one whole chunk.
+    pub(crate) fn chunk(&mut self, bytes: &[u8]) -> Result<()> {
+        self.buffer.extend_from_slice(bytes);
         self.end_chunk()
     }
 

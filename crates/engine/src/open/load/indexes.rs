@@ -10,6 +10,7 @@ use crate::index::{Index, View};
 use crate::log::commit_search::CommitSearch;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{SegmentId, Sequence};
+use crate::open::checkpoint::end_read_ahead_if_large;
 use crate::open::ranges::RangeLoader;
 use crate::open::rebuild::IndexBuilder;
 use crate::options::Retention;
@@ -76,12 +77,7 @@ impl Loader<'_> {
         let segments = &log.segments;
         // This step reads single entries. The system's read-ahead is worth its cost only if the pages stay in
         // memory, so a large store turns it off before this step, and a small store after it.
-        let fits_in_memory = segments.now().fits_in_memory();
-        if !fits_in_memory {
-            for segment in segments.now().all() {
-                segment.advise_random();
-            }
-        }
+        let fits_in_memory = end_read_ahead_if_large(segments);
 
         if let Some(index) = &checkpoint_index {
             ranges.restore(index, segments)?;

@@ -11,7 +11,7 @@ use std::ops::{Bound, ControlFlow, RangeBounds};
 
 use super::Range;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::keyspace::{Bounds, Keyspace, bounds_of};
+use crate::format::keyspace::{Bounds, Keyspace, borrowed, bounds_of};
 use crate::index::{Direction, View};
 use crate::read::snapshot::Snapshot;
 use crate::state::store_state::StoreState;
@@ -89,8 +89,9 @@ impl Snapshot {
         {
             return state.lifecycle.check_open().map(|()| len);
         }
-        state.prepare_scan(self.pinned.keyspace)?;
         let counted = state.count_between(self.pinned.keyspace, self.pinned.view, bounds);
+        // The count is too low if the store has released or lost a part of its index.
+        state.lifecycle.check_open()?;
         state.check_readable(counted.are_all_readable)?;
         Ok(counted.keys)
     }
@@ -223,10 +224,6 @@ impl StoreState {
 /// Whether the bounds include every key.
 fn is_everything(bounds: &Bounds) -> bool {
     matches!(borrowed(bounds), (Bound::Unbounded | Bound::Included([]), Bound::Unbounded))
-}
-
-fn borrowed((lower, upper): &Bounds) -> (Bound<&[u8]>, Bound<&[u8]>) {
-    (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice))
 }
 
 #[cfg(test)]

@@ -15,7 +15,8 @@ use crate::error::Result;
 use crate::format::identity::Features;
 use crate::format::keyspace::Keyspace;
 use crate::index::Direction;
-use crate::log::checkpoint::reader::{self, CheckpointFile};
+use crate::log::checkpoint::layer::Layer;
+use crate::log::checkpoint::reader;
 use crate::options::{BoundConversion, SizeBound};
 use crate::state::store_state::StoreState;
 
@@ -85,7 +86,7 @@ impl StoreState {
     fn newest_checkpoint_version(&self) -> Result<Option<u32>> {
         let disk = &*self.environment.disk;
         for (_, path) in reader::list(disk, &self.dir)? {
-            if let Some(file) = CheckpointFile::open(disk, &path, self.log.identity.store_id)? {
+            if let Some(file) = Layer::open(disk, &path, self.log.identity.store_id)? {
                 return Ok(Some(file.header.version));
             }
         }

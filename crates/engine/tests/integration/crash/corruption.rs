@@ -9,6 +9,7 @@ mod f03_salvage;
 mod f03_scrub;
 mod f04_checkpoints;
 mod f04_copies;
+mod f04_deltas;
 mod f04_first_use;
 #[cfg(target_os = "linux")]
 mod f34_late_damage;

@@ -39,11 +39,12 @@ fn write() -> Image {
 #[test]
 fn an_image_with_a_linked_segment_opens_and_agrees_with_the_format_page() {
     if is_regenerating() {
-        regenerate(TODAY, "linked-checkpoint-3", &write());
+        regenerate(TODAY, "linked-checkpoint-4", &write());
     }
-    let image = committed(TODAY, "linked-checkpoint-3");
+    let image = committed(TODAY, "linked-checkpoint-4");
     assert!(image == write(), "the same history gives other bytes");
     check(&image);
+    check(&committed(TODAY, "linked-checkpoint-3"));
     check(&committed(TODAY, "linked-checkpoint-2"));
     // These have checkpoints of version 1.
     check(&committed(TODAY, "linked-buffered"));

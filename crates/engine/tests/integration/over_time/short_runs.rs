@@ -49,9 +49,10 @@ fn put_rows(store: &Store, rows: Range<u32>) {
     store.commit(batch).unwrap();
 }
 
-fn checkpoint_file(dir: &Path) -> PathBuf {
-    let mut paths = Environment::real().disk.list(dir).unwrap().into_iter().map(|name| dir.join(name));
-    paths.find(|path| path.extension().is_some_and(|it| it == "checkpoint")).unwrap()
+/// The oldest checkpoint file, which later ones continue.
+fn base_file(dir: &Path) -> PathBuf {
+    let paths = Environment::real().disk.list(dir).unwrap().into_iter().map(|name| dir.join(name));
+    paths.filter(|path| path.extension().is_some_and(|it| it == "checkpoint")).min().unwrap()
 }
 
 /// Each close after 256 KiB of log rewrote both indexes, whatever their size.
@@ -60,20 +61,20 @@ fn f48_short_runs_share_one_rewrite_of_large_indexes() {
     let dir = tempfile::tempdir().unwrap();
     let options = large_index_options();
     put_rows(&options.open(dir.path()).unwrap(), 0..50_000);
-    let mut file = checkpoint_file(dir.path());
+    let mut file = base_file(dir.path());
     let file_bytes = std::fs::metadata(&file).unwrap().len();
 
     let mut rewrites = 0;
-    for run in 0..60 {
+    for run in 0..200 {
         let store = options.open(dir.path()).unwrap();
-        assert!(store.stats().replayed_bytes <= file_bytes / 64 + 4096, "run {run}");
+        assert!(store.stats().replayed_bytes < 1024, "run {run}");
         put_rows(&store, 10 * run..10 * run + 10);
         store.close().unwrap();
-        let newest = checkpoint_file(dir.path());
-        rewrites += u32::from(newest != file);
-        file = newest;
+        let base = base_file(dir.path());
+        rewrites += u32::from(base != file);
+        file = base;
     }
-    assert!((1..=4).contains(&rewrites), "{rewrites} rewrites of {file_bytes} bytes");
+    assert!((1..=2).contains(&rewrites), "{rewrites} rewrites of {file_bytes} bytes");
 }
 
 /// The history of the undo kept the deleted keys in the index, so each new process walked over all of them.

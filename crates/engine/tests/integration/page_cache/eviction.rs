@@ -89,6 +89,8 @@ fn reads_bring_back_both_indexes_of_a_checkpoint() {
     let keys = || (0..KEYS).step_by(2400).map(u32::to_be_bytes);
     let get = || keys().for_each(|key| assert!(reader.get(key).unwrap().is_some()));
     let list = || keys().for_each(|key| assert!(reader.prefix(key).next().unwrap().is_ok()));
+    // Only mapped pages can be evicted here, and these gets map the whole hash index.
+    assert!((0..KEYS).step_by(10).all(|key| reader.contains_key(key.to_be_bytes()).unwrap()));
     for read in [&get as &dyn Fn(), &list] {
         // The first reads verify the checkpoint, and so map it.
         read();

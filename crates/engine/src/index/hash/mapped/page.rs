@@ -50,17 +50,13 @@ impl LineStart {
 pub(super) struct LineStarts([LineStart; LINES + 1]);
 
 impl LineStarts {
-    /// The starts of a page without entries.
-    pub(super) const EMPTY: Self = Self([LineStart(0); LINES + 1]);
-
-    /// Finds the lines of a page that begins at `page_offset`. Returns `None` if the page has an invalid
-    /// entry, because lookups use the words as they are.
-    pub(super) fn of(page: &EncodedPage<'_>, page_offset: usize) -> Option<Self> {
+    /// Finds the lines of a page. Returns `None` if the page has an invalid entry, because lookups use the words as they are.
+    pub(super) fn of(page: &EncodedPage<'_>) -> Option<Self> {
         if page.entries().any(|entry| entry.is_none()) {
             return None;
         }
-        let mut starts = Self::EMPTY;
-        let mut offset = page_offset + BITMAP_BYTES;
+        let mut starts = Self([LineStart(0); LINES + 1]);
+        let mut offset = BITMAP_BYTES;
         for (line, slot) in starts.0[..LINES].iter_mut().enumerate() {
             let start = LineStart::at(offset)?;
             *slot = if page.is_closed(line) { start.closed() } else { start };

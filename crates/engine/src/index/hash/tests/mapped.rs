@@ -1,6 +1,7 @@
 //! Tests of a mapped hash table: a table that was loaded from a checkpoint, and reads its pages in place
 //! until it changes them. Keys are numbers here, and the address of a key is its number.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -9,7 +10,8 @@ use pentad_testkit::spread;
 
 use crate::env::{Helpers, Scratch};
 use crate::format::address::Address;
-use crate::index::hash::{Groups, SlotTable};
+use crate::index::hash::encoding::EncodedPage;
+use crate::index::hash::{Pages, Probe, SlotTable, changed_page, pages_in};
 
 const SECRET: u64 = 3;
 /// With this many keys the table is just about to split its pages, so many lookups read several lines.
@@ -18,18 +20,18 @@ const KEYS: u64 = 23_000;
 /// A checkpoint in memory.
 #[derive(Debug)]
 struct FakeCheckpoint {
-    groups: Vec<Bytes>,
-    /// How often the table has asked for a group. A real checkpoint verifies the group each time.
+    pages: Vec<Bytes>,
+    /// How often the table has asked for a page. A real checkpoint verifies the page each time.
     reads: AtomicUsize,
 }
 
-impl Groups for FakeCheckpoint {
-    fn group(&self, number: u64) -> Option<Bytes> {
+impl Pages for FakeCheckpoint {
+    fn page(&self, number: u64) -> Option<Bytes> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        Some(self.groups[usize::try_from(number).unwrap()].clone())
+        Some(self.pages[usize::try_from(number).unwrap()].clone())
     }
 
-    fn will_read(&self, _: u64) {}
+    fn will_read(&self, _: Range<u64>) {}
 
     fn verify(&self) {}
 }
@@ -56,13 +58,12 @@ fn tables() -> Tables {
     }
 
     let header = original.freeze(Scratch::unbounded());
-    let mut groups = Vec::new();
+    let mut bytes = Vec::new();
     for group in 0..header.groups().unwrap() {
-        let mut bytes = Vec::new();
         original.take_group(group, &mut bytes);
-        groups.push(Bytes::from(bytes));
     }
-    let checkpoint = Arc::new(FakeCheckpoint { groups, reads: AtomicUsize::new(0) });
+    let pages = pages_in(&bytes).map(Bytes::copy_from_slice).collect();
+    let checkpoint = Arc::new(FakeCheckpoint { pages, reads: AtomicUsize::new(0) });
 
     let source = Arc::<FakeCheckpoint>::clone(&checkpoint);
     let mapped = SlotTable::of_checkpoint(SECRET, header, source, Helpers::default()).unwrap();
@@ -77,11 +78,11 @@ fn candidates(table: &SlotTable, hash: u64) -> Vec<Address> {
 }
 
 #[test]
-fn lookups_in_place_find_the_same_candidates_and_verify_each_group_once() {
+fn lookups_in_place_find_the_same_candidates_and_verify_each_page_once() {
     let Tables { original, checkpoint, mapped } = tables();
     let directory_bytes = mapped.memory_bytes();
 
-    // One lookup reads one group.
+    // One lookup reads one page.
     mapped.first(spread(1));
     assert_eq!(checkpoint.reads.load(Ordering::Relaxed), 1);
 
@@ -94,9 +95,54 @@ fn lookups_in_place_find_the_same_candidates_and_verify_each_group_once() {
         assert_eq!(mapped.first(hash), first);
     }
 
-    // The lookups have read each group once, and have not copied the pages into memory.
-    assert_eq!(checkpoint.reads.load(Ordering::Relaxed), checkpoint.groups.len());
+    // The lookups have read each page once, and have not copied the pages into memory.
+    assert_eq!(checkpoint.reads.load(Ordering::Relaxed), checkpoint.pages.len());
     assert!(mapped.memory_bytes() - directory_bytes < original.memory_bytes() / 16);
+}
+
+/// A short run read sixteen pages for each key that it changed.
+#[test]
+fn f48_a_change_copies_one_page_and_frequent_lookups_copy_its_group() {
+    let Tables { checkpoint, mapped, .. } = tables();
+    let moved = Address::new(KEYS + 1);
+    assert!(mapped.replace(spread(1), Address::new(1), moved));
+    assert!(candidates(&mapped, spread(1)).contains(&moved));
+    assert_eq!(checkpoint.reads.load(Ordering::Relaxed), 1);
+    assert_eq!(mapped.first_in_memory(spread(1)), Probe::Unsure);
+
+    for _ in 0..100 {
+        assert!(candidates(&mapped, spread(1)).contains(&moved));
+    }
+    assert_eq!(checkpoint.reads.load(Ordering::Relaxed), 16);
+    assert_eq!(mapped.first_in_memory(spread(1)), Probe::At(moved));
+}
+
+#[test]
+fn the_changes_turn_the_pages_of_the_checkpoint_into_those_of_the_table() {
+    let Tables { checkpoint, mapped, .. } = tables();
+    let old_pages = mapped.pages().count();
+    for key in (1..100).filter(|key| key % 7 != 0) {
+        assert!(mapped.remove(spread(key), Address::new(key)));
+    }
+    insert(&mapped, 7);
+    assert!(mapped.replace(spread(100), Address::new(100), Address::new(KEYS + 1)));
+    let moved_hash = |at: Address| spread(if at.get() > KEYS { 100 } else { at.get() });
+    mapped.split(mapped.state(), moved_hash).unwrap();
+
+    let changes = [mapped.changes().unwrap()];
+    assert_eq!(mapped.pages().count(), old_pages + 1);
+    for (number, page) in mapped.pages() {
+        let old = checkpoint.pages.get(usize::try_from(number).unwrap()).cloned();
+        let changed = changed_page(number, old, &changes).unwrap();
+        assert_eq!(
+            EncodedPage::split_off(&mut &changed[..]).unwrap().decode(),
+            page.words(),
+            "page {number}"
+        );
+    }
+
+    (KEYS + 2..2 * KEYS).for_each(|key| insert(&mapped, key));
+    assert_eq!(mapped.changes(), None, "the list is bounded");
 }
 
 #[test]

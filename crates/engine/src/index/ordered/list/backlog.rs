@@ -178,6 +178,11 @@ impl RunList {
     /// the bounds. The snapshot includes the buffer only if there are such records.
     pub(in crate::index::ordered) fn sources(&self, bounds: Bounds<'_>) -> (Sources, Range<usize>) {
         self.load_deferred();
+        self.listed_sources(bounds)
+    }
+
+    /// [`Self::sources`] without the deferred runs.
+    pub(in crate::index::ordered) fn listed_sources(&self, bounds: Bounds<'_>) -> (Sources, Range<usize>) {
         if self.buffered.load(Ordering::Acquire) > 0 {
             let mut backlog = self.backlog();
             backlog.is_read = true;

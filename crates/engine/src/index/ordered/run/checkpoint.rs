@@ -8,10 +8,11 @@
 use std::sync::Arc;
 
 use super::front_coding::{BLOCK, CodedKeys};
+use super::separators::Separators;
 use super::sorted_run::Run;
-use crate::env::Scratch;
+use crate::env::{Helpers, Scratch};
 use crate::format::bytes::length_u64;
-use crate::log::checkpoint::reader::CheckpointFile;
+use crate::log::checkpoint::reader::Checkpoint;
 
 /// The number of bytes that are written at a time.
 const STEP_BYTES: usize = 32 << 10;
@@ -43,9 +44,22 @@ impl Run {
         self.keys.bytes().chunks(STEP_BYTES).try_for_each(out)
     }
 
-    /// Maps the run in a section. Returns `None` if the section is too short for its records.
-    pub(crate) fn of_checkpoint(file: &Arc<CheckpointFile>, section: usize) -> Option<Self> {
-        let listed = &file.table.sections[section];
+    /// Maps the run in a section, which the caller must verify. Returns `None` if the section is too short for its records.
+    pub(crate) fn of_checkpoint(file: &Arc<Checkpoint>, section: usize) -> Option<Self> {
+        let mut run = Self::mapped(file, section)?;
+        run.separators = Separators::new(&run.keys, run.len());
+        Some(run)
+    }
+
+    /// Verifies and maps the run in a section; `None` if it is damaged.
+    pub(crate) fn verified(file: &Arc<Checkpoint>, section: usize) -> Option<Self> {
+        file.verified(section, Helpers::default())?;
+        Self::of_checkpoint(file, section)
+    }
+
+    /// Maps the arrays of a run, and reads none of them. The result has no separators.
+    pub(super) fn mapped(file: &Arc<Checkpoint>, section: usize) -> Option<Self> {
+        let listed = file.section(section);
         let records = usize::try_from(listed.shape[0]).ok()?;
         let blocks = records.div_ceil(BLOCK);
         let key_words = usize::try_from(listed.length / 8).ok()?.checked_sub(records)?.checked_sub(blocks)?;
@@ -53,6 +67,7 @@ impl Run {
             starts: file.words(section, 8 * length_u64(records), blocks)?,
             words: file.words(section, 8 * length_u64(records + blocks), key_words)?,
         };
-        Some(Self::new(keys, file.words(section, 0, records)?))
+        let saved_in = Some(file.layer_of(section).header.id);
+        Some(Self { keys, pointers: file.words(section, 0, records)?, saved_in, ..Self::default() })
     }
 }

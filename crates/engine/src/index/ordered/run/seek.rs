@@ -104,6 +104,9 @@ impl Run {
 
     /// Begins a seek.
     fn approach(&self, target: Target<'_>) -> Approach {
+        if let Some(unverified) = &self.unverified {
+            return self.approach_by_fences(unverified, target);
+        }
         let [first, last] = self.outer_keys();
         if target.follows(last) {
             return Approach::End;

@@ -19,9 +19,11 @@ use super::front_coding::CodedKeys;
 use super::pointer::{EntryPointer, versions};
 use super::separators::Separators;
 use super::stretches::{RECORDS_MIN, Stretches};
+use super::unverified::Unverified;
 use crate::env::Slab;
 use crate::format::address::Address;
 use crate::index::version::{VersionKind, View};
+use crate::numbers::SegmentId;
 use crate::planted::{NewerBug, planted};
 
 /// An immutable array of records in key order.
@@ -35,21 +37,18 @@ pub(crate) struct Run {
     /// The cutoff view of a history run: no view at or after it sees its versions. `None` for a current run.
     pub(crate) cutoff_view: Option<View>,
     /// A cache: for each key with many versions that a reader has met, the range of its records.
-    hot_keys: Stretches,
+    pub(super) hot_keys: Stretches,
     /// A cache: the ranges of long keys whose entries compaction has removed. No search can order such keys.
     pub(crate) gone_keys: Stretches,
+    /// The id of the checkpoint file from which the run is mapped.
+    pub(crate) saved_in: Option<SegmentId>,
+    /// Set in place of the separators, if the parts of the run must be verified before their use.
+    pub(super) unverified: Option<Box<Unverified>>,
 }
 
 impl Run {
     pub(super) fn new(keys: CodedKeys, pointers: Slab<AtomicU64>) -> Self {
-        Self {
-            separators: Separators::new(&keys, pointers.len()),
-            keys,
-            pointers,
-            cutoff_view: None,
-            hot_keys: Stretches::default(),
-            gone_keys: Stretches::default(),
-        }
+        Self { separators: Separators::new(&keys, pointers.len()), keys, pointers, ..Self::default() }
     }
 
     /// Whether this is a history run, which only older views need.

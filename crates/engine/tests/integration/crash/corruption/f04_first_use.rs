@@ -17,10 +17,10 @@ use crate::harness::world::{STORE, World};
 const SLOTS: &[usize] = &[1];
 const RUNS: &[usize] = &[2, 3, 9, 10];
 const OF_SEGMENTS: &[usize] = &[7, 13];
-const ALL: &[usize] = &[1, 2, 3, 7, 9, 10, 13];
+const ALL: &[usize] = &[1, 2, 3, 7, 9, 10, 13, 15];
 
 /// Flips a bit in each section of these kinds, after `sixteenths` of its length.
-fn damaged(image: &Image, kinds: &[usize], sixteenths: usize) -> Image {
+pub(super) fn damaged(image: &Image, kinds: &[usize], sixteenths: usize) -> Image {
     let mut image = image.clone();
     for (_, bytes) in
         image.iter_mut().filter(|(path, _)| path.extension().is_some_and(|it| it == "checkpoint"))
@@ -130,7 +130,7 @@ fn f04_random_work_continues_on_a_damaged_checkpoint() {
     });
 }
 
-/// Enough for eight groups of pages, so that the open needs only some.
+/// Enough for over a hundred pages, so that the open needs only some.
 const KEYS: u32 = 28_000;
 
 /// The first call that meets the loss must fail too, and not only the later ones.
@@ -158,11 +158,11 @@ fn f04_damage_in_both_checkpoint_and_log_fails_every_call() {
         },
     ];
     let scans: [Call; 7] = [
-        |store| store.delete_range(key(9000)..).map(drop),
-        |store| store.iter().next_back().unwrap().map(drop),
-        |store| store.iter().keys().next_back().unwrap().map(drop),
-        |store| store.iter().visit_back(|_, _| ControlFlow::Break(())).map(drop),
-        |store| store.snapshot()?.count("1"..).map(drop),
+        |store| store.delete_range(key(0)..).map(drop),
+        |store| store.iter().rev().last().unwrap().map(drop),
+        |store| store.iter().keys().rev().last().unwrap().map(drop),
+        |store| store.iter().visit_back(|_, _| ControlFlow::<()>::Continue(())).map(drop),
+        |store| store.snapshot()?.count("0"..).map(drop),
         |store| store.snapshot()?.estimate("1"..).map(drop),
         |store| store.snapshot()?.newest_first().map(drop),
     ];

@@ -23,7 +23,7 @@ const DEADLINES: usize = 4;
 
 const SECTOR: [u8; 512] = [0; 512];
 const KEYS: usize = 2000;
-/// Enough for several groups of pages, so that one commit copies only some.
+/// Enough for many pages, so that one commit copies only some.
 const MANY_KEYS: usize = 14_000;
 /// Offsets in a run: among its keys, and among its addresses.
 const IN_KEYS: usize = 9 * KEYS + 1024;
@@ -64,10 +64,10 @@ impl Fixture {
         Self { disk: world.disk.clone(), options, keys }
     }
 
-    /// Opens the store. Its first range verifies the runs of the checkpoint, and uses them from then on.
+    /// Opens the store. An estimate loads the runs of the checkpoint, which the store uses from then on.
     fn writer(&self) -> Store {
         let store = self.options.open(STORE).unwrap();
-        store.iter().next().unwrap().unwrap();
+        store.snapshot().unwrap().estimate("k"..).unwrap();
         store.put("x", "first").unwrap();
         store
     }
@@ -80,7 +80,7 @@ impl Fixture {
 
     fn zero_sector(&self, kind: usize, offset: usize) {
         let file = self.checkpoint().unwrap();
-        self.disk.damage(&file.path, file.longest(kind) + offset, &SECTOR).unwrap();
+        self.disk.damage(&file.path, file.start_of(kind) + offset, &SECTOR).unwrap();
     }
 
     /// Replaces the newest occurrence of a text in the log.
@@ -160,14 +160,16 @@ impl Checkpoint {
         chunks
     }
 
-    /// The start of the longest chunk of a kind.
-    fn longest(&self, kind: usize) -> usize {
-        let chunks = self.chunks().into_iter().filter(|chunk| chunk.kind == kind);
-        chunks.max_by_key(|chunk| chunk.bytes.len()).unwrap().bytes.start
+    /// The start of the longest section of a kind.
+    fn start_of(&self, kind: usize) -> usize {
+        let rows =
+            (0..self.number(160)).map(|section| self.number(32) + 72 * self.number(156) + 64 * section);
+        let longest = rows.filter(|row| self.number(*row) == kind).max_by_key(|row| self.number(row + 16));
+        self.number(longest.unwrap() + 8)
     }
 
     fn bytes_from(&mut self, kind: usize, offset: usize) -> &mut [u8] {
-        let start = self.longest(kind) + offset;
+        let start = self.start_of(kind) + offset;
         &mut self.bytes[start..]
     }
 
@@ -189,13 +191,13 @@ fn assert_stops(store: Store, work: Work) {
 }
 
 #[test]
-fn f34_the_log_replaces_groups_of_the_hash_index_that_go_bad() {
+fn f34_the_log_replaces_pages_of_the_hash_index_that_go_bad() {
     for work in [Store::checkpoint, COMPACT] {
         let fixture = Fixture::new(MANY_KEYS);
         let store = fixture.writer();
         let file = fixture.checkpoint().unwrap();
-        for group in file.chunks().iter().filter(|chunk| chunk.kind == SLOTS) {
-            fixture.disk.damage(&file.path, group.bytes.start + 512, &[0x11; 512]).unwrap();
+        for page in file.chunks().iter().filter(|chunk| chunk.kind == SLOTS) {
+            fixture.disk.damage(&file.path, page.bytes.start + 512, &[0x11; 512]).unwrap();
         }
         work(&store).unwrap();
         store.close().unwrap();
