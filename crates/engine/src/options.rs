@@ -437,7 +437,7 @@ impl Options {
     /// | a get | One page, or two if the hash index exceeds the memory. After an open, gets compete with the preload of that index. |
     /// | an overwrite | The page of the older version, and a search in the file of deadlines if it has one. |
     /// | a range, an export, a range delete, dropping a namespace | One page per row, until the idle store has sorted its rows. |
-    /// | the sort after a large load | Writes each row twice, and takes several times as long as the load. Rows in the batch log stay unsorted, but the default retention gives up a bulk load. A new process first waits 20 s for each GB, at most a minute. |
+    /// | the sort after a large load | Writes each row twice, and takes several times as long as the load. Rows in the batch log stay unsorted, but the default retention gives up a bulk load. A new process first waits 20 s for each GB, at most a minute. After an interruption the sort goes on in halves, and then in quarters. |
     /// | an open | Reads the keys that expired meanwhile. Also one page per version replaced since the checkpoint. |
     /// | an open without a checkpoint | Reads the whole store: minutes for 100 million rows. `verify` needs about the same time and temporary space to compare the indexes. |
     /// | the first range | Reads a tenth of a byte per key. An estimate, or the read of an older version, first verifies about 13 bytes per key. |

@@ -15,7 +15,8 @@
 //!
 //! A sort is a compaction that restores key order instead of freeing space. [`locality`] finds the segments
 //! that make range scans slow. [`sort`] rewrites them with an external merge sort, which reads each
-//! [`sorted_run`]. [`loaded_rows`] first takes the end of a bulk load out of the batch log.
+//! [`sorted_run`]. [`loaded_rows`] first takes the end of a bulk load out of the batch log. After an interruption,
+//! the sort goes on in [`sort_parts`].
 //!
 //! With compression, [`dictionaries`] chooses a dictionary for each new segment from a [`sample`] of the values.
 //! [`savings`] finds the cold segments that still need one, and a sort takes them too.
@@ -47,6 +48,7 @@ mod savings;
 mod scan;
 mod short_streams;
 mod sort;
+mod sort_parts;
 mod sorted_run;
 mod source;
 mod stepwise;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::sort::SortState;
 use super::source::{frames_of, verified_header};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, Result};
 use crate::format::entry::{EntryHeader, Place, Subject};
 use crate::format::frame::FrameKind;
 use crate::format::range::RangeKey;
@@ -18,9 +18,6 @@ use crate::format::segment_header;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::Sequence;
 use crate::state::retention::load::{END_KEY, LOAD_NS_PER_BYTE, Load};
-use crate::write::batch::Batch;
-use crate::write::executor::Executor as _;
-use crate::write::job::Job;
 
 /// The idle sort leaves a load in the batch log for this long, so that a program which polls the commits, or a
 /// watch which has lost its connection, can read the end of the load.
@@ -56,9 +53,7 @@ impl Maintenance {
     /// The load in the batch log, if the store sorts. The statistics report an unreadable frame.
     fn sortable_load(&self) -> Option<Load> {
         let state = &self.state;
-        // A release commits under the compaction lock, so it would queue up behind a write that waits for a compaction.
-        let may_writes_wait = state.waits_for_space() || state.log.reserve.is_in_memory();
-        if !state.options.auto_compact || !state.options.auto_sort || may_writes_wait {
+        if !state.options.auto_compact || !state.options.auto_sort || self.may_writes_wait_for_compaction() {
             return None;
         }
         let mut load = None;
@@ -75,13 +70,9 @@ impl Maintenance {
         let examined = self.end_of_additions(load).map(|found| last_commit = found);
         self.state.background_errors.record("examining a load to sort", examined);
         let Some(last_commit) = last_commit else { return Ok(()) };
-        let mut batch = Batch::new();
-        batch.contents.put_system(END_KEY, last_commit.0.to_le_bytes()[..].into());
-        match self.committer.run(Job::Commit(Box::new(batch))) {
-            // A sort needs space anyway, and a requested compaction must go on to free some.
-            Err(error) if error.kind() == ErrorKind::DiskFull => return Ok(()),
-            committed => committed?,
-        };
+        if !self.record_for_sort(END_KEY, &last_commit.0.to_le_bytes())? {
+            return Ok(());
+        }
         self.state.give_up_load(last_commit)?;
         // The end of the load lies in the active segment, and only a sealed segment can be sorted.
         self.roll_if_compactable()

@@ -83,7 +83,7 @@ fn write_cost(inputs: &[Arc<Segment>]) -> u64 {
 
 /// How many inputs to sort first if a sort may write `bytes_max`. The parts are of equal size, because a
 /// small remainder would stay unsorted. For example, if 9 of 10 inputs fit, the first part has 5.
-fn first_part(inputs: &[Arc<Segment>], bytes_max: u64) -> usize {
+pub(super) fn first_part(inputs: &[Arc<Segment>], bytes_max: u64) -> usize {
     let fits = |count: &usize| write_cost(&inputs[..*count]) <= bytes_max;
     let count_max = (0..=inputs.len()).rev().find(fits).unwrap_or(0);
     if count_max == 0 {
@@ -190,6 +190,7 @@ impl Maintenance {
         sorts.last_checked = checked;
         if inputs.is_empty() && state.options.auto_sort {
             inputs = self.unsorted_segments(sealed, |chosen| self.count_fitting_disk(chosen));
+            self.keep_next_part(&mut inputs)?;
         }
 
         let cost = write_cost(&inputs);

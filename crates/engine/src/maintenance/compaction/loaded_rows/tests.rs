@@ -9,7 +9,7 @@ use crate::env::sim::SimClock;
 use crate::numbers::Sequence;
 use crate::{Batch, Durability, ErrorKind, Options, Retention, Store, WatchFilter};
 
-const COMMITS: u64 = 70;
+const COMMITS: u64 = 75;
 const COMMIT_ROWS: u64 = 1000;
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -84,6 +84,31 @@ fn f48_a_load_is_sorted_whole_by_a_compaction_or_after_a_rest() {
     rested.assert_is_sorted();
 }
 
+/// Each run began the whole sort anew, so a store whose runs were shorter than its sort stayed unsorted.
+#[test]
+fn f48_an_interrupted_sort_goes_on_in_parts_that_stay() {
+    let Loaded { mut store, options, dir, .. } =
+        load(Options::new().retention(Retention::Commits(0)), random_order, 0);
+    let mut log_mebibytes = Vec::new();
+    for is_interrupted in [true, true, false, false] {
+        store.close().unwrap();
+        store = options.open(dir.path()).unwrap();
+        let maintenance = &store.locked().maintenance;
+        if is_interrupted {
+            // This is all that an unfinished sort leaves behind.
+            maintenance.keep_next_part(&mut maintenance.inputs(&Default::default())).unwrap();
+        } else {
+            assert!(maintenance.sort_if_due(None).unwrap(), "{log_mebibytes:?}");
+        }
+        log_mebibytes.push(store.stats().log_bytes >> 20);
+    }
+    // The first part has about a quarter. The rest is short enough for one sort, which leaves only the active segment.
+    let [all, _, rest, active] = log_mebibytes[..] else { unreachable!() };
+    assert!(rest < all * 7 / 8 && rest > all / 2 && active <= 8, "{log_mebibytes:?}");
+    assert_eq!(store.iter().map(Result::unwrap).count() as u64, COMMITS * COMMIT_ROWS);
+    store.close().unwrap();
+}
+
 #[test]
 fn f48_only_a_fast_load_of_new_unsorted_rows_leaves_the_default_retention() {
     load(Options::new(), random_order, 2 * SECOND_NS).assert_keeps_its_commits("slow growth");
@@ -147,6 +172,7 @@ fn f48_the_end_of_a_sorted_load_stays_readable_until_a_prune() {
 
         store.prune(store.sequence().next()).unwrap();
         assert_eq!(loaded_value(&store).unwrap_err().kind(), ErrorKind::NotRetained);
+        store.close().unwrap();
     }
 }
 
