@@ -26,7 +26,7 @@ const READ_TIME: Duration = Duration::from_secs(3);
 /// The keys and values that a short run writes. An overwrite commits as many bytes at a time.
 const RUN_BYTES: u64 = 348_000;
 /// Enough runs that a store which saves its indexes only now and then has to do so.
-const SHORT_RUNS: u64 = 150;
+const SHORT_RUNS: u64 = 200;
 /// A process writes as much as this many short runs before its kill.
 const RUNS_BEFORE_KILL: u64 = 30;
 /// The steady overwrites end when they have written twice the data, or after this time.

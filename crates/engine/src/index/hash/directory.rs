@@ -217,6 +217,21 @@ impl Directory {
         copy.is_some_and(|copy| copy.copied[number % GROUP_PAGES].get().is_some())
     }
 
+    /// Prefetches a line of a page outside the directory. Only requests a page that no lookup has needed yet, so that the
+    /// disk reads of a batch overlap.
+    #[inline]
+    pub(super) fn prefetch(&self, number: u64, line: usize) {
+        if self.is_copied(number) {
+            return self.page(number).prefetch(line);
+        }
+        let Some(source) = &*self.source.load() else { return };
+        if !source.has_read(number) {
+            source.checkpoint.will_read(number..number + 1);
+        } else if let Some(page) = source.page(number) {
+            page.prefetch(line);
+        }
+    }
+
     /// The memory for a group of the checkpoint; `None` for a later group.
     fn copy_of(&self, group: u64) -> Option<&GroupCopy> {
         let new_copy = || {

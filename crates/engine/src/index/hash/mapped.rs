@@ -73,6 +73,14 @@ impl MappedPages {
         Some(MappedPage::new(bytes, starts))
     }
 
+    /// Whether [`Self::page`] has verified this page.
+    #[inline]
+    pub(super) fn has_read(&self, number: u64) -> bool {
+        let Ok(position) = usize::try_from(number) else { return false };
+        let group = self.groups.get(position / GROUP_PAGES).and_then(OnceLock::get);
+        group.is_some_and(|group| group[position % GROUP_PAGES].get().is_some())
+    }
+
     #[cold]
     fn new_group(&self) -> Box<MappedGroup> {
         self.memory_bytes.fetch_add(size_of::<MappedGroup>(), Ordering::Relaxed);

@@ -21,7 +21,7 @@ use crate::env::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::env::{Helpers, Scratch, Trigger};
 use crate::format::address::Address;
 use crate::index::hash::changes::{ChangeLog, SlotChange};
-use crate::index::hash::directory::{AnyPage, Directory, pages_of};
+use crate::index::hash::directory::{Directory, pages_of};
 use crate::index::hash::encoding;
 use crate::index::hash::encoding::TableHeader;
 use crate::index::hash::freeze::Freeze;
@@ -65,10 +65,7 @@ impl SlotTable {
     /// Prefetches the line `home` of a page that had no copy in memory when the probe started.
     #[inline(never)]
     pub(super) fn prefetch_mapped(&self, page: u64, home: usize) {
-        self.directory.with_page(page, |page| match page {
-            AnyPage::InMemory(page) => page.prefetch(home),
-            AnyPage::Mapped(page) => page.prefetch(home),
-        });
+        self.directory.prefetch(page, home);
     }
 
     /// Copies all groups of the checkpoint into memory now, if `count` changes would need most of them

@@ -17,7 +17,7 @@ use super::pointer::KeyChange;
 use super::seek::{Approach, Target};
 use super::separators::{Descent, partition};
 use super::sorted_run::Run;
-use crate::env::Scratch;
+use crate::env::{Scratch, will_read};
 use crate::format::bytes::length_u64;
 use crate::format::checkpoint::SectionKind;
 use crate::index::ordered::merge::Direction;
@@ -87,6 +87,7 @@ impl Run {
         let mut stripes = records.start / STRIPE_RECORDS..records.end.div_ceil(STRIPE_RECORDS);
         let is_verified = |stripe: usize| unverified.is_verified[stripe].load(Ordering::Relaxed);
         while !stripes.is_empty() && is_verified(stripes.start) {
+            self.will_read_stripe(stripes.start);
             stripes.start += 1;
         }
         if !records.is_empty() && !stripes.is_empty() && self.are_stripes_intact(unverified, &stripes) {
@@ -94,6 +95,26 @@ impl Run {
                 flag.store(true, Ordering::Relaxed);
             }
         }
+    }
+
+    /// Hints at the read of a stripe. Its pages may have been evicted since its verification.
+    fn will_read_stripe(&self, stripe: usize) {
+        let blocks = self.blocks_of(&(stripe..stripe + 1));
+        will_read(&self.keys.starts[blocks.start..self.keys.starts.len().min(blocks.end + 1)]);
+        will_read(
+            &self.pointers[(stripe * STRIPE_RECORDS).saturating_sub(1)..self.len().min(blocks.end * BLOCK)],
+        );
+        will_read(
+            self.keys
+                .bytes()
+                .get(self.keys.start(blocks.start)..self.keys.start(blocks.end))
+                .unwrap_or_default(),
+        );
+    }
+
+    /// The blocks that seeks in these stripes read.
+    fn blocks_of(&self, stripes: &Range<usize>) -> Range<usize> {
+        stripes.start * STRIPE_BLOCKS..self.keys.starts.len().min(stripes.end * STRIPE_BLOCKS + BLOCKS_AFTER)
     }
 
     /// Verifies only the entry pointers of these records, if the run is unverified.
@@ -118,8 +139,7 @@ impl Run {
         stripes: &Range<usize>,
     ) -> bool {
         let block_count = self.keys.starts.len();
-        let blocks =
-            stripes.start * STRIPE_BLOCKS..block_count.min(stripes.end * STRIPE_BLOCKS + BLOCKS_AFTER);
+        let blocks = self.blocks_of(stripes);
         let pointers = self.pointer_bytes(&(stripes.start * STRIPE_RECORDS..stripes.end * STRIPE_RECORDS));
         let starts = word_bytes(self.len() + blocks.start..self.len() + block_count.min(blocks.end + 1));
         checkpoint.will_read(*section, &starts);
