@@ -14,11 +14,9 @@ fn options() -> Options {
 /// One run loads the keys. The next one deletes the first, and replaces the second.
 fn write() -> Image {
     let (store, disk, clock) = create(options());
-    for first in (0..KEYS).step_by(100) {
-        let mut batch = Batch::new();
-        batch.put_all(&Vec::from_iter((first..first + 100).map(|number| (number.to_be_bytes(), ""))));
-        store.commit(batch).unwrap();
-    }
+    let mut batch = Batch::new();
+    batch.put_all(&Vec::from_iter((0..KEYS).map(|number| (number.to_be_bytes(), ""))));
+    store.commit(batch).unwrap();
     store.close().unwrap();
     let options = options().segment_bytes(4096).auto_compact(false).environment(environment(&disk, &clock));
     let store = options.open(STORE).unwrap();

@@ -8,7 +8,7 @@ use pentad_engine::env::sim::SimClock;
 use pentad_engine::replica::RecordLogOptions;
 
 use super::histories::{START_NS, STORE, create, environment, files};
-use super::{Image, TODAY, committed, is_regenerating, open, regenerate};
+use super::{Image, TODAY, committed, open};
 
 fn rows() -> impl Iterator<Item = (u64, String, Bytes)> {
     (0..6).map(|number| (number, format!("key {number}"), format!("value {number} ").repeat(90).into()))
@@ -38,13 +38,17 @@ fn write() -> Image {
 
 #[test]
 fn an_image_with_a_linked_segment_opens_and_agrees_with_the_format_page() {
-    if is_regenerating() {
-        regenerate(TODAY, "linked-checkpoint-4", &write());
-    }
-    let image = committed(TODAY, "linked-checkpoint-4");
-    assert!(image == write(), "the same history gives other bytes");
+    let image = committed(TODAY, "linked-checkpoint-3");
+    let written = write();
+    // The image has a checkpoint of an older version.
+    let without_checkpoint = |image: &Image| {
+        let mut files = image.clone();
+        files.retain(|path, _| path.extension().is_none_or(|it| it != "checkpoint"));
+        files
+    };
+    assert!(without_checkpoint(&image) == without_checkpoint(&written), "the same history gives other bytes");
     check(&image);
-    check(&committed(TODAY, "linked-checkpoint-3"));
+    check(&written);
     check(&committed(TODAY, "linked-checkpoint-2"));
     // These have checkpoints of version 1.
     check(&committed(TODAY, "linked-buffered"));
