@@ -112,7 +112,7 @@ pub(super) trait Lines {
         })
     }
 
-    /// The address of the first entry from a home line on that matches a fingerprint.
+    /// The address of an entry that matches a fingerprint, in the first line from `home` on that has one.
     #[cfg_attr(optimized, inline(always))]
     fn first(&self, home: usize, fingerprint: Fingerprint) -> Option<Address> {
         self.first_with_position(home, fingerprint).map(|(address, _)| address)
@@ -173,15 +173,18 @@ impl Lines for Page {
 
     /// Keeps no copy of the line, and loads the matching slot again. That slot may then have another entry, so
     /// only a caller that compares the key may race with the writer.
+    ///
+    /// Of several matches in a line it takes the last. That entry is usually the youngest, whose fingerprint is the
+    /// longest, so it least often belongs to another key.
     #[cfg_attr(optimized, inline(always))]
     fn first_with_position(&self, home: usize, fingerprint: Fingerprint) -> Option<(Address, SlotPosition)> {
         let home = home % LINES;
         let mut line = home;
         loop {
-            if let Some(slot) = fingerprint.among(&self.line(line)).next() {
+            if let Some(slot) = fingerprint.last_among(&self.line(line)) {
                 let position = SlotPosition { line, slot: slot % LINE_SLOTS };
                 let found = self.load(position);
-                if found.is_entry() {
+                if found != Slot::EMPTY && found != Slot::DELETED {
                     return Some((found.address(), position));
                 }
                 std::hint::cold_path();

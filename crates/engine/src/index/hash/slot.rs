@@ -86,6 +86,17 @@ impl Fingerprint {
         differing < 2 * end_bit
     }
 
+    /// The last slot of a line that matches this fingerprint.
+    #[inline]
+    pub(super) fn last_among(self, slots: &[Slot; LINE_SLOTS]) -> Option<usize> {
+        // Either bit of a pair stands for its slot.
+        let bit_pairs = cfg_select! {
+            loom => self.among(slots).0,
+            _ => u32::from(matching_fields(&slots.map(|slot| slot.0), self.0)),
+        };
+        Some(bit_pairs.checked_ilog2()? as usize / 2)
+    }
+
     /// The slots of a line that match this fingerprint.
     #[inline]
     pub(super) fn among(self, slots: &[Slot; LINE_SLOTS]) -> SlotMask {
@@ -247,6 +258,7 @@ mod tests {
             let one_by_one: Vec<usize> = (0..8).filter(|at| wanted.matches(slots[*at])).collect();
             let together: Vec<usize> = wanted.among(&slots).collect();
             assert_eq!(together, one_by_one, "{wanted:?} {slots:?}");
+            assert_eq!(wanted.last_among(&slots), one_by_one.last().copied(), "{wanted:?} {slots:?}");
         }
     }
 }

@@ -124,7 +124,8 @@ impl State {
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn choose_page(self, mixed: Mixed) -> PageChoice {
         // The low bits of the hash are set, so that those of the state do not count.
-        let mut is_split = (mixed.0 | LOW_BITS) < self.0;
+        let filled = mixed.0 | LOW_BITS;
+        let mut is_split = filled < self.0;
         let mut is_rewritten = false;
         if self.is_splitting() {
             std::hint::cold_path();
@@ -136,7 +137,8 @@ impl State {
             }
         }
         let consumed = self.level() + u32::from(is_split);
-        let page = page_of((mixed.0 >> 1 | 1 << 63) >> (63 - consumed));
+        // The rotation puts a 1 in front of the prefix.
+        let page = page_of(filled.rotate_right(1) >> (63 - consumed));
         PageChoice { page, consumed, is_rewritten }
     }
 
