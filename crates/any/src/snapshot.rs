@@ -82,9 +82,8 @@ with_blocking!(
         pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
             #[cfg(feature = "directory")]
             if let Some(snapshot) = engine_snapshot(&*self.view) {
-                return snapshot.get_bytes_then(key.as_ref(), |result| {
-                    result.map_err(pentad_local_backend::keyspace_error)
-                });
+                return snapshot
+                    .get_bytes(key.as_ref(), |result| result.map_err(pentad_local_backend::keyspace_error));
             }
             self.view.get(Lookup::Key(key.as_ref())).await
         }

@@ -79,7 +79,7 @@ impl Directory {
     #[doc(hidden)]
     #[inline]
     pub fn value(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        self.store.get_bytes_then(
+        self.store.get_bytes(
             key,
             #[inline(always)]
             move |result| match result {

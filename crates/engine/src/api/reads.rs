@@ -358,14 +358,19 @@ impl Store {
         Snapshot::now(&self.state(), self.keyspace)
     }
 
-    /// Passes the result of [`Store::get`] to `finish`, as [`Bytes`]. A conversion there saves copies of the result.
+    /// [`Store::get`] as [`Bytes`], with the caller's type of error. `convert` must return a found value as it is,
+    /// because most values bypass it. That saves copies of the result.
     #[doc(hidden)]
     #[cfg_attr(optimized, inline(always))]
-    pub fn get_bytes_then<R>(&self, key: &[u8], finish: impl FnOnce(Result<Option<Bytes>>) -> R) -> R {
+    pub fn get_bytes<E>(
+        &self,
+        key: &[u8],
+        convert: impl FnOnce(Result<Option<Bytes>>) -> Result<Option<Bytes>, E>,
+    ) -> Result<Option<Bytes>, E> {
         self.read_point(
             key,
             #[inline(always)]
-            move |reader, key| reader.get_bytes_then(key, finish),
+            move |reader, key| reader.get_bytes(key, convert),
         )
     }
 

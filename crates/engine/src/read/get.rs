@@ -127,20 +127,25 @@ impl<'a> PointReader<'a> {
         )
     }
 
-    /// [`Self::get_then`] for a caller that wants [`Bytes`].
+    /// [`Self::get`] for a caller that wants [`Bytes`] and has its own errors. A value of the short path is returned
+    /// without a copy in between. Any other result passes through `convert`.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn get_bytes_then<R>(self, key: &[u8], finish: impl FnOnce(Result<Option<Bytes>>) -> R) -> R {
+    pub(crate) fn get_bytes<E>(
+        self,
+        key: &[u8],
+        convert: impl FnOnce(Result<Option<Bytes>>) -> Result<Option<Bytes>, E>,
+    ) -> Result<Option<Bytes>, E> {
         let target = Target::Key(key);
         self.short_path(
             target,
             target.hash(),
-            Need::Value,
+            Need::SharedValue,
             #[inline(always)]
             move |answer| match answer {
-                Answer::Live(found) => finish(Ok(Some(found.map.share_lent(found.start, found.length)))),
-                Answer::Absent => finish(Ok(None)),
+                Answer::Live(found) => Ok(Some(found.map.share(found.start, found.length))),
+                Answer::Absent => convert(Ok(None)),
                 Answer::Unsure => self.cold_call(target, move |reader, target| {
-                    finish(reader.value(target).map(|value| value.map(Bytes::from)))
+                    convert(reader.value(target).map(|value| value.map(Bytes::from)))
                 }),
             },
         )

@@ -21,7 +21,7 @@ use crate::errors::keyspace_error;
 impl DirectView for DirectoryView {
     fn value(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let Self(snapshot) = self;
-        snapshot.get_bytes_then(key, |result| result.map_err(keyspace_error))
+        snapshot.get_bytes(key, |result| result.map_err(keyspace_error))
     }
 
     fn deadline(&self, key: &[u8]) -> Result<Option<u64>> {

@@ -38,7 +38,7 @@ use std::ptr::NonNull;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use memmap2::{MmapOptions, MmapRaw};
 
 use super::copies::Copies;
@@ -235,13 +235,12 @@ struct Whole {
 }
 
 impl Whole {
-    /// Unlike `Bytes::slice`, these steps are inlined.
+    /// The indices of these bytes, if they can be lent in place.
     #[cfg_attr(optimized, inline(always))]
-    fn cut(&self, start: usize, length: usize) -> Bytes {
-        let mut part = self.bytes.clone();
-        part.advance(start);
-        part.truncate(length);
-        part
+    fn range(&self, start: u64, length: u64) -> Option<Range<usize>> {
+        let end = likely_some!(start.checked_add(length));
+        require!(end <= self.bytes.len() as u64);
+        Some(usize::try_from(start).ok()?..usize::try_from(end).ok()?)
     }
 }
 
@@ -394,6 +393,12 @@ impl StoreMap {
         if LENDS_COPIES { self.slice(start, length) } else { self.in_place(start, length) }
     }
 
+    /// False only if [`Self::lend`] would refuse the bytes before `end`. They need not be written yet.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn may_lend(&self, end: u64) -> bool {
+        LENDS_COPIES || end <= self.map.lent as u64
+    }
+
     #[cfg_attr(optimized, inline(always))]
     fn in_place(&self, start: u64, length: u64) -> Option<&[u8]> {
         let end = likely_some!(start.checked_add(length));
@@ -415,22 +420,20 @@ impl StoreMap {
     /// If the bytes are not all mapped.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn share(&self, start: u64, length: u64) -> Bytes {
-        match self.in_place(start, length) {
-            Some(_) => self.share_in_place(start, length),
+        match self.whole.range(start, length) {
+            Some(range) => self.whole.bytes.slice(range),
             None => self.share_copy(start, length),
         }
     }
 
-    /// [`Self::share`] for bytes that [`Self::lend`] has returned.
+    /// Whether [`Self::lend`] would succeed. A [`Self::share`] after this test needs none of its own.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn share_lent(&self, start: u64, length: u64) -> Bytes {
-        if LENDS_COPIES { self.share(start, length) } else { self.share_in_place(start, length) }
-    }
-
-    #[cfg_attr(optimized, inline(always))]
-    #[expect(clippy::cast_possible_truncation, reason = "the bytes are in memory")]
-    fn share_in_place(&self, start: u64, length: u64) -> Bytes {
-        self.whole.cut(start as usize, length as usize)
+    pub(crate) fn can_share(&self, start: u64, length: u64) -> bool {
+        if LENDS_COPIES {
+            self.slice(start, length).is_some()
+        } else {
+            self.whole.range(start, length).is_some()
+        }
     }
 
     /// Like [`Self::share`], in a third of the instructions. `None` unless the bytes are in place.
@@ -474,7 +477,8 @@ impl HeldBytes {
     }
 
     pub(crate) fn into_bytes(self) -> Bytes {
-        self.whole.cut(self.bytes.addr().get() - self.whole.address, self.bytes.len())
+        let start = self.bytes.addr().get() - self.whole.address;
+        self.whole.bytes.slice(start..start + self.bytes.len())
     }
 }
 

@@ -7,8 +7,9 @@
 //! ```
 
 use super::packed::Packed;
-use super::{DEADLINE, FIXED, HASH_ONLY, KeyRevision, NAMESPACE, REVISION, TOMBSTONE};
+use super::{DEADLINE, FIXED, HASH_ONLY, KeyRevision, NAMESPACE, NAMESPACE_BYTES, REVISION, TOMBSTONE};
 use crate::format::bytes::u64_at;
+use crate::likely::likely_some;
 
 /// The flags of an entry, and its lengths.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +35,8 @@ pub(crate) enum Naming {
 impl Outline {
     /// The length of the fixed part.
     pub(crate) const BYTES: u64 = FIXED as u64;
+    /// A key begins within this many bytes: after a rank, a deadline, a key revision and a namespace.
+    pub(crate) const KEY_AT_MAX: u64 = Self::BYTES + 8 + 8 + KeyRevision::BYTES + NAMESPACE_BYTES;
     /// The offset of the checksum of the value.
     pub(crate) const CHECKSUM_AT: u64 = 8;
 
@@ -50,9 +53,9 @@ impl Outline {
         }
     }
 
-    /// [`Self::of`] for an entry that is not packed. For a packed one, [`Self::name_at`] returns `None`.
+    /// [`Self::of`] for an entry that is not packed.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn of_logged(fixed: &[u8]) -> Self {
+    fn of_logged(fixed: &[u8]) -> Self {
         let word = u64_at(fixed, 0);
         let flags = (word & 0xffff) as u16;
         let key_length = word >> 16 & 0xffff;
@@ -64,9 +67,18 @@ impl Outline {
     pub(crate) fn of_first_version(fixed: &[u8], naming: Naming, key_length: usize) -> Option<Self> {
         let word = u64_at(fixed, 0);
         let flags = naming as u16;
-        let key_length = key_length as u64;
+        let key_length = u64::from(likely_some!(u16::try_from(key_length).ok()));
         let outline = Self { flags, fields_at: Self::BYTES, key_length, payload_length: word >> 32 };
-        (((word & 0xffff_ffff) ^ u64::from(flags)).rotate_right(16) == key_length).then_some(outline)
+        (word & 0xffff_ffff == key_length << 16 | u64::from(flags)).then_some(outline)
+    }
+
+    /// [`Self::of_first_version`], but the entry may also have a key revision.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn of_lasting(fixed: &[u8], naming: Naming, key_length: usize) -> Option<Self> {
+        let word = u64_at(fixed, 0);
+        let first_version = (word & !u64::from(REVISION)).to_le_bytes();
+        let outline = Self::of_first_version(&first_version, naming, key_length)?;
+        Some(Self { flags: outline.flags | (word & 0xffff) as u16 & REVISION, ..outline })
     }
 
     /// From the start of the entry to its hash, namespace or key. `None` unless the entry has this `naming`, and is a

@@ -57,6 +57,7 @@ fn check_outline(bytes: &[u8], header: &EntryHeader<'_>) {
             _ => assert_eq!(subject, header.subject),
         }
         assert_eq!(at(outline.key_length), key_length);
+        assert!(name_at + 4 <= Outline::KEY_AT_MAX, "with the number of a namespace");
     }
 
     // The commonest entries must stay on the short path.
@@ -69,6 +70,10 @@ fn check_outline(bytes: &[u8], header: &EntryHeader<'_>) {
             header.moved.is_none() && header.revision.is_none() && header.deadline.is_none();
         assert_eq!(Outline::of_first_version(bytes, Naming::Key, key.len()).is_some(), is_first_version);
         assert!(Outline::of_first_version(bytes, Naming::Key, key.len() + 1).is_none());
+        let lasting = Outline::of_lasting(bytes, Naming::Key, key.len());
+        assert_eq!(lasting.is_some(), header.moved.is_none() && header.deadline.is_none());
+        assert!(lasting.is_none_or(|lasting| lasting.name_at(Naming::Key) == outline.name_at(Naming::Key)));
+        assert!(Outline::of_lasting(bytes, Naming::Key, key.len() + 1).is_none());
         assert!(Outline::of_first_version(bytes, Naming::NamespaceAndKey, key.len()).is_none());
     }
 }

@@ -108,17 +108,15 @@ impl Segment {
         }
     }
 
-    /// Whether a header whose first page is verified is known to be valid up to its end.
+    /// Whether the headers at these offsets are known to be valid. `false` may also mean that they span three pages.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn is_rest_verified(&self, entry_header: Range<u64>) -> bool {
-        if self.verified_keys().is_none() {
+    pub(crate) fn is_known_verified(&self, offsets: Range<u64>) -> bool {
+        let Some(end) = self.known_verified_end(offsets.start) else { return false };
+        if end == u64::MAX || offsets.end <= end {
             return true;
         }
-        // Without the hint, every read would compute the page.
         std::hint::cold_path();
-        let next_page = (entry_header.start / PAGE + 1) * PAGE;
-        entry_header.end <= next_page
-            || self.known_verified_end(next_page).is_some_and(|end| entry_header.end <= end)
+        self.known_verified_end(end).is_some_and(|end| offsets.end <= end)
     }
 
     /// Whether the header that lies at the offsets `entry_header` is valid. `verified_end` is the result of

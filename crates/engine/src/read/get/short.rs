@@ -38,6 +38,8 @@ const CACHE_LINE_BYTES: u64 = 64;
 pub(super) enum Need {
     Header,
     Value,
+    /// The value, for a caller that cuts it from the map itself.
+    SharedValue,
 }
 
 pub(super) enum Answer<'a> {
@@ -52,7 +54,7 @@ pub(super) enum Answer<'a> {
 pub(super) struct Found<'a> {
     pub(super) deadline: Option<Timestamp>,
     pub(super) length: u64,
-    /// The verified value, at the offset `start` of `map`. Empty if the read needs only the header.
+    /// The verified value, at the offset `start` of `map`. Empty unless the read needs [`Need::Value`].
     pub(super) bytes: &'a [u8],
     pub(super) map: &'a StoreMap,
     pub(super) start: u64,
@@ -117,33 +119,38 @@ impl PointReader<'_> {
         target: Target<'_>,
         need: Need,
     ) -> Option<Option<Found<'t>>> {
+        let key_length = match target {
+            Target::Key(key) | Target::KeyOrHash(key) => likely_some!(u16::try_from(key.len()).ok()),
+            Target::Hash(_) => 0,
+        };
         let segment: &Segment = likely_some!(table.in_slot(address.segment_slot()));
         let map = likely_some!(segment.kept_map());
         let offset = address.offset();
         match need {
             Need::Header => map.prefetch::<1>(offset + SHORT_HEADER_BYTES - 1),
-            Need::Value => map.prefetch::<2>(offset + CACHE_LINE_BYTES),
+            Need::Value | Need::SharedValue => map.prefetch::<2>(offset + CACHE_LINE_BYTES),
         }
         // The published state is read after the probe. So the entry was published and the newest of its key at some
         // moment of the call.
         require!(self.includes(segment, offset));
 
         // The first read of a page belongs to the general path, which tells the preload before it touches the page.
-        require!(segment.known_verified_end(offset).is_some());
+        require!(segment.is_known_verified(offset..offset + Outline::KEY_AT_MAX + u64::from(key_length)));
+        // An entry of the target is at least this long. For a first version, this test saves the next two.
+        require!(map.may_lend(offset + Outline::BYTES + u64::from(key_length)));
         let fixed = likely_some!(map.lend(offset, Outline::BYTES));
         let naming = if self.keyspace.is_own() { Naming::Key } else { Naming::NamespaceAndKey };
         let mut deadline = None;
         // Each branch has its own calls, in which the compiler uses what it knows of the outline.
-        let (length, header_end) = if let Target::Key(key) | Target::KeyOrHash(key) = target
-            && let Some(outline) = Outline::of_first_version(fixed, naming, key.len())
+        let (length, header_end) = if !matches!(target, Target::Hash(_))
+            && let Some(outline) = Outline::of_first_version(fixed, naming, key_length.into())
         {
-            let header_end = likely_some!(self.end_of_name(target, map, offset, outline));
-            require!(segment.is_rest_verified(offset..header_end));
-            (outline.payload_length, header_end)
+            (outline.payload_length, likely_some!(self.end_of_name(target, map, offset, outline)))
         } else {
             let outline = Outline::of(fixed);
             let header_end = likely_some!(self.end_of_name(target, map, offset, outline));
-            require!(segment.is_rest_verified(offset..header_end));
+            // A read by hash learns the length of the key only now.
+            require!(!matches!(target, Target::Hash(_)) || segment.is_known_verified(offset..header_end));
             if !outline.is_lasting() {
                 std::hint::cold_path();
                 let Some(at) = outline.deadline_at() else { return Some(None) };
@@ -178,7 +185,11 @@ impl PointReader<'_> {
             std::hint::cold_path();
             require!(is_valid(segment, offset, found.start, found.length, policy));
         }
-        found.bytes = likely_some!(map.lend(found.start, found.length));
+        if need == Need::SharedValue {
+            require!(map.can_share(found.start, found.length));
+        } else {
+            found.bytes = likely_some!(map.lend(found.start, found.length));
+        }
         Some(Some(found))
     }
 
@@ -215,7 +226,7 @@ impl PointReader<'_> {
         match target {
             Target::Key(key) | Target::KeyOrHash(key) => {
                 // The length of the caller's key is known before the entry arrives.
-                let length = u64::from(likely_some!(u16::try_from(key.len()).ok()));
+                let length = key.len() as u64;
                 require!(outline.key_length == length);
                 require!(are_equal(key, likely_some!(map.lend(key_at, length))));
                 Some(key_at + length)

@@ -11,9 +11,8 @@ use crate::format::{CHUNKED_ABOVE, UNIT};
 use crate::index::{CommitPosition, IndexKey, PreviousVersion, Version, VersionKind, are_equal, size_in};
 use crate::likely::{likely_some, require};
 use crate::log::segment_table::Table;
-use crate::numbers::Timestamp;
 
-/// The version at `address`, if it is a common entry of `name` that compaction has not moved.
+/// The version at `address`, if it is a value of `name` without a deadline that compaction has not moved.
 #[cfg_attr(optimized, inline(always))]
 pub(super) fn logged_version(
     table: &Table,
@@ -25,18 +24,19 @@ pub(super) fn logged_version(
     let map = likely_some!(segment.kept_map());
     let offset = address.offset();
     let verified_end = likely_some!(segment.known_verified_end(offset));
-    let outline = Outline::of_logged(likely_some!(map.lend(offset, Outline::BYTES)));
+    let fixed = likely_some!(map.lend(offset, Outline::BYTES));
 
-    let name_length = u64::from(likely_some!(u32::try_from(name.key.len()).ok()));
+    let name_length = name.key.len();
     let (naming, key_length) = match name.space {
         Space::Keys => (Naming::Key, name_length),
-        Space::Named => (Naming::NamespaceAndKey, name_length - Keyspace::BYTES as u64),
+        Space::Named => (Naming::NamespaceAndKey, name_length - Keyspace::BYTES),
         Space::Hashes => (Naming::Hash, 0),
         Space::NamedHashes | Space::System => return None,
     };
+    let outline = likely_some!(Outline::of_lasting(fixed, naming, key_length));
     let name_at = likely_some!(outline.name_at(naming));
-    let header_length = name_at + name_length;
-    require!(outline.key_length == key_length && outline.payload_length <= CHUNKED_ABOVE);
+    let header_length = name_at + name_length as u64;
+    require!(outline.payload_length <= CHUNKED_ABOVE);
     require!(offset + header_length <= verified_end);
     let header = likely_some!(map.lend(offset, header_length));
     let (fields, stored) = likely_some!(header.split_at_checked(usize::try_from(name_at).ok()?));
@@ -46,13 +46,6 @@ pub(super) fn logged_version(
         are_equal(name.key, stored)
     });
 
-    let kind = match outline.deadline_at() {
-        _ if outline.is_lasting() => VersionKind::Value { deadline: None },
-        Some(at) => {
-            VersionKind::Value { deadline: Some(Timestamp(u64_at(fields, usize::try_from(at).ok()?))) }
-        }
-        None => VersionKind::Tombstone,
-    };
     let revision = if outline.has_revision() {
         Some(likely_some!(KeyRevision::decode(fields.last_chunk()?)))
     } else {
@@ -71,7 +64,7 @@ pub(super) fn logged_version(
         address,
         bytes: layout.end - offset,
         size: size_in(name.space, name.key, outline.payload_length),
-        kind,
+        kind: VersionKind::Value { deadline: None },
         commit_position: CommitPosition::Offset(segment.log_offset(offset)),
     };
     Some(PreviousVersion { version, revision })
