@@ -10,7 +10,7 @@
 
 use std::cell::Cell;
 use std::marker::PhantomData;
-use std::mem::{ManuallyDrop, MaybeUninit};
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -18,11 +18,13 @@ use std::task::{Context, Poll};
 type Space = MaybeUninit<[usize; 3]>;
 
 /// The place for the spare cell of a thread.
+#[derive(Clone, Copy)]
 enum Spare {
     /// The thread would not free a cell when it ends.
     Unwanted,
     Wanted,
-    Kept(ManuallyDrop<Box<Space>>),
+    /// From `Box::into_raw`. The place owns the cell.
+    Kept(*mut Space),
 }
 
 thread_local! {
@@ -36,7 +38,8 @@ struct FreeSpare;
 impl Drop for FreeSpare {
     fn drop(&mut self) {
         if let Spare::Kept(cell) = SPARE.replace(Spare::Unwanted) {
-            drop(ManuallyDrop::into_inner(cell));
+            // SAFETY: the place has given up its cell.
+            unsafe { free_cell(cell) };
         }
     }
 }
@@ -52,10 +55,10 @@ where
     F: FnOnce() -> Poll<T> + Copy + Send + 'a,
 {
     const { assert!(size_of::<F>() <= size_of::<Space>() && align_of::<F>() <= align_of::<Space>()) };
-    let cell = Box::into_raw(match SPARE.replace(Spare::Wanted) {
-        Spare::Kept(cell) => ManuallyDrop::into_inner(cell),
+    let cell = match SPARE.replace(Spare::Wanted) {
+        Spare::Kept(cell) => cell,
         _ => new_cell(),
-    });
+    };
     // A reference to the future grants access to no bytes, so `Call::cell` needs the rights of this pointer.
     cell.expose_provenance();
     // SAFETY: `write` requires enough aligned space, which the assertion ensures. For a type without bytes,
@@ -67,21 +70,22 @@ where
 }
 
 #[cold]
-fn new_cell() -> Box<Space> {
+fn new_cell() -> *mut Space {
     if AT_EXIT.try_with(|_| ()).is_err() {
         // The thread is ending.
         SPARE.set(Spare::Unwanted);
     }
-    Box::new(Space::uninit())
+    Box::into_raw(Box::new(Space::uninit()))
 }
 
-/// Frees a cell that is not wanted, and puts the `former` state back.
+/// # Safety
+///
+/// `cell` must come from [`new_cell`], and the caller must own it.
 #[cold]
 #[inline(never)]
-fn refuse_cell(former: Spare) {
-    if let Spare::Kept(cell) = SPARE.replace(former) {
-        drop(ManuallyDrop::into_inner(cell));
-    }
+unsafe fn free_cell(cell: *mut Space) {
+    // SAFETY: `from_raw` requires a pointer from `into_raw` that is used once. The caller has promised that.
+    drop(unsafe { Box::from_raw(cell) });
 }
 
 impl<F> Call<F> {
@@ -105,11 +109,10 @@ impl<T, F: FnOnce() -> Poll<T> + Copy> Future for Call<F> {
 impl<F> Drop for Call<F> {
     #[inline(always)]
     fn drop(&mut self) {
-        // SAFETY: `from_raw` requires a pointer from `into_raw` that is used once. This future owns the cell.
-        let cell = unsafe { Box::from_raw(self.cell()) };
-        match SPARE.replace(Spare::Kept(ManuallyDrop::new(cell))) {
-            Spare::Wanted => {}
-            former => refuse_cell(former),
+        match SPARE.get() {
+            Spare::Wanted => SPARE.set(Spare::Kept(self.cell())),
+            // SAFETY: this future owns the cell.
+            _ => unsafe { free_cell(self.cell()) },
         }
     }
 }
