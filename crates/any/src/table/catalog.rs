@@ -139,7 +139,7 @@ struct Answer {
 }
 
 impl Answer {
-    #[inline]
+    #[inline(always)]
     fn covers(&self, access: Access<'_>, sequence: u64) -> bool {
         is_same_name(self.key_type, access.table.key_type)
             && (self.covers_puts || !access.is_put)

@@ -302,10 +302,11 @@ impl<K: TableKey, V: DeserializeOwned> Layout<K, V> {
     }
 
     /// Decodes the result of a get. An error for damage gets the typed key as its context.
-    #[inline]
+    #[inline(always)]
     pub(super) fn read_found(&self, key: &[u8], found: Result<Option<Bytes>>) -> Result<Option<V>> {
         match found {
             Err(error) if error.kind() == ErrorKind::Damaged => {
+                std::hint::cold_path();
                 Err(error.context(format!("cannot read {}", self.values.describe(key))))
             }
             found => self.read_optional(key, found?),
