@@ -29,11 +29,11 @@
 //! Invariant: an entry never takes more than [`FrameEntry::bytes_max`], so the space that the caller reserved
 //! suffices.
 
-mod zeroed_buffer;
+mod reused_buffer;
 
 use std::io::IoSlice;
 
-use self::zeroed_buffer::ZeroedBuffer;
+use self::reused_buffer::ReusedBuffer;
 use super::checkpoint::page_sums::PageSums;
 use super::frame_entry::{FrameEntry, FrameValue};
 use crate::env::File;
@@ -56,6 +56,14 @@ const WRITE_BYTES_MAX: usize = 8 << 20;
 /// The gathered parts of the buffer are hashed when they have this many bytes.
 const GATHERED_BYTES_MAX: usize = 4 << 10;
 
+/// [`UNIT`] as a length in memory.
+const WORD: usize = size_of::<u64>();
+
+#[cfg_attr(optimized, inline(always))]
+fn zero_last_word(bytes: &mut [u8]) {
+    *bytes.last_chunk_mut().expect("a header is longer than a word") = [0; WORD];
+}
+
 /// The checksums of the 64-KiB chunks of a value. Empty for a value that is stored in one piece.
 #[inline]
 fn chunk_sums(value: &[u8]) -> Vec<u32> {
@@ -77,8 +85,8 @@ pub(crate) struct EntryPosition {
 /// The buffers of a frame writer. They are reused for the next group, which saves page faults.
 #[derive(Debug, Default)]
 pub(crate) struct Buffers {
-    bytes: ZeroedBuffer,
-    hash_buffer: ZeroedBuffer,
+    bytes: ReusedBuffer,
+    hash_buffer: ReusedBuffer,
 }
 
 impl Buffers {
@@ -103,13 +111,13 @@ pub(crate) struct FrameWriter<'a> {
     /// The offset in the segment at which the first frame begins.
     start: u64,
     /// Everything except long values.
-    buffer: ZeroedBuffer,
+    buffer: ReusedBuffer,
     /// The values that are not copied into `buffer`, in order.
     long_values: Vec<LongValue<'a>>,
     /// Their total length.
     long_value_bytes: u64,
     /// Joins the salt and the parts of the body checksum, because a checksum call has a high fixed cost.
-    hash_buffer: ZeroedBuffer,
+    hash_buffer: ReusedBuffer,
 }
 
 /// A value that is written from the caller's memory.
@@ -170,6 +178,11 @@ impl<'a> FrameWriter<'a> {
         buffers.trim(Buffers::BUSY_BYTES_MAX);
     }
 
+    #[inline]
+    pub(crate) fn alignment(&self) -> u64 {
+        self.alignment
+    }
+
     /// The offset in the segment after all bytes so far. Between frames, the next frame begins there.
     pub(crate) fn position(&self) -> u64 {
         self.start + self.buffer.len() as u64 + self.long_value_bytes
@@ -186,8 +199,10 @@ impl<'a> FrameWriter<'a> {
     #[inline]
     fn pad_to(&mut self, position: u64) {
         let padding = usize::try_from(position - self.position()).expect("padding is short");
-        self.buffer.append_zeros(padding);
-        self.hash_buffer.append_zeros(padding);
+        if padding > 0 {
+            self.buffer.append_stale(padding).fill(0);
+            self.hash_buffer.append_stale(padding).fill(0);
+        }
     }
 
     /// Appends a frame with `entries`. Fills in the lengths and the number of entries in `header`. Calls
@@ -236,7 +251,7 @@ impl<'a> FrameWriter<'a> {
     pub(crate) fn open(&mut self, header: FrameHeader) -> OpenFrame {
         let offset = self.position();
         let buffer_index = self.buffer.len();
-        self.buffer.append_zeros(frame::BYTES);
+        self.buffer.append_stale(frame::BYTES);
         // The body checksum begins with the salt, and skips the header.
         self.hash_buffer.append(&header.salt(self.nonce, offset).bytes());
         let hasher = checksum::new_hasher();
@@ -352,24 +367,43 @@ impl<'a> FrameWriter<'a> {
         revision: Option<KeyRevision>,
     ) -> Option<EntryPosition> {
         require!(value.len() <= COPIED_BYTES_MAX);
+        // After a call, the compiler would forget what the caller has tested.
+        let is_packed_tightly = self.alignment == UNIT;
         frame.header.entries += 1;
         self.hash_if_due(&mut frame.hasher);
         let payload_length = u32::try_from(value.len()).expect("the value is short");
         let header =
             PlainHeader { name, deadline, revision, payload_length, checksum: checksum::plain(value) };
         let start = self.position();
-        let layout =
-            Layout::new(start, start + header.length() as u64, payload_length.into(), false, self.alignment);
-        let length_until = |offset: u64| usize::try_from(offset - start).expect("the entry is short");
-        let length = length_until(layout.end);
+        let padded = |length: usize| (length + WORD - 1) & !(WORD - 1);
+        let head_length = padded(header.length());
+        let gap = if is_packed_tightly { 0 } else { self.gap_before(start + head_length as u64, value) };
+        let length = head_length + gap + padded(value.len());
 
-        // The zeros that remain are the padding.
-        let (head, rest) = self.buffer.append_zeros(length).split_at_mut(length_until(layout.payload));
-        header.encode(head);
-        // The body checksum takes everything but the value.
-        copy_short(self.hash_buffer.append_zeros(length - value.len()), head);
+        // Each padding lies within one word, which is zeroed first and then overwritten in part.
+        let entry = self.buffer.append_stale(length);
+        zero_last_word(entry);
+        let (before_value, rest) = entry.split_at_mut(head_length + gap);
+        if gap > 0 {
+            before_value.fill(0);
+        }
+        zero_last_word(before_value);
+        header.encode(before_value);
         rest[..value.len()].copy_from_slice(value);
-        Some(EntryPosition { start, end: layout.end, linked_bytes: 0 })
+
+        // The body checksum takes everything but the value.
+        let hashed = self.hash_buffer.append_stale(length - value.len());
+        zero_last_word(hashed);
+        copy_short(hashed, before_value);
+        Some(EntryPosition { start, end: start + length as u64, linked_bytes: 0 })
+    }
+
+    /// The padding between a header that ends at the unit `head_end`, and its `value`.
+    #[cfg_attr(optimized, inline(always))]
+    fn gap_before(&self, head_end: u64, value: &[u8]) -> usize {
+        std::hint::cold_path();
+        let layout = Layout::new(head_end, head_end, value.len() as u64, false, self.alignment);
+        usize::try_from(layout.payload - head_end).expect("padding is short")
     }
 
     /// Appends a value, and leaves it out of the body checksum.
@@ -436,3 +470,6 @@ impl<'a> FrameWriter<'a> {
         up_to_last_value.chain([&self.buffer[last_part_start..]])
     }
 }
+
+#[cfg(test)]
+mod tests;
