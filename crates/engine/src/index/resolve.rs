@@ -173,7 +173,14 @@ impl<E: Entries> Index<E> {
         revisions: Revisions,
     ) {
         change.before = Some(previous.version);
-        if revisions == Revisions::Needed && change.counts_versions() && !previous.version.is_tombstone() {
+        if let Some(recorded) = previous.revision
+            && previous.version.is_readable()
+        {
+            change.revision = recorded;
+        } else if revisions == Revisions::Needed
+            && change.counts_versions()
+            && !previous.version.is_tombstone()
+        {
             change.revision = self.revision(|| change.name(), &previous, reader);
         }
     }
@@ -184,12 +191,7 @@ impl<E: Entries> Index<E> {
         self.find_previous(changes, Revisions::Skipped);
         let mut repeats = Repeats::default();
         repeats.reset(changes.len());
-        for at in 0..changes.len() {
-            let (earlier, rest) = changes.split_at_mut(at);
-            let change = &rest[0];
-            let (sequence, _) = change.rank;
-            repeats.note(&change.name(), sequence, earlier);
-        }
+        repeats.note_all(changes, 0, |_, _| {});
     }
 
     /// The key revision of the previous version; unknown if that version is unreadable. If compaction has

@@ -19,22 +19,26 @@ mod rows;
 
 use self::rows::{add_changes, number_changes};
 use super::committer::Committer;
-use super::evaluate::Plan;
+use super::evaluate::Rows;
 use super::item::ItemValue;
+use super::leader::group::Group;
 use super::linking::Linking;
 use super::planted;
 use super::step::Step;
 use crate::env::reserve_large;
+use crate::format::UNIT;
 use crate::format::address::Address;
 use crate::format::entry::{KeyRevision, PlainName};
 use crate::format::frame::{FrameHeader, FrameKind};
+use crate::format::limits::KEY_BYTES_MAX;
 use crate::format::space::Space;
 use crate::index::{Change, CommitPosition, IndexKey, Repeats, Revisions, SpanSet, Version};
+use crate::likely::{likely_some, require};
 use crate::log::feature_flags::Feature;
 use crate::log::frame_entry::{FrameEntry, FrameValue};
-use crate::log::frame_writer::{FrameWriter, OpenFrame};
+use crate::log::frame_writer::{EntryPosition, FrameWriter, OpenFrame};
 use crate::log::writer::LogWriter;
-use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
+use crate::numbers::{LogOffset, SegmentId, Sequence};
 
 /// The position of a written commit.
 #[derive(Debug)]
@@ -68,34 +72,50 @@ impl Encoded {
         self.streams.clear();
     }
 
-    /// Appends the entries of `plan` to its frame, and gives its `changes` their places in the log.
-    #[inline(never)]
+    /// Appends the frame of a commit. Its changes are those from `first` on, and the earlier ones belong to its group.
+    #[cfg_attr(optimized, inline(always))]
+    fn append_commit<'s>(
+        &mut self,
+        (writer, frames): (&mut LogWriter, &mut FrameWriter<'s>),
+        rows: &Rows<'s>,
+        (changes, first): (&mut [Change<'s>], usize),
+        records_revisions: bool,
+        linking: Option<&Linking>,
+    ) {
+        // A commit that has only system entries takes no sequence.
+        let kind = if rows.sequence.is_some() { FrameKind::Commit } else { FrameKind::Metadata };
+        let header = FrameHeader {
+            records_revisions: records_revisions && kind == FrameKind::Commit,
+            ..writer.next_header(kind, rows.sequence.unwrap_or_default(), rows.time)
+        };
+        number_changes(changes, first, &header, rows.time, &mut self.repeats);
+
+        let offset = frames.position();
+        let mut frame = frames.open(header);
+        self.append_entries(writer, (frames, &mut frame), rows, &mut changes[first..], linking);
+        frames.close(&mut frame);
+        let tail = writer.active.segment.log_offset(frames.position());
+        self.commits.push(WrittenCommit { sequence: rows.sequence, offset, tail });
+    }
+
+    /// Appends the entries of a commit to its frame, and gives its `changes` their places in the log.
+    #[cfg_attr(optimized, inline(always))]
     fn append_entries<'s>(
         &mut self,
         writer: &mut LogWriter,
         (frames, frame): (&mut FrameWriter<'s>, &mut OpenFrame),
-        plan: &'s Plan<'_>,
+        rows: &Rows<'s>,
         changes: &mut [Change<'s>],
         linking: Option<&Linking>,
     ) {
         let slot = writer.active.segment.slot();
         let base = writer.active.segment.base;
         for (ordinal, change) in changes.iter_mut().enumerate() {
-            planted::split_frame(writer, frames, frame, plan, ordinal);
-            // Here the form of the most common entry is a constant for the encoder.
-            let (start, bytes) = if let Some(value) = change.value
-                && change.space == Space::Keys
-                && change.version.is_lasting()
-                && let Some(position) = frames.append_plain(
-                    frame,
-                    PlainName::Key(change.key),
-                    value,
-                    None,
-                    stored_revision(change),
-                ) {
+            planted::split_frame(writer, frames, frame, rows, ordinal);
+            let (start, bytes) = if let Some(position) = append_common(frames, frame, change) {
                 (position.start, position.end - position.start)
             } else {
-                self.append_any((frames, frame), change, plan, ordinal, linking)
+                self.append_any((frames, frame), change, rows, ordinal, linking)
             };
             change.version.address = Address::at(slot, start);
             change.version.bytes = bytes;
@@ -104,13 +124,13 @@ impl Encoded {
         }
     }
 
-    /// Appends the entry `ordinal` of `plan`, of any form. Returns its offset, and its bytes on the disk.
+    /// Appends the entry `ordinal` of `rows`, of any form. Returns its offset, and its bytes on the disk.
     #[inline(never)]
     fn append_any<'s>(
         &mut self,
         (frames, frame): (&mut FrameWriter<'s>, &mut OpenFrame),
         change: &Change<'s>,
-        plan: &'s Plan<'_>,
+        rows: &Rows<'s>,
         ordinal: usize,
         linking: Option<&Linking>,
     ) -> (u64, u64) {
@@ -125,17 +145,36 @@ impl Encoded {
                 revision,
             }
         } else {
-            let item = &plan.items[ordinal - plan.blind_puts()];
+            let item = &rows.items[ordinal - rows.blind_puts];
             if let ItemValue::External { segment: stream, .. } = item.value {
                 self.streams.push(stream);
             }
             match linking {
-                Some(linking) if plan.has_shared => linking.entry(item, revision),
+                Some(linking) if rows.has_shared => linking.entry(item, revision),
                 _ => item.entry_with(revision),
             }
         };
         let position = frames.append(frame, &entry);
         (position.start, position.end - position.start + u64::from(position.linked_bytes))
+    }
+}
+
+/// Appends the entry of `change` if it has one of the two most common forms, which are constants for the encoder here.
+#[cfg_attr(optimized, inline(always))]
+fn append_common(
+    frames: &mut FrameWriter<'_>,
+    frame: &mut OpenFrame,
+    change: &Change<'_>,
+) -> Option<EntryPosition> {
+    let value = likely_some!(change.value);
+    require!(change.space == Space::Keys && change.version.is_lasting());
+    require!(frames.alignment() == UNIT);
+    // This always holds. It tells the compiler that no length overflows, which saves most bounds checks.
+    require!(change.key.len() <= KEY_BYTES_MAX);
+    let name = PlainName::Key(change.key);
+    match stored_revision(change) {
+        None => frames.append_plain(frame, name, value, None, None),
+        Some(revision) => frames.append_plain(frame, name, value, None, Some(revision)),
     }
 }
 
@@ -146,24 +185,26 @@ fn stored_revision(change: &Change<'_>) -> Option<KeyRevision> {
 }
 
 impl Committer {
-    /// Appends the frames of `steps` to `frames`, and fills `group` and `changes`, which must be empty. The
+    /// Appends the frames of `group` to `frames`, and fills `encoded` and `changes`, which must be empty. The
     /// frames have taken their numbers from `writer`, so the caller must write them, or poison the store.
     ///
-    /// `time` is the store time of the group. `linking` is set if entries may refer to values in a record log
-    /// instead of copying them.
+    /// `linking` is set if entries may refer to values in a record log instead of copying them.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn encode<'s>(
         &'s self,
-        (group, changes): (&mut Encoded, &mut Vec<Change<'s>>),
+        (encoded, changes): (&mut Encoded, &mut Vec<Change<'s>>),
         writer: &mut LogWriter,
         frames: &mut FrameWriter<'s>,
-        steps: &'s [Step<'_>],
-        time: Timestamp,
+        group: &Group<'s>,
         linking: Option<&Linking>,
     ) {
-        reserve_large(changes, steps.iter().map(Step::entries).sum());
+        let Group { steps, unconditional, time, entries, .. } = *group;
+        reserve_large(changes, entries);
+        if let Some(rows) = &unconditional {
+            add_changes(rows, changes);
+        }
         for plan in steps.iter().filter_map(Step::plan) {
-            add_changes(plan, changes);
+            add_changes(&plan.rows(), changes);
         }
 
         let is_in_deleted_range = self.deleted_ranges(steps);
@@ -174,10 +215,16 @@ impl Committer {
             }
         }
 
-        // Only a group that may write a key twice needs `group.repeats`.
-        let has_distinct_keys = matches!(steps, [Step::Commit(plan)] if plan.has_distinct_keys);
-        group.repeats.reset(if has_distinct_keys { 0 } else { changes.len() });
+        // Only a group that may write a key twice needs `encoded.repeats`.
+        let has_distinct_keys = match steps {
+            [Step::Commit(plan)] => plan.has_distinct_keys,
+            _ => unconditional.is_some_and(|rows| rows.has_distinct_keys),
+        };
+        encoded.repeats.reset(if has_distinct_keys { 0 } else { changes.len() });
         let records_revisions = self.state.log.feature_flags.is_enabled(Feature::KeyRevisions);
+        if let Some(rows) = &unconditional {
+            encoded.append_commit((writer, frames), rows, (changes, 0), records_revisions, linking);
+        }
         let mut end = 0;
         for step in steps {
             if let Step::Prune { retention_watermark, needs_frame: true, .. } = step {
@@ -186,23 +233,10 @@ impl Committer {
                 writer.state.retention_watermark = *retention_watermark;
             }
             let Some(plan) = step.plan().filter(|plan| plan.is_written()) else { continue };
-
-            // A commit that has only system entries takes no sequence.
-            let kind = if plan.sequence.is_some() { FrameKind::Commit } else { FrameKind::Metadata };
-            let header = FrameHeader {
-                records_revisions: records_revisions && kind == FrameKind::Commit,
-                ..writer.next_header(kind, plan.sequence.unwrap_or_default(), plan.time)
-            };
             let first = end;
             end += plan.entries();
-            number_changes(&mut changes[..end], first, &header, plan.time, &mut group.repeats);
-
-            let offset = frames.position();
-            let mut frame = frames.open(header);
-            group.append_entries(writer, (frames, &mut frame), plan, &mut changes[first..end], linking);
-            frames.close(&mut frame);
-            let tail = writer.active.segment.log_offset(frames.position());
-            group.commits.push(WrittenCommit { sequence: plan.sequence, offset, tail });
+            let changes = (&mut changes[..end], first);
+            encoded.append_commit((writer, frames), &plan.rows(), changes, records_revisions, linking);
         }
     }
 

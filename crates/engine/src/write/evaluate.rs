@@ -1,7 +1,7 @@
 //! Evaluates batches: checks their conditions and converts their operations to the entries of a frame.
 //!
-//! The group leader creates one `Evaluation` for a group of commits, and calls `plan` for each batch. Only a
-//! group of one [unconditional](is_unconditional) batch needs none. A batch passes through these steps:
+//! The group leader creates one `Evaluation` for a group of commits, and calls `plan` for each batch. Only the
+//! quick commit of an [unconditional](is_unconditional) batch needs none. A batch passes through these steps:
 //!
 //! 1. Its conditions are checked.
 //! 2. Each operation becomes items. A batch of blind [`puts`], which read nothing, takes a fast path.
@@ -25,6 +25,7 @@ mod keyspaces;
 mod plan;
 mod puts;
 mod ranges;
+mod rows;
 mod streams;
 mod system;
 
@@ -50,9 +51,10 @@ use crate::state::store_state::StoreState;
 
 pub(crate) use self::plan::Plan;
 use self::plan::check_entries;
-pub(crate) use self::puts::is_unconditional;
+pub(crate) use self::puts::{blind_bytes, is_unconditional};
 use self::ranges::DeletedRanges;
 pub(crate) use self::ranges::RangeDelete;
+pub(crate) use self::rows::Rows;
 
 /// The evaluation of one group.
 #[derive(Debug)]

@@ -12,7 +12,7 @@
 //!
 //! The size bound or a full disk can stop a group. `Committer::commit_group` then evicts or waits, and
 //! retries. If the queue is idle, the caller of a quick commit runs it at once, through [`Leader::try_lead`].
-//! Such a commit is short, and needs no sync.
+//! Such a commit is short, and needs no sync. If it is [unconditional](is_unconditional) too, it skips step 1.
 //!
 //! The *purpose* of a job says how much it may use of the disk reserve: puts have the weakest claim, then
 //! deletes, then maintenance.
@@ -22,7 +22,7 @@
 //! later commit.
 
 pub(crate) mod buffers;
-mod group;
+pub(super) mod group;
 mod grouping;
 pub(crate) mod recorded;
 mod writing;
@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 use self::buffers::GroupBuffers;
 use self::group::Group;
-use super::batch::Batch;
+use super::batch::{Batch, Outcome};
 use super::committer::Committer;
 use super::committer::size_bound::Shortfall;
 use super::evaluate::{Evaluation, is_unconditional};
@@ -76,7 +76,6 @@ enum Obstacle {
 }
 
 /// The result of evaluating the jobs of a group.
-#[derive(Default)]
 struct Evaluated {
     /// How many of the first jobs were evaluated. The next job, if any, waits for room under the size bound.
     job_count: usize,
@@ -98,14 +97,15 @@ impl Leader<Job, JobResult> for Committer {
         }
     }
 
-    fn try_lead(&self, job: &Job) -> Option<JobResult> {
-        // Only commits are quick.
-        job.batch()?;
-        let mut result = None;
-        self.try_commit_group(slice::from_ref(job), &mut [Step::empty()], Attempt::Quick, |job_result| {
-            result = Some(job_result)
-        });
-        result
+    fn try_lead(&self, job: &Job, result: &mut Option<JobResult>) {
+        match job {
+            Job::Commit(batch) if is_unconditional(&self.state, batch) => {
+                self.try_commit_unconditional(batch, result)
+            }
+            Job::Commit(_) => self.try_commit_alone(job, result),
+            // Only commits are quick.
+            Job::Sync | Job::Prune(_) => {}
+        }
     }
 
     #[cfg_attr(optimized, inline(always))]
@@ -151,6 +151,42 @@ impl Leader<Job, JobResult> for Committer {
 }
 
 impl Committer {
+    /// [`Leader::try_lead`] for a commit that needs an evaluation.
+    #[inline(never)]
+    fn try_commit_alone(&self, job: &Job, result: &mut Option<JobResult>) {
+        let report = |job_result| *result = Some(job_result);
+        self.try_commit_group(slice::from_ref(job), &mut [Step::empty()], Attempt::Quick, report);
+    }
+
+    /// [`Leader::try_lead`] for the most common commit, which needs no evaluation. Its group has no steps, so the
+    /// compiler removes all loops over them. A store that refuses writes leaves the error to the ordinary attempt.
+    // Behind the many tests of its caller, the compiler would take this path for rare.
+    #[inline(never)]
+    fn try_commit_unconditional(&self, batch: &Batch, result: &mut Option<JobResult>) {
+        let state = &*self.state;
+        let mut guard = self.writer();
+        let Some(writer) = guard.as_mut().filter(|_| state.lifecycle.check_writable().is_ok()) else {
+            std::hint::cold_path();
+            return;
+        };
+        let _held_time = state.commit_time.hold(writer.state.time);
+        let sequence = writer.state.last_sequence.next();
+        let mut group = Group::of_unconditional(state, batch, state.time.now(), sequence);
+        if !self.needs_only_a_write(writer, &group) {
+            std::hint::cold_path();
+            return;
+        }
+        group.is_prepared = true;
+        let written = self.write_group(writer, &group, &mut self.buffers());
+        if let Err(failure) = written {
+            std::hint::cold_path();
+            drop(guard);
+            *result = Some(Err(self.note_failure(failure)));
+            return;
+        }
+        *result = Some(Ok(Outcome { sequence: Some(sequence), ..Outcome::empty(writer.tail()) }));
+    }
+
     /// Evaluates and writes jobs as one group, or as several at the size bound. Appends their results in
     /// order.
     fn commit_group(&self, jobs: &[Job], results: &mut Vec<JobResult>) {
@@ -222,14 +258,7 @@ impl Committer {
         // Until the group is done, this guard keeps garbage collection from passing the time of the group.
         let _held_time = state.commit_time.hold(writer.state.time);
         let time = state.time.now();
-        let evaluated = match (jobs, &mut *steps) {
-            // The most common group needs nothing of an `Evaluation`, which is large.
-            ([job @ Job::Commit(batch)], [Step::Commit(plan)]) if is_unconditional(state, batch) => {
-                plan.take_unconditional(state, batch, time, writer.state.last_sequence);
-                Evaluated { job_count: 1, needs_sync: self.waits_for_disk(job), ..Evaluated::default() }
-            }
-            _ => self.evaluate(writer, &mut buffers, (jobs, steps), time, attempt),
-        };
+        let evaluated = self.evaluate(writer, &mut buffers, (jobs, steps), time, attempt);
         // A lookup may have found a part of the index lost. It then saw no keys, so the evaluation is void.
         if let Err(error) = state.lifecycle.check_open() {
             std::hint::cold_path();

@@ -8,7 +8,7 @@
 
 use super::committer::Committer;
 use super::encode::Encoded;
-use super::evaluate::Plan;
+use super::evaluate::Rows;
 use super::step::Step;
 use crate::format::frame::FrameKind;
 use crate::index::Change;
@@ -59,11 +59,11 @@ pub(super) fn publish_then_write(
 /// The number of entries in the first frame of a commit. Without a bug, these are all its entries. With
 /// [`Bug::SystemEntriesApart`], the system entries at its end are left out.
 #[inline]
-pub(super) fn entries_in_one_frame(plan: &Plan<'_>) -> usize {
-    if !planted(Bug::SystemEntriesApart) || plan.sequence.is_none() {
-        return plan.entries();
+pub(super) fn entries_in_one_frame(rows: &Rows<'_>) -> usize {
+    if !planted(Bug::SystemEntriesApart) || rows.sequence.is_none() {
+        return rows.len();
     }
-    plan.blind_puts() + plan.items.iter().take_while(|item| !item.key.is_system()).count()
+    rows.blind_puts + rows.items.iter().take_while(|item| !item.key.is_system()).count()
 }
 
 /// The encoder calls this before each entry, whose index is `ordinal`. With [`Bug::SystemEntriesApart`], it
@@ -73,12 +73,12 @@ pub(super) fn split_frame(
     writer: &mut LogWriter,
     frames: &mut FrameWriter<'_>,
     frame: &mut OpenFrame,
-    plan: &Plan<'_>,
+    rows: &Rows<'_>,
     ordinal: usize,
 ) {
-    if planted(Bug::SystemEntriesApart) && ordinal == entries_in_one_frame(plan) {
+    if planted(Bug::SystemEntriesApart) && ordinal == entries_in_one_frame(rows) {
         frames.close(frame);
-        *frame = frames.open(writer.next_header(FrameKind::Metadata, Sequence(0), plan.time));
+        *frame = frames.open(writer.next_header(FrameKind::Metadata, Sequence(0), rows.time));
     }
 }
 

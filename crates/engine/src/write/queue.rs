@@ -65,11 +65,9 @@ pub(crate) trait Leader<J, R> {
     /// Executes a group. Adds one result per job to the empty `results`, in their order.
     fn lead(&self, jobs: &[J], results: &mut Vec<R>);
 
-    /// Executes one job, if that is quick and waits for no disk. Otherwise changes nothing and returns
-    /// `None`.
-    fn try_lead(&self, _job: &J) -> Option<R> {
-        None
-    }
+    /// Executes one job, if that is quick and waits for no disk. Otherwise changes nothing, and leaves `result` empty.
+    /// A returned result would be copied several times.
+    fn try_lead(&self, _job: &J, _result: &mut Option<R>) {}
 
     /// Whether [`Leader::try_lead`] is likely to execute this job.
     fn is_quick(&self, _job: &J) -> bool {
@@ -185,17 +183,21 @@ impl<J, R> Queue<J, R> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn try_run(&self, job: J, leader: &dyn Leader<J, R>) -> Result<R, J> {
         if !leader.is_quick(&job) {
+            std::hint::cold_path();
             return Err(job);
         }
         let mut state = lock(&self.state);
         let is_idle = state.may_lead() && state.waiting.is_empty();
         if state.closed || !is_idle {
+            std::hint::cold_path();
             return Err(job);
         }
         state.is_led = true;
         drop(state);
-        let result = catch_unwind(AssertUnwindSafe(|| leader.try_lead(&job)))
-            .unwrap_or_else(|panic| Some(leader.panicked(panic_message(&*panic))));
+        let mut result = None;
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| leader.try_lead(&job, &mut result))) {
+            result = Some(leader.panicked(panic_message(&*panic)));
+        }
         let mut state = lock(&self.state);
         if state.waiting.is_empty() {
             // No job needs a leader, so there are no wakers to call.
@@ -206,12 +208,15 @@ impl<J, R> Queue<J, R> {
             std::hint::cold_path();
             self.step_down(state, &mut Vec::new());
         }
-        let Some(result) = result else { return Err(job) };
+        if result.is_none() {
+            std::hint::cold_path();
+            return Err(job);
+        }
         leader.group_finished();
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| leader.discard(job))) {
             drop(panic);
         }
-        Ok(result)
+        Ok(result.expect("the job was executed"))
     }
 
     /// Runs `job`: leads its group, or waits for the leader. `bytes` is the weight of the job towards the

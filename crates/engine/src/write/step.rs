@@ -36,6 +36,22 @@ pub(super) enum Step<'g> {
     },
 }
 
+impl Outcome {
+    /// The outcome of a job that has changed no key.
+    #[inline]
+    pub(super) fn empty(tail: LogOffset) -> Self {
+        Self {
+            applied: true,
+            sequence: None,
+            tail,
+            deleted: 0,
+            counter: None,
+            renewed: 0,
+            previous: Vec::new(),
+        }
+    }
+}
+
 impl<'g> Step<'g> {
     /// The step of a job before its evaluation.
     #[inline]
@@ -49,7 +65,7 @@ impl<'g> Step<'g> {
             Self::Commit(plan) if plan.is_written() => {
                 // A commit has one frame, unless a crash test has planted the bug that splits it.
                 // `frame::LENGTH` is the length of a frame's header.
-                let frames = if planted::entries_in_one_frame(plan) < plan.entries() { 2 } else { 1 };
+                let frames = if planted::entries_in_one_frame(&plan.rows()) < plan.entries() { 2 } else { 1 };
                 frames * frame::LENGTH + plan.bytes_max
             }
             Self::Prune { needs_frame: true, .. } => frame::LENGTH + WATERMARK_BYTES,
@@ -76,15 +92,6 @@ impl<'g> Step<'g> {
     /// the result out of the step.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn take_result(&mut self, tail: LogOffset) -> JobResult {
-        let empty_outcome = Outcome {
-            applied: true,
-            sequence: None,
-            tail,
-            deleted: 0,
-            counter: None,
-            renewed: 0,
-            previous: Vec::new(),
-        };
         match self {
             Self::Refused(error) => Err(error.clone()),
             Self::Commit(plan) => {
@@ -95,8 +102,8 @@ impl<'g> Step<'g> {
                 let previous = std::mem::take(&mut plan.previous);
                 Ok(Outcome { applied, sequence, tail, deleted, counter, renewed, previous })
             }
-            Self::Sync => Ok(empty_outcome),
-            Self::Prune { count, .. } => Ok(Outcome { deleted: *count, ..empty_outcome }),
+            Self::Sync => Ok(Outcome::empty(tail)),
+            Self::Prune { count, .. } => Ok(Outcome { deleted: *count, ..Outcome::empty(tail) }),
         }
     }
 }

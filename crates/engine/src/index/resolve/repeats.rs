@@ -1,13 +1,12 @@
 //! Finds the keys that a group of commits writes more than once.
 //!
-//! The caller resets the table for a group, and then notes each change in log order. The table answers with
+//! The caller resets the table for a group, and then notes the changes in log order. The table answers with
 //! the last earlier change of the same key. If one commit makes both changes, no view ever sees the earlier
 //! change, so it is marked as hidden.
 //!
 //! Invariant: of the changes that one commit makes to a key, all but the last are hidden.
 
-use crate::index::key::{Change, IndexKey};
-use crate::numbers::Sequence;
+use crate::index::key::Change;
 
 /// The last change of each key, in a hash table with linear probing that is at most a quarter full.
 #[derive(Debug, Default)]
@@ -44,22 +43,34 @@ impl Repeats {
         }
     }
 
-    /// Notes that `commit` changes a key. `earlier` are all changes of the group before this change.
+    /// Whether the group may have equal keys.
+    #[inline]
+    pub(crate) fn are_possible(&self) -> bool {
+        !self.slots.is_empty()
+    }
+
+    /// Notes the changes of the group from `first` on, which must have their ranks.
     ///
-    /// Returns the position of the last earlier change of that key, and hides it if `commit` made it too.
+    /// If a change repeats a key, this passes it to `repeated` with the last earlier change of that key. It hides the
+    /// earlier change if the same commit made both.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn note(
+    pub(crate) fn note_all<'a>(
         &mut self,
-        index_key: &IndexKey<'_>,
-        commit: Sequence,
-        earlier: &mut [Change<'_>],
-    ) -> Option<usize> {
-        let is_same_key =
-            |at: usize| earlier[at].space == index_key.space && earlier[at].key == index_key.key;
-        let at = self.replace(index_key.hash, earlier.len(), is_same_key)?;
-        let (earlier_commit, _) = earlier[at].rank;
-        earlier[at].is_hidden = earlier_commit == commit;
-        Some(at)
+        changes: &mut [Change<'a>],
+        first: usize,
+        mut repeated: impl FnMut(&mut Change<'a>, &Change<'a>),
+    ) {
+        for at in first..changes.len() {
+            let change = &changes[at];
+            let is_same_key =
+                |other: usize| changes[other].space == change.space && changes[other].key == change.key;
+            let Some(earlier) = self.replace(change.hash, at, is_same_key) else { continue };
+            std::hint::cold_path();
+            let [change, earlier] = changes.get_disjoint_mut([at, earlier]).expect("they are two changes");
+            let ((commit, _), (earlier_commit, _)) = (change.rank, earlier.rank);
+            earlier.is_hidden = earlier_commit == commit;
+            repeated(change, earlier);
+        }
     }
 
     /// Makes the change at `position` the last change of its key, and returns the position that it replaces.

@@ -11,20 +11,27 @@ use crate::format::frame::FrameHeader;
 use crate::index::{Change, CommitPosition, IndexKey, Repeats, Version, VersionKind, size_in};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::planted::{Bug, planted};
-use crate::write::evaluate::Plan;
-use crate::write::item::ItemValue;
+use crate::write::evaluate::Rows;
+use crate::write::item::{Item, ItemValue};
 
-/// Adds a change for each entry of a plan. Their ranks and their places in the log are still missing.
+/// Adds a change for each entry of a commit. Their ranks and their places in the log are still missing.
 #[cfg_attr(optimized, inline(always))]
-pub(super) fn add_changes<'s>(plan: &'s Plan<'_>, changes: &mut Vec<Change<'s>>) {
-    plan.each_blind_put(
+pub(super) fn add_changes<'s>(rows: &Rows<'s>, changes: &mut Vec<Change<'s>>) {
+    rows.each_blind_put(
         #[inline(always)]
         |name, value, deadline| {
             let size = size_in(name.space, name.key, value.len() as u64);
             push_in_place(changes, || unplaced(name, VersionKind::Value { deadline }, size, Some(value)));
         },
     );
-    for item in &plan.items {
+    if !rows.items.is_empty() {
+        add_items(rows.items, changes);
+    }
+}
+
+#[inline(never)]
+fn add_items<'s>(items: &'s [Item<'_>], changes: &mut Vec<Change<'s>>) {
+    for item in items {
         let value = if let ItemValue::Borrowed(value) = item.value { Some(value) } else { None };
         let (name, kind, size) = (item.name(), item.kind(), item.size());
         push_in_place(changes, || unplaced(name, kind, size, value));
@@ -40,7 +47,7 @@ fn unplaced<'s>(name: IndexKey<'s>, kind: VersionKind, size: u64, value: Option<
 
 /// Gives the changes from `first` on their ranks and their key revisions. They are the entries of the frame with
 /// `header`, and the changes before them are those of the earlier commits of the group.
-#[inline(never)]
+#[cfg_attr(optimized, inline(always))]
 pub(super) fn number_changes(
     changes: &mut [Change<'_>],
     first: usize,
@@ -48,25 +55,47 @@ pub(super) fn number_changes(
     time: Timestamp,
     repeats: &mut Repeats,
 ) {
-    let FrameHeader { sequence, records_revisions, .. } = *header;
-    for (at, ordinal) in (first..changes.len()).zip(0..) {
-        let (earlier, [change, ..]) = changes.split_at_mut(at) else {
-            unreachable!("`at` is below the length")
+    for (change, ordinal) in changes[first..].iter_mut().zip(0..) {
+        let commit = if change.space.is_versioned() {
+            header.sequence
+        } else {
+            std::hint::cold_path();
+            header.rank_of(change.subject())
         };
-        let commit = if change.space.is_versioned() { sequence } else { header.rank_of(change.subject()) };
         change.rank = (commit, ordinal);
-        // `note` hides an earlier change of the same key and commit from the index.
-        let counts_versions = records_revisions && change.counts_versions();
-        let next = |newest: Option<&Version>, revision: KeyRevision| {
-            let continues = counts_versions && newest.is_some_and(|newest| newest.is_live_at(time));
-            if continues { revision.next() } else { KeyRevision::first(sequence) }
-        };
-        change.revision = match repeats.note(&change.name(), commit, earlier) {
-            Some(at) if !planted(Bug::CountFromBeforeTheGroup) => {
-                std::hint::cold_path();
-                next(Some(&earlier[at].version), earlier[at].revision)
-            }
-            _ => next(change.before.as_ref(), change.revision),
-        };
+        change.revision = next_revision(change, change.before.as_ref(), change.revision, header, time);
     }
+    if repeats.are_possible() {
+        continue_repeats(changes, first, header, time, repeats);
+    }
+}
+
+/// Lets each change from `first` on continue the key revision of the group's last earlier change of its key.
+#[inline(never)]
+fn continue_repeats(
+    changes: &mut [Change<'_>],
+    first: usize,
+    header: &FrameHeader,
+    time: Timestamp,
+    repeats: &mut Repeats,
+) {
+    repeats.note_all(changes, first, |change, earlier| {
+        if !planted(Bug::CountFromBeforeTheGroup) {
+            change.revision = next_revision(change, Some(&earlier.version), earlier.revision, header, time);
+        }
+    });
+}
+
+/// The key revision of `change`, if the `newest` version of its key has `revision`.
+#[cfg_attr(optimized, inline(always))]
+fn next_revision(
+    change: &Change<'_>,
+    newest: Option<&Version>,
+    revision: KeyRevision,
+    header: &FrameHeader,
+    time: Timestamp,
+) -> KeyRevision {
+    let is_live = newest.is_some_and(|newest| newest.is_live_at(time));
+    let continues = is_live && header.records_revisions && change.counts_versions();
+    if continues { revision.next() } else { KeyRevision::first(header.sequence) }
 }

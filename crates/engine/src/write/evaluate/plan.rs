@@ -89,7 +89,7 @@ impl<'g> Plan<'g> {
         if self.entries() > BATCH_OPERATIONS_MAX && !self.has_shared {
             let inline_items =
                 self.items.iter().filter(|item| !matches!(item.value, ItemValue::External { .. }));
-            let inline_count = (self.blind_puts() + inline_items.count()) as u64;
+            let inline_count = (self.blind_puts + inline_items.count()) as u64;
             self.bytes_max -= inline_count * FrameEntry::SPARE_BYTES_IF_INLINE;
         }
     }
@@ -116,13 +116,8 @@ impl<'g> Plan<'g> {
     }
 
     #[inline]
-    pub(crate) fn blind_puts(&self) -> usize {
-        self.blind_puts
-    }
-
-    #[inline]
     pub(crate) fn entries(&self) -> usize {
-        self.blind_puts() + self.items.len()
+        self.blind_puts + self.items.len()
     }
 }
 

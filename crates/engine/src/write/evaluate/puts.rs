@@ -8,26 +8,23 @@
 //! same bytes.
 
 use super::plan::check_entries;
-use super::{Evaluation, Plan, deadline_at};
+use super::{Evaluation, Plan};
 use crate::compression::Compression;
 use crate::error::Result;
 use crate::format::CHUNKED_ABOVE;
-use crate::format::keyspace::{Keyspace, key_hash};
+use crate::format::keyspace::Keyspace;
 use crate::format::limits::BATCH_BYTES_MAX;
-use crate::format::space::Space;
-use crate::index::IndexKey;
 use crate::likely::likely_ok;
 use crate::log::frame_entry::FrameEntry;
-use crate::numbers::{Sequence, Timestamp};
 use crate::state::store_state::StoreState;
-use crate::write::batch::{Batch, Content, Operation};
+use crate::write::batch::{Batch, Operation};
 
 /// An unconditional batch stays so far below the limits of a commit that it needs no further check.
 const UNCONDITIONAL_PUTS_MAX: usize = 1 << 16;
 const UNCONDITIONAL_BYTES_MAX: u64 = BATCH_BYTES_MAX / 2;
 
-/// Whether a batch has only blind puts in one keyspace, and nothing that could refuse them or add to them. Alone in
-/// its group, such a batch needs no [`Evaluation`].
+/// Whether a batch has only blind puts in one keyspace, and nothing that could refuse them or add to them. As a quick
+/// commit, such a batch needs neither an [`Evaluation`] nor a [`Plan`].
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn is_unconditional(state: &StoreState, batch: &Batch) -> bool {
     let contents = &batch.contents;
@@ -85,77 +82,22 @@ impl<'g> Evaluation<'g> {
                 }
             }
         }
-        plan.take_blind_puts(self.state, batch);
+        plan.blind = Some(batch);
+        plan.blind_puts = batch.len();
+        (plan.bytes, plan.bytes_max) = blind_bytes(self.state, batch);
         // The batch passed its limits before it was queued. But that check did not count the namespace
         // numbers in the full keys, so the length can still be too great.
         if plan.bytes > BATCH_BYTES_MAX { check_entries(plan, batch, self.entries_max) } else { Ok(()) }
     }
 }
 
-impl<'g> Plan<'g> {
-    /// Fills an empty plan with a batch that [`is_unconditional`], as the commit after `last_sequence`.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn take_unconditional(
-        &mut self,
-        state: &StoreState,
-        batch: &'g Batch,
-        time: Timestamp,
-        last_sequence: Sequence,
-    ) {
-        self.applied = true;
-        self.time = time;
-        self.sequence = Some(last_sequence.next());
-        self.has_distinct_keys = batch.has_distinct_keys;
-        self.take_blind_puts(state, batch);
-    }
-
-    #[cfg_attr(optimized, inline(always))]
-    fn take_blind_puts(&mut self, state: &StoreState, batch: &'g Batch) {
-        let summary = &batch.contents.summary;
-        let alignment = state.log.identity.alignment.bytes();
-        self.blind = Some(batch);
-        self.blind_puts = batch.len();
-        self.bytes = summary.plain_bytes + (Keyspace::BYTES * summary.named_puts.unwrap_or(0)) as u64;
-        self.bytes_max = self.bytes + batch.len() as u64 * FrameEntry::plain(&[], &[]).bytes_max(alignment);
-    }
-
-    /// Calls `visit` with the key, the value and the deadline of each blind put, in order.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn each_blind_put(&self, mut visit: impl FnMut(IndexKey<'g>, &'g [u8], Option<Timestamp>)) {
-        let Some(&Batch { ref contents, mut keyspace, .. }) = self.blind else { return };
-        // The batch has prepared its full keys end to end, in the order of its puts.
-        let mut full_keys = contents.full_keys();
-        for operation in &contents.operations {
-            let (name, value, deadline) = match operation {
-                Operation::Put { key, value, expiry } => {
-                    let key = contents.bytes(*key);
-                    let hash = key_hash(key);
-                    let name = if keyspace.is_own() {
-                        IndexKey { space: Space::Keys, key, hash }
-                    } else {
-                        let hash = keyspace.mixed(hash);
-                        let full_key = full_keys.split_off(..Keyspace::BYTES + key.len());
-                        IndexKey { space: Space::Named, key: full_key.expect("it is prepared"), hash }
-                    };
-                    (name, value, deadline_at(self.time, *expiry, None))
-                }
-                Operation::PutHash { hash, value } => {
-                    (IndexKey { space: Space::Hashes, key: &hash.0, hash: hash.get() }, value, None)
-                }
-                Operation::Enter(place) => {
-                    keyspace = place.keyspace;
-                    continue;
-                }
-                _ => unreachable!("the summary counts the plain puts"),
-            };
-            let value = match value {
-                Content::Copied(span) => contents.bytes(*span),
-                Content::Bytes(bytes) => bytes,
-                Content::Stored(_) => unreachable!("the summary counts the plain puts"),
-            };
-            visit(name, value, deadline);
-        }
-    }
+/// The bytes of the keys and values of a batch of blind puts, and the most bytes that its entries take in a frame.
+#[cfg_attr(optimized, inline(always))]
+pub(crate) fn blind_bytes(state: &StoreState, batch: &Batch) -> (u64, u64) {
+    let summary = &batch.contents.summary;
+    let bytes = summary.plain_bytes + (Keyspace::BYTES * summary.named_puts.unwrap_or(0)) as u64;
+    let overhead_max = FrameEntry::plain(&[], &[]).bytes_max(state.log.identity.alignment.bytes());
+    (bytes, bytes + batch.len() as u64 * overhead_max)
 }
 
 #[cfg(test)]
@@ -163,6 +105,7 @@ mod tests {
     use std::time::Duration;
 
     use super::{Batch, Evaluation, Plan, is_unconditional};
+    use crate::write::evaluate::Rows;
     use crate::{Expect, Store};
 
     #[test]
@@ -174,11 +117,12 @@ mod tests {
         let mut puts = Batch::new();
         puts.put("a", "1").put("owned", vec![7; 40_000]).put_expiring("a", "2", Duration::from_secs(9));
         assert!(is_unconditional(state, &puts));
-        let [mut taken, mut evaluated] = [Plan::default(), Plan::default()];
-        taken.take_unconditional(state, &puts, time, store.sequence());
+        let taken = Rows::of_unconditional(&puts, time, store.sequence().next());
+        let mut evaluated = Plan::default();
         let mut evaluation = Evaluation::new(state, time, store.sequence(), [&puts].into_iter());
         evaluation.plan(&puts, &mut evaluated).unwrap();
-        assert_eq!(format!("{taken:?}"), format!("{evaluated:?}"));
+        assert_eq!(format!("{taken:?}"), format!("{:?}", evaluated.rows()));
+        assert!(evaluated.applied);
 
         let additions: [&dyn Fn(&mut Batch) -> &mut Batch; 6] = [
             &|batch| batch.when("a", Expect::Absent),
@@ -222,7 +166,7 @@ mod tests {
                     .unwrap();
                 assert_eq!(plan.blind.is_none(), batch.previous);
                 let mut entries = Vec::new();
-                plan.each_blind_put(|name, value, deadline| {
+                plan.rows().each_blind_put(|name, value, deadline| {
                     entries.push(format!("{name:?} {value:?} {deadline:?}"))
                 });
                 for item in &plan.items {

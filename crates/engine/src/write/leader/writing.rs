@@ -39,7 +39,7 @@ impl Committer {
             let linking = if group.is_prepared { None } else { self.prepare_write(writer, group)? };
             let mut frames = writer.begin();
             frames.reserve(entries, bytes);
-            self.encode((encoded, &mut changes), writer, &mut frames, steps, time, linking.as_ref());
+            self.encode((encoded, &mut changes), writer, &mut frames, group, linking.as_ref());
             // A lookup of this group may have met a lost part of the index, and taken a key for absent.
             likely_ok!(self.state.scratch.check().map_err(WriteFailure::Fatal));
             // This is a deliberate bug for the crash tests. An ordinary build removes the branch.

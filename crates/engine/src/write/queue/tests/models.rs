@@ -64,13 +64,13 @@ impl Leader<u64, Option<u64>> for Doubler {
         results.extend(jobs.iter().map(|job| Some(job * 2)));
     }
 
-    fn try_lead(&self, job: &u64) -> Option<Option<u64>> {
+    fn try_lead(&self, job: &u64, result: &mut Option<Option<u64>>) {
         let mut results = Vec::new();
         if *job != DECLINED {
             self.lead(&[*job], &mut results);
         }
         // For the declined job, this is `None`.
-        results.pop()
+        *result = results.pop();
     }
 
     fn is_quick(&self, job: &u64) -> bool {
