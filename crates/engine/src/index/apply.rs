@@ -35,7 +35,7 @@ const CACHED_CHANGES_MAX: usize = 256;
 /// The garbage and the changes of the counts that a group has caused so far.
 struct Tally<'a> {
     garbage: &'a mut GarbageQueue,
-    deltas: Deltas,
+    deltas: &'a mut Deltas,
     last_commit: Sequence,
 }
 
@@ -55,8 +55,8 @@ impl Tally<'_> {
         // the live keys know whether it still counts.
         let is_hidden =
             |version| ranges.is_some_and(|ranges| ranges.hides_from_any(space, change.key, version));
-        let counted = replaced.filter(|version| !is_hidden(version)).copied();
-        self.deltas.replace(space.keyspace(change.key), change.hash, counted, Some(change.version));
+        let counted = replaced.filter(|version| !is_hidden(version));
+        self.deltas.replace(space.keyspace(change.key), change.hash, counted, Some(&change.version));
         if let Some(replaced) = replaced {
             self.garbage.push_older(sequence, replaced.extent());
         }
@@ -86,11 +86,15 @@ impl<E: Entries> Index<E> {
         // such a key then counts as a new key; see `Tally::replace`.
         let ranges = self.range_tombstones();
         let has_ranges = !ranges.is_empty();
-        let deltas = if has_ranges { self.take_range_deltas() } else { Deltas::default() };
+        let mut deltas = Deltas::default();
+        if has_ranges {
+            std::hint::cold_path();
+            deltas = self.take_range_deltas();
+        }
         // The guard of the garbage queue is the writer lock.
         let mut garbage = self.writer();
         self.append_records(changes);
-        let mut tally = Tally { garbage: &mut garbage, deltas, last_commit: Sequence(0) };
+        let mut tally = Tally { garbage: &mut garbage, deltas: &mut deltas, last_commit: Sequence(0) };
         for chunk in changes.chunks(PREFETCHED_CHANGES) {
             if changes.len() > CACHED_CHANGES_MAX {
                 chunk.iter().for_each(|change| change.slot.prefetch());
@@ -98,19 +102,22 @@ impl<E: Entries> Index<E> {
             for change in chunk {
                 let is_common = change.space == Space::Keys
                     && change.version.is_lasting()
-                    && change.before.as_ref().is_none_or(Version::is_lasting)
                     && !change.is_hidden
                     && !has_ranges;
-                // Both branches take the same steps. In the first, the compiler omits those that cannot occur.
-                if is_common && self.make_newest_by_hint(change) {
-                    tally.replace(change, Space::Keys, change.before.as_ref(), None);
-                } else {
-                    self.apply_any(change, &mut tally, &ranges, dropped);
+                // All arms take the same steps. In the first two, the compiler omits those that cannot occur.
+                match &change.before {
+                    Some(before) if is_common && before.is_lasting() && self.make_newest_by_hint(change) => {
+                        tally.replace(change, Space::Keys, Some(before), None);
+                    }
+                    None if is_common && self.make_newest_by_hint(change) => {
+                        tally.replace(change, Space::Keys, None, None);
+                    }
+                    _ => self.apply_any(change, &mut tally, &ranges, dropped),
                 }
             }
         }
         // Update the count under the lock, so that it agrees with the versions for every holder of the lock.
-        self.live_keys().apply_deltas(tally.last_commit, &mut tally.deltas);
+        self.live_keys().apply_deltas(tally.last_commit, tally.deltas);
     }
 
     /// Steps 2 and 3 for a change of any kind.
@@ -188,7 +195,7 @@ impl<E: Entries> Index<E> {
         self.note_records_in(space);
         let records = changes.map(|change| (change.key, change.version.address, change.version.kind));
         let is_flush_due =
-            self.ordered(space).append(records, &self.keys_of(space), &self.merge_filter(space));
+            self.ordered(space).append(records, &self.keys_of(space), || self.merge_filter(space));
         if is_flush_due {
             self.flush_is_due.fire();
         }

@@ -284,7 +284,7 @@ impl<E: Entries> Index<E> {
         let mut last_commit = Sequence(0);
         for NewestVersion { keyspace, hash, rank, version } in newest.drain(..) {
             let previous = None;
-            deltas.replace(keyspace, hash, previous, Some(version));
+            deltas.replace(keyspace, hash, previous.as_ref(), Some(&version));
             let (sequence, _) = rank;
             last_commit = last_commit.max(sequence);
             self.insert_new_key(space, hash, version, rank);

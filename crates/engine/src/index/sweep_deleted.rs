@@ -115,7 +115,7 @@ impl<E: Entries> Index<E> {
                 // A key in a deleted range has already left the count. Any other key leaves it now: `replace`
                 // takes the old version, and `None` for no new one.
                 let counted = if ranges.hides_from_any(space, key, &newest) { None } else { Some(newest) };
-                deltas.replace(keyspace, hash, counted, None);
+                deltas.replace(keyspace, hash, counted.as_ref(), None);
             }
         }
         self.apply_deltas(NO_COMMIT, deltas);

@@ -165,23 +165,22 @@ impl Deltas {
         &mut self,
         keyspace: Keyspace,
         hash: u64,
-        before: Option<Version>,
-        after: Option<Version>,
+        before: Option<&Version>,
+        after: Option<&Version>,
     ) {
-        let is_plain = |version: Version| version.is_lasting();
-        let plain_size = |version: Option<Version>| match version {
-            Some(version) if is_plain(version) => version.size.cast_signed(),
+        let plain_size = |version: Option<&Version>| match version {
+            Some(version) if version.is_lasting() => version.size.cast_signed(),
             _ => 0,
         };
         self.add_size_change(keyspace, plain_size(after).wrapping_sub(plain_size(before)));
-        if before.is_some_and(is_plain) && after.is_some_and(is_plain) {
+        if before.is_some_and(Version::is_lasting) && after.is_some_and(Version::is_lasting) {
             // An overwrite without deadlines changes nothing else.
             return;
         }
-        if let Some(Version { kind, size, bytes, .. }) = before {
+        if let Some(&Version { kind, size, bytes, .. }) = before {
             self.add_transition(keyspace, hash, kind, Transition::Removed { size, bytes });
         }
-        if let Some(Version { kind, size, .. }) = after {
+        if let Some(&Version { kind, size, .. }) = after {
             self.add_transition(keyspace, hash, kind, Transition::Added { size });
         }
     }

@@ -50,10 +50,20 @@ impl<const N: usize> ChunkedQueue<N> {
 
     #[inline]
     pub(crate) fn push(&mut self, item: [u64; N]) {
+        while self.newest.len() == self.newest.capacity() {
+            self.grow_newest();
+        }
         self.newest.push_back(item);
         if self.newest.len() == CHUNK_ITEMS {
             self.end_chunk();
         }
+    }
+
+    /// Quadruples the capacity of `newest`, which copies a third of the items that doubling would.
+    #[cold]
+    fn grow_newest(&mut self) {
+        let length = self.newest.len();
+        self.newest.reserve_exact((4 * length).clamp(4, CHUNK_ITEMS) - length);
     }
 
     /// Moves the items of `newest` into a new chunk.

@@ -298,7 +298,7 @@ impl DeletedTotals {
     pub(crate) fn note(&mut self, space: Space, key: &[u8], version: Version) {
         // A key without a deadline is only counted, so its hash is not needed.
         let hash = if version.deadline().is_some() { space.hash(key) } else { 0 };
-        self.deltas.replace(space.keyspace(key), hash, Some(version), None);
+        self.deltas.replace(space.keyspace(key), hash, Some(&version), None);
         self.bytes += version.bytes;
         self.size += version.size;
     }

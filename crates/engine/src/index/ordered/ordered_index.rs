@@ -136,11 +136,11 @@ impl OrderedIndex {
     /// Adds the records of one or more commits, oldest first, and takes their keys out of the empty spans.
     /// Returns whether [`Self::flush_if_due`] has work.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn append<'k, E: Entries>(
+    pub(crate) fn append<'k, 'e, E: Entries + 'e>(
         &self,
         records: impl Iterator<Item = Record<&'k [u8]>> + Clone,
         keys: &SpaceKeys<'_, E>,
-        merge_filter: &VisibilityFilter<'_, E>,
+        merge_filter: impl FnOnce() -> VisibilityFilter<'e, E>,
     ) -> bool {
         let is_flush_due = self.runs.append(records.clone(), keys, merge_filter);
         self.empty_spans.cut(records.map(|(key, ..)| key));

@@ -49,25 +49,30 @@ impl Backlog {
     /// Whether the buffer may take the added records without a flush.
     #[cfg_attr(optimized, inline(always))]
     fn has_room_for(&self, added: BufferSize, scratch: &Scratch) -> bool {
-        let size = self.buffer.size().plus(added);
+        let before = self.buffer.size();
+        let size = before.plus(added);
         if size.is_within(BufferSize::SHORT) {
             return true;
         }
         // The buffer grows long only while no reader needs it.
         let may_grow = !self.is_read && size.is_within(BufferSize::MAX);
-        may_grow && scratch.has_memory_for(length_u64(BufferSize::MAX.memory_bytes()))
+        // A long buffer asks for memory again only after as many records as a short one holds.
+        let is_same_step =
+            before.records / BufferSize::SHORT.records == size.records / BufferSize::SHORT.records;
+        let has_asked = is_same_step && before.records > BufferSize::SHORT.records;
+        may_grow && (has_asked || scratch.has_memory_for(length_u64(BufferSize::MAX.memory_bytes())))
     }
 }
 
 impl RunList {
     /// Adds the records of one or more commits, oldest first. They must be newer than all earlier records.
-    /// Returns whether [`Self::flush_if_due`] has work.
+    /// Returns whether [`Self::flush_if_due`] has work. Only an append that flushes makes its `filter`.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn append<'k>(
+    pub(crate) fn append<'k, F: MergeFilter>(
         &self,
         records: impl Iterator<Item = Record<&'k [u8]>> + Clone,
         keys: &dyn Keys,
-        filter: &impl MergeFilter,
+        filter: impl FnOnce() -> F,
     ) -> bool {
         let added = BufferSize::of(records.clone());
         let mut backlog = self.backlog();
@@ -75,6 +80,7 @@ impl RunList {
             // Both paths below flush. The next buffer may grow long again, unless a reader needs it too.
             backlog.is_read = false;
             drop(backlog);
+            let filter = &filter();
             if !added.is_within(BufferSize::SHORT) {
                 self.push(records, keys, filter);
                 return false;

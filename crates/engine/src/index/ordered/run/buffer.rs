@@ -20,7 +20,7 @@ use super::builder::{Record, build_unsorted};
 use super::pointer::{EntryPointer, KeyChange};
 use super::seek::{Bounds, Target};
 use super::sorted_run::Run;
-use crate::env::{Scratch, push_in_place};
+use crate::env::Scratch;
 use crate::index::version::VersionKind;
 use crate::planted::{NewerBug, planted};
 
@@ -71,6 +71,9 @@ pub(crate) struct WriteBuffer {
 }
 
 impl WriteBuffer {
+    /// A buffer with this many records will probably fill.
+    const LOADING_RECORDS: usize = 4 * BufferSize::SHORT.records;
+
     pub(crate) fn len(&self) -> usize {
         self.records.len()
     }
@@ -82,15 +85,27 @@ impl WriteBuffer {
     /// Adds records, oldest first.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn extend<'k>(&mut self, records: impl Iterator<Item = Record<&'k [u8]>>) {
-        // A `for` loop would pass each record of a filtered iterator through memory.
-        records.for_each(
-            #[inline(always)]
-            |(key, address, kind)| {
-                let start = self.keys.len();
-                self.keys.extend_from_slice(key);
-                push_in_place(&mut self.records, || (start..start + key.len(), address, kind));
-            },
-        );
+        for (key, address, kind) in records {
+            while self.records.len() == self.records.capacity() {
+                self.grow();
+            }
+            let start = self.keys.len();
+            self.records.push((start..start + key.len(), address, kind));
+            self.keys.extend_from_slice(key);
+        }
+    }
+
+    /// Makes room for more records. A buffer that has reached [`Self::LOADING_RECORDS`] gets its whole capacity, which
+    /// saves the copies of several doublings. The system provides the pages only as they are written.
+    #[cold]
+    fn grow(&mut self) {
+        let BufferSize { records, key_bytes } = self.size();
+        if records >= Self::LOADING_RECORDS {
+            let expected_key_bytes = key_bytes.div_ceil(records) * BufferSize::MAX.records;
+            self.keys.reserve(expected_key_bytes.min(BufferSize::MAX.key_bytes).saturating_sub(key_bytes));
+            self.records.reserve(BufferSize::MAX.records.saturating_sub(records));
+        }
+        self.records.reserve(1);
     }
 
     pub(crate) fn is_sorted(&self) -> bool {

@@ -18,7 +18,7 @@ use crate::index::ordered::run::BufferSize;
 /// Commits one record, whose key is `number`. Returns whether a flush is due.
 fn append(runs: &RunList, log: &Log, number: usize) -> bool {
     let key = number.to_be_bytes();
-    runs.append([(&key[..], log.append(&key), VALUE)].into_iter(), log, &KeepAll)
+    runs.append([(&key[..], log.append(&key), VALUE)].into_iter(), log, || KeepAll)
 }
 
 /// The number of records that no run has yet. `current` counts them, and `size` does not.

@@ -33,7 +33,7 @@ pub(super) struct Pair {
 
 /// A merge filter with the addresses of the versions that merges may drop. A merge drops such a version only
 /// if it is replaced, or is a tombstone or has a deadline.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct MayGo(pub(super) HashSet<Address>);
 
 impl MergeFilter for MayGo {
@@ -57,7 +57,7 @@ impl Pair {
             self.keys.entry(key.clone()).or_default().insert(0, (address, *kind));
         }
         if self.is_buffered {
-            self.runs.append(records.into_iter(), &self.log, &self.may_go);
+            self.runs.append(records.into_iter(), &self.log, || self.may_go.clone());
         } else {
             self.runs.push(records.into_iter(), &self.log, &self.may_go);
         }

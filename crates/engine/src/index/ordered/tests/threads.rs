@@ -75,7 +75,7 @@ impl World {
                 newest[number] = self.log.append(&self.keys[number]);
                 records.push((&self.keys[number][..], newest[number], VALUE));
             }
-            self.runs.append(records.into_iter(), &self.log, &NewestOnly);
+            self.runs.append(records.into_iter(), &self.log, || NewestOnly);
             drop(newest);
             thread::yield_now();
         }
