@@ -100,9 +100,9 @@ impl Contents {
             value_bytes_max,
             ..
         } = self;
-        if !summary.owns_values && operations.len() > 1 {
+        if !summary.owns_values {
             // This saves a pass over the operations, which own nothing.
-            operations.drain(..).for_each(std::mem::forget);
+            std::mem::forget(operations.drain(..));
         }
         let vector_capacity =
             operations.capacity() + conditions.capacity() + range_conditions.capacity() + system.capacity();
@@ -116,9 +116,12 @@ impl Contents {
         buffer.clear();
         full_keys.clear();
         operations.clear();
-        conditions.clear();
-        range_conditions.clear();
-        system.clear();
+        // Most batches never had any of these.
+        if vector_capacity > operations.capacity() {
+            conditions.clear();
+            range_conditions.clear();
+            system.clear();
+        }
         *place = None;
         *value_bytes_max = None;
         *summary = Summary::default();
@@ -188,7 +191,7 @@ impl Contents {
         let start = self.buffer.len();
         self.buffer.extend_from_slice(key);
         self.buffer.extend_from_slice(value);
-        (Span { start, length: key.len() }, Span { start: start + key.len(), length: value.len() })
+        Span::of_row(start, key, value)
     }
 
     /// Adds a put whose key and value are in the buffer already.
@@ -200,12 +203,6 @@ impl Contents {
             Expiry::Keep => self.note_kept_deadline(),
             _ => self.summary.note_plain_put(key.length + value.length),
         }
-        self.push_buffered(key, value, expiry);
-    }
-
-    /// [`Self::put_buffered`] for a caller that updates the summary itself.
-    #[cfg_attr(optimized, inline(always))]
-    fn push_buffered(&mut self, key: Span, value: Span, expiry: Expiry) {
         push_in_place(&mut self.operations, || Operation::Put { key, value: Content::Copied(value), expiry });
     }
 

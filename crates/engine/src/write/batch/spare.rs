@@ -24,12 +24,14 @@ thread_local! {
 
 impl Batch {
     /// An empty batch: the spare of this thread, or else one from the pool, or else a new one.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn spare() -> Box<Self> {
         // `try_with` fails in a thread that is ending.
-        if let Ok(Some(own)) = SPARE.try_with(Cell::take) {
-            return own;
-        }
+        if let Ok(Some(own)) = SPARE.try_with(Cell::take) { own } else { Self::pooled_or_new() }
+    }
+
+    #[cold]
+    fn pooled_or_new() -> Box<Self> {
         let pooled = POOL.try_lock().ok().and_then(|mut pool| pool.pop());
         pooled.unwrap_or_default()
     }

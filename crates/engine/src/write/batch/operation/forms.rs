@@ -19,6 +19,14 @@ pub(crate) struct Span {
     pub(in crate::write::batch) length: usize,
 }
 
+impl Span {
+    /// The spans of a key at `start`, and of its value right after it.
+    #[inline]
+    pub(super) fn of_row(start: usize, key: &[u8], value: &[u8]) -> (Self, Self) {
+        (Self { start, length: key.len() }, Self { start: start + key.len(), length: value.len() })
+    }
+}
+
 /// The value of a put.
 #[derive(Clone, Debug)]
 pub(crate) enum Content {

@@ -7,7 +7,7 @@
 //! it needs the full key of each put. `prepare_full_keys` builds those beforehand, on the thread of the
 //! caller.
 
-use super::{COPIED_BORROWED_MAX, Contents, Operation, is_short_row};
+use super::{COPIED_BORROWED_MAX, Content, Contents, Operation, Span, is_short_row};
 use crate::env::{BURST, prefetch_lines};
 use crate::format::keyspace::Keyspace;
 use crate::format::limits::BATCH_BYTES_MAX;
@@ -89,11 +89,19 @@ impl Contents {
 
         self.reserve_bytes(usize::try_from(bytes).expect("the rows are within the limit of a batch"));
         let start = self.buffer.len();
-        for (at, (key, value)) in rows.iter().enumerate() {
-            prefetch_values(rows, at);
-            let (key, value) = self.copy_row(key.as_ref(), value.as_ref());
-            self.push_buffered(key, value, Expiry::Never);
+        for (number, burst) in rows.chunks(BURST).enumerate() {
+            prefetch_values(rows, number * BURST);
+            for (key, value) in burst {
+                self.copy_row(key.as_ref(), value.as_ref());
+            }
         }
+        // In a loop of their own, without calls, the operations need no check of the capacity.
+        let mut next = start;
+        self.operations.extend(rows.iter().map(|(key, value)| {
+            let (key, value) = Span::of_row(next, key.as_ref(), value.as_ref());
+            next = value.start + value.length;
+            Operation::Put { key, value: Content::Copied(value), expiry: Expiry::Never }
+        }));
         self.summary.note_plain_puts(rows.len(), self.buffer.len() - start, longest_key, longest_value);
     }
 
