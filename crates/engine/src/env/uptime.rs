@@ -74,15 +74,23 @@ pub(super) fn awake_ns() -> u64 {
 /// Reads a clock of the system, in nanoseconds. A negative time reads as 0.
 #[cfg(unix)]
 #[inline]
+#[expect(clippy::cast_sign_loss, reason = "the nanoseconds of a `timespec` are not negative")]
 pub(super) fn read_ns(clock: libc::clockid_t) -> u64 {
+    const SECOND_NS: u64 = 1_000_000_000;
+    const SECONDS_END: u64 = u64::MAX / SECOND_NS;
     // SAFETY: `zeroed` requires that zeros are a valid value. `timespec` consists of integers.
     let mut time: libc::timespec = unsafe { std::mem::zeroed() };
     // SAFETY: `clock_gettime` requires a pointer that is valid for a write.
     let result = unsafe { libc::clock_gettime(clock, &raw mut time) };
-    assert_eq!(result, 0, "the system has the clock {clock}");
-    let Ok(seconds) = u64::try_from(time.tv_sec) else { return 0 };
-    let nanoseconds = u64::try_from(time.tv_nsec).unwrap_or(0);
-    seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds)
+    assert!(result == 0, "the system has the clock");
+    match u64::try_from(time.tv_sec) {
+        // In this range nothing overflows, so one comparison replaces the saturating arithmetic.
+        Ok(seconds @ ..SECONDS_END) => seconds * SECOND_NS + time.tv_nsec as u64,
+        outside => {
+            std::hint::cold_path();
+            if outside.is_ok() { u64::MAX } else { 0 }
+        }
+    }
 }
 
 #[cfg(all(test, unix))]

@@ -37,7 +37,7 @@ impl Salt {
 
     /// The salted checksum of a frame header. Each call of the CRC has a high fixed cost, so salt and header
     /// are joined and hashed in one call.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn sum_of_header(&self, header: &[u8; COVERED_HEADER_BYTES]) -> u32 {
         let mut salted_header = [0; SALT_BYTES + COVERED_HEADER_BYTES];
         salted_header[..SALT_BYTES].copy_from_slice(&self.bytes());

@@ -13,6 +13,7 @@ use super::checksum::{Nonce, Salt};
 use super::entry::Subject;
 use super::identity::LogKind;
 use super::{NUMBERS_END, UNIT};
+use crate::likely::{likely_some, require};
 use crate::numbers::{FrameNumber, Sequence, Timestamp};
 
 pub(crate) const LENGTH: u64 = BYTES as u64;
@@ -189,6 +190,7 @@ impl FrameHeader {
 
     /// Decodes the header at `offset` of a segment, and returns it with the checksum of the body. Returns
     /// `None` if a field is invalid or the checksum of the header fails.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn decode(bytes: &[u8], nonce: Nonce, offset: u64) -> Option<(Self, u32)> {
         // The fields come first, because the salt needs the epoch and the frame number.
         let header = Self::decode_verified(bytes)?;
@@ -202,12 +204,10 @@ impl FrameHeader {
     /// Decodes a header without computing its checksum; `None` if a field is invalid. This function verifies
     /// no checksum despite its name: the caller has verified this header before, or does so next, as `decode`
     /// does.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn decode_verified(bytes: &[u8]) -> Option<Self> {
-        if (bytes.len() as u64) < LENGTH {
-            return None;
-        }
-        let kind = FrameKind::from_code(bytes[KIND_AT])?;
+        require!(bytes.len() as u64 >= LENGTH);
+        let kind = likely_some!(FrameKind::from_code(bytes[KIND_AT]));
         let header = Self {
             kind,
             entries: u32_at(bytes, ENTRIES_AT),
@@ -223,13 +223,10 @@ impl FrameHeader {
         // A search for frames tries every eighth byte. These checks reject most such places without a
         // checksum.
         let has_valid_flags = bytes[FLAGS_AT] == 0 || (header.records_revisions && kind == FrameKind::Commit);
-        if !has_valid_flags {
-            return None;
-        }
-        if u16_at(bytes, HEADER_LENGTH_AT) != RECORDED_LENGTH || u32_at(bytes, GROUP_ID_AT) != 0 {
-            return None;
-        }
-        header.has_valid_numbers().then_some(header)
+        require!(has_valid_flags);
+        require!(u16_at(bytes, HEADER_LENGTH_AT) == RECORDED_LENGTH && u32_at(bytes, GROUP_ID_AT) == 0);
+        require!(header.has_valid_numbers());
+        Some(header)
     }
 
     /// Whether a writer could have produced the numbers of this header.

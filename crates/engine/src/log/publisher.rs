@@ -280,7 +280,7 @@ impl LogWriter {
     }
 
     /// Makes all frames of the log visible to other processes.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn publish(&mut self) -> std::result::Result<(), WriteFailure> {
         let Some(head) = &self.head else { return Ok(()) };
         let stored = self.context.reserve.overwrite(

@@ -70,6 +70,7 @@ impl StoreTime {
 
     /// A time that tells correctly whether `deadline` has passed. For a distant deadline it is a coarse
     /// reading, which is cheaper than the precise store time.
+    #[inline]
     pub(crate) fn now_for(&self, deadline: Timestamp) -> Timestamp {
         if let Some((wall, monotonic)) = self.clock.coarse_ns() {
             let ahead_ns = self.ahead_of_monotonic_ns.load(Ordering::Relaxed);
@@ -83,12 +84,13 @@ impl StoreTime {
 
     /// The current store time. If the wall clock is ahead, this reading also advances store time for good.
     pub(crate) fn now(&self) -> Timestamp {
-        if !self.clock.drives_store_time() {
+        let clock = &*self.clock;
+        if !clock.drives_store_time() {
             return Timestamp(self.ahead_of_monotonic_ns.load(Ordering::Relaxed));
         }
         // The wall clock is read first, so a pause of this thread cannot look like a jump forwards.
-        let wall = self.clock.wall_ns();
-        let monotonic = self.clock.monotonic_ns();
+        let wall = clock.wall_ns();
+        let monotonic = clock.monotonic_ns();
         let wall_ahead_ns = wall.saturating_sub(monotonic);
         let mut ahead_ns = self.ahead_of_monotonic_ns.load(Ordering::Relaxed);
         if wall_ahead_ns > ahead_ns {

@@ -292,12 +292,17 @@ pub trait File: Debug + Send + Sync {
 const INTERRUPTIONS_MAX: u32 = 64;
 
 /// Repeats a call while signals interrupt it.
-#[inline]
+#[cfg_attr(optimized, inline(always))]
 pub(crate) fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for _ in 0..INTERRUPTIONS_MAX {
         match call() {
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-            result => return result,
+            Ok(value) => return Ok(value),
+            Err(e) => {
+                std::hint::cold_path();
+                if e.kind() != io::ErrorKind::Interrupted {
+                    return Err(e);
+                }
+            }
         }
     }
     call()
@@ -350,7 +355,7 @@ impl dyn File + '_ {
     }
 
     /// Writes all of `buffer` at `offset`, despite short writes and interruptions.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub fn write_all_at(&self, mut buffer: &[u8], mut offset: u64) -> io::Result<()> {
         while !buffer.is_empty() {
             let count = uninterrupted(|| self.write_at(buffer, offset))?;

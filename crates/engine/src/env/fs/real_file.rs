@@ -62,7 +62,11 @@ impl File for RealFile {
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
         self.writeback.check()?;
-        let count = self.file.write_at(buffer, offset)?;
+        let count = cfg_select! {
+            // The C library adds a point of cancellation, which costs each commit two locked instructions.
+            target_os = "linux" => rustix::io::pwrite(&*self.file, buffer, offset)?,
+            _ => self.file.write_at(buffer, offset)?,
+        };
         self.writeback.after_write(&self.file, offset..offset + count as u64);
         Ok(count)
     }
