@@ -29,6 +29,8 @@
 /// Both methods get the same description, but each gets only its own example. An example is the comment after
 /// `#[blocking_example]` or `#[async_example]`, without fences. It can use an empty `store`, and a
 /// `directory` for further files. The only other attribute that a method may have is `#[inline]`.
+///
+/// After its body, a method may have `blocking { ... }`, which is then the body of its blocking form.
 macro_rules! with_blocking {
     // The main rule. `$receiver` matches the words after the `&`: `self`, or `mut self`.
     (
@@ -43,6 +45,7 @@ macro_rules! with_blocking {
             pub async fn $name:ident$(<$($lifetime:lifetime)? $($generic:ident: $generic_bound:path)?>)?(
                 &$($receiver:ident)+ $(, $input:ident: $input_type:ty)* $(,)?
             ) -> $output:ty $body:block
+            $(blocking $blocking_body:block)?
         )*}
     ) => {
         // The asynchronous methods, with their bodies. Hidden lines set up each example.
@@ -90,7 +93,9 @@ macro_rules! with_blocking {
             pub fn $name$(<$($lifetime)? $($generic: $generic_bound)?>)?(
                 &$($receiver)+ $(, $input: $input_type)*
             ) -> $output {
-                pentad_keyspace::wait(with_blocking!(@self $($receiver)+).inner().$name($($input),*))
+                with_blocking!(@first $($blocking_body)? {
+                    pentad_keyspace::wait(with_blocking!(@self $($receiver)+).inner().$name($($input),*))
+                })
             }
         )*}
     };
@@ -98,6 +103,8 @@ macro_rules! with_blocking {
     (#$attribute:tt impl $type:ty { $($methods:tt)* }) => {
         with_blocking!(#$attribute impl<> $type { $($methods)* });
     };
+    // Picks the first of one or two bodies.
+    (@first $body:block $($_other:block)?) => { $body };
     // Picks `self` out of the receiver. Macro hygiene requires the caller's own `self` token.
     (@self mut $receiver:ident) => { $receiver };
     (@self $receiver:ident) => { $receiver };

@@ -129,6 +129,9 @@ with_blocking!(
         pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Outcome> {
             self.put_expiring(key, value, Expiry::Never).await
         }
+        blocking {
+            self.put_expiring(key, value, Expiry::Never)
+        }
 
         /// Stores `value` under `key` until it expires. [`Expiry::Keep`] keeps the deadline of the key.
         #[blocking_example]
@@ -147,6 +150,7 @@ with_blocking!(
         /// store.put_expiring("session:bob", "cart 18", SystemTime::now() - hour).await?; // a deadline
         /// assert!(store.contains_key("session:ada").await?);
         /// assert!(!store.contains_key("session:bob").await?);
+        #[inline]
         pub async fn put_expiring(
             &self,
             key: impl AsRef<[u8]>,
@@ -165,6 +169,16 @@ with_blocking!(
                 return directory.put_blocking(key.as_ref(), value.as_ref(), expiry.into());
             }
             self.commit_as_it_is(batch_of(|batch| batch.put_expiring(key, value, expiry))).await
+        }
+        blocking {
+            // Without an exclusive transaction there is nothing to wait for, so the put needs no future.
+            #[cfg(feature = "directory")]
+            if let Some(directory) = &self.0.directory
+                && self.0.shared.holders.is_empty()
+            {
+                return directory.put_blocking(key.as_ref(), value.as_ref(), expiry.into());
+            }
+            self.wait_for_put(key.as_ref(), value.as_ref(), expiry.into())
         }
 
         /// Deletes `key` if it exists.
@@ -372,6 +386,12 @@ impl AsyncStore {
 }
 
 impl Store {
+    /// A put by means of its future. It is not inlined, because the future takes kilobytes of the stack.
+    #[inline(never)]
+    fn wait_for_put(&self, key: &[u8], value: &[u8], expiry: Expiry) -> Result<Outcome> {
+        pentad_keyspace::wait(self.0.put_expiring(key, value, expiry))
+    }
+
     /// A writer for a value of any length. [`Batch::put_content`] or
     /// [`Transaction::put_content`](crate::Transaction::put_content) then puts the finished value. Up to 1
     /// MiB, this costs about as much as a [`Store::put`].
