@@ -27,11 +27,11 @@ const DIRECTORY: &str = "PENTAD_INSTRUCTIONS_DIRECTORY";
 
 /// The most instructions of a call, with the loop around it.
 const BUDGETS: [(&str, f64); 5] = [
-    ("pentad-any: get", 355.0),
-    ("read", 380.0),
+    ("pentad-any: get", 320.0),
+    ("read", 360.0),
     ("exists", 310.0),
-    ("batch_write of 1,000, overwrites", 1_300_000.0),
-    ("pentad-any: put, overwrites", 4_850.0),
+    ("batch_write of 1,000, overwrites", 1_100_000.0),
+    ("pentad-any: put, overwrites", 3_500.0),
 ];
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
