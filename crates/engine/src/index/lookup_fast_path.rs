@@ -284,8 +284,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Repeats a lookup whose first candidate may belong to another key, which happens in about one lookup in
-    /// seventy. Returns the first candidate that is not known to belong to another key.
+    /// Repeats a lookup whose first candidate may belong to another key, which happens in less than one lookup
+    /// in a hundred. Returns the first candidate that is not known to belong to another key.
     #[cold]
     pub(crate) fn candidate_after_others(&self, key: UserKey<'_>, hash: u64) -> Probe {
         let reader = self.one_shot_reader();

@@ -3,7 +3,7 @@
 //! The group leader calls `encode` after it has reserved the disk space, and then writes the frames. Each entry is one
 //! flat row, a `Change`, and four short loops pass over the rows:
 //!
-//! 1. `add_changes` creates them, from the blind puts of a batch and from the items of a plan.
+//! 1. `add_changes` creates them, from the blind puts and the items of each commit.
 //! 2. `Index::find_previous` finds the versions of their keys from before the group.
 //! 3. `number_changes` determines their ranks and key revisions.
 //! 4. `append_entries` appends them to the frame of their commit, and notes their addresses.

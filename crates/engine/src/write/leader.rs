@@ -160,7 +160,8 @@ impl Committer {
 
     /// [`Leader::try_lead`] for the most common commit, which needs no evaluation. Its group has no steps, so the
     /// compiler removes all loops over them. A store that refuses writes leaves the error to the ordinary attempt.
-    // Behind the many tests of its caller, the compiler would take this path for rare.
+    ///
+    /// It is not inlined, because the compiler takes code behind the many tests of its caller for rare.
     #[inline(never)]
     fn try_commit_unconditional(&self, batch: &Batch, result: &mut Option<JobResult>) {
         let state = &*self.state;
