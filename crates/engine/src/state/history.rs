@@ -149,6 +149,7 @@ impl StoreState {
         // An old catalog does not record the beginning of the history, and has 0 here.
         let recorded = self.log.catalog.summary().history;
         let oldest = if recorded.0 == 0 { newest } else { recorded.max(self.batches.oldest_or_next()) };
+        let oldest = if self.follows_load(oldest) { Sequence(oldest.0 - 1) } else { oldest };
         (newest.0 > 0).then_some(oldest.min(newest))
     }
 

@@ -168,6 +168,7 @@ fn f48_the_end_of_a_sorted_load_stays_readable_until_a_prune() {
         store.checkpoint().unwrap();
         store = reopen(store);
         assert_eq!(loaded_value(&store).unwrap(), [7; 1024]);
+        assert_eq!(store.stats().oldest_on_disk, Some(Sequence(COMMITS)));
         assert_eq!(store.at(Sequence(COMMITS - 1)).unwrap_err().kind(), ErrorKind::NotRetained);
 
         store.prune(store.sequence().next()).unwrap();
