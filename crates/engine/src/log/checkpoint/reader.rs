@@ -66,8 +66,7 @@ pub(crate) struct CheckpointFault {
 
 /// The first damage in each checkpoint of a directory.
 pub(crate) fn faults(disk: &dyn Disk, dir: &Path, store_id: [u8; 16]) -> Result<Vec<CheckpointFault>> {
-    const BAD_SECTION: &str =
-        "a part of this checkpoint of the indexes fails its checksum; calls that need it read the log instead";
+    const BAD_SECTION: &str = "a part of this checkpoint of the indexes fails its checksum; calls that need it read the log instead";
     const BAD_HEADER: &str =
         "this checkpoint of the indexes is incomplete or damaged; the next open reads the log instead";
     let mut faults = Vec::new();

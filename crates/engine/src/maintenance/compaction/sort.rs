@@ -188,14 +188,18 @@ impl Maintenance {
             }
         }
         sorts.last_checked = checked;
+        let mut attempt = None;
         if inputs.is_empty() && state.options.auto_sort {
             inputs = self.unsorted_segments(sealed, |chosen| self.count_fitting_disk(chosen));
-            self.keep_next_part(&mut inputs)?;
+            attempt = self.keep_next_part(&mut inputs);
         }
 
         let cost = write_cost(&inputs);
         if inputs.is_empty() || sorts.spent_bytes + cost > WRITE_BUDGET * (inherited + appended) {
             return Ok(None);
+        }
+        if let Some(attempt) = attempt {
+            self.record_attempt(attempt).inspect_err(|_| sorts.last_checked.clear())?;
         }
         sorts.spent_bytes += cost;
         Ok(Some(inputs))

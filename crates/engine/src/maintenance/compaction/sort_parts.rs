@@ -23,9 +23,11 @@ const KEY: &[u8] = b"pentad/settings/sort";
 const LONG_SORT_BYTES: u64 = 64 << 20;
 /// Smaller parts could count as unsorted themselves.
 const PARTS_MAX: u64 = 4;
+/// A part also takes a rest below the store divided by this number, because such a rest is not worth a sort of its own.
+const REST_DIVISOR: u64 = 6;
 
 #[derive(Clone, Copy, Debug)]
-struct Attempt {
+pub(super) struct Attempt {
     /// A part has at most the live bytes of the store divided by this number.
     parts: u64,
     /// The first input of the part.
@@ -59,23 +61,28 @@ impl Attempt {
 }
 
 impl Maintenance {
-    /// Cuts `inputs` down to the part that this run should sort next, and records the attempt.
-    pub(super) fn keep_next_part(&self, inputs: &mut Vec<Arc<Segment>>) -> Result<()> {
-        let [first, .., last] = &inputs[..] else { return Ok(()) };
-        if self.sizes(inputs).live_bytes < LONG_SORT_BYTES {
-            return Ok(());
-        }
+    /// Cuts `inputs` down to the part that this run should sort next. Returns the attempt to record, if the sort is long.
+    pub(super) fn keep_next_part(&self, inputs: &mut Vec<Arc<Segment>>) -> Option<Attempt> {
         // `verify` reports a damaged entry, and this attempt replaces it.
-        let previous =
-            self.state.verified_system_value(KEY).ok().flatten().and_then(|value| Attempt::decode(&value));
+        let recorded = self.state.verified_system_value(KEY).ok().flatten();
+        let previous = recorded.and_then(|value| Attempt::decode(&value));
         let parts = previous.map_or(1, |attempt| attempt.next_parts(inputs));
-        self.record_for_sort(KEY, &Attempt { parts, first: first.id, last: last.id }.encode())?;
-        if parts > 1 {
-            // A sort writes its entries twice.
-            let bytes_max = 2 * self.state.live_bytes() / parts;
-            inputs.truncate(first_part(inputs, bytes_max).max(1));
+        let attempt = Attempt { parts, first: inputs.first()?.id, last: inputs.last()?.id };
+        if parts == 1 {
+            return (self.sizes(inputs).live_bytes >= LONG_SORT_BYTES).then_some(attempt);
         }
-        Ok(())
+        let live_bytes = self.state.live_bytes();
+        // A sort writes its entries twice.
+        let count = first_part(inputs, 2 * live_bytes / parts).max(1);
+        if self.sizes(&inputs[count..]).live_bytes >= live_bytes / REST_DIVISOR {
+            inputs.truncate(count);
+        }
+        Some(attempt)
+    }
+
+    /// Records that a sort begins. Without the record, the next sort only takes a larger part.
+    pub(super) fn record_attempt(&self, attempt: Attempt) -> Result<()> {
+        self.record_for_sort(KEY, &attempt.encode()).map(drop)
     }
 
     /// Commits a system entry for a sort. Returns `false` if the store cannot do that now, which must not stop a compaction.

@@ -90,20 +90,21 @@ fn f48_an_interrupted_sort_goes_on_in_parts_that_stay() {
     let Loaded { mut store, options, dir, .. } =
         load(Options::new().retention(Retention::Commits(0)), random_order, 0);
     let mut log_mebibytes = Vec::new();
-    for is_interrupted in [true, true, false, false] {
+    for is_interrupted in [true, true, false, false, false, false] {
         store.close().unwrap();
         store = options.open(dir.path()).unwrap();
         let maintenance = &store.locked().maintenance;
         if is_interrupted {
             // This is all that an unfinished sort leaves behind.
-            maintenance.keep_next_part(&mut maintenance.inputs(&Default::default())).unwrap();
+            let attempt = maintenance.keep_next_part(&mut maintenance.inputs(&Default::default()));
+            maintenance.record_attempt(attempt.unwrap()).unwrap();
         } else {
             assert!(maintenance.sort_if_due(None).unwrap(), "{log_mebibytes:?}");
         }
         log_mebibytes.push(store.stats().log_bytes >> 20);
     }
-    // The first part has about a quarter. The rest is short enough for one sort, which leaves only the active segment.
-    let [all, _, rest, active] = log_mebibytes[..] else { unreachable!() };
+    // Each part has about a quarter. The last one takes a short rest too, and leaves only the active segment.
+    let [all, _, rest, .., active] = log_mebibytes[..] else { unreachable!() };
     assert!(rest < all * 7 / 8 && rest > all / 2 && active <= 8, "{log_mebibytes:?}");
     assert_eq!(store.iter().map(Result::unwrap).count() as u64, COMMITS * COMMIT_ROWS);
     store.close().unwrap();
