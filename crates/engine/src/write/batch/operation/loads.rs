@@ -102,6 +102,7 @@ impl Contents {
             next = value.start + value.length;
             Operation::Put { key, value: Content::Copied(value), expiry: Expiry::Never }
         }));
+        assert_eq!(next, self.buffer.len(), "a key or a value has changed its length");
         self.summary.note_plain_puts(rows.len(), self.buffer.len() - start, longest_key, longest_value);
     }
 
