@@ -42,7 +42,10 @@ impl Windows {
     fn next_cut(&self, sources: &Sources, direction: Direction) -> Option<Vec<u8>> {
         let [lower, upper] = Target::of(borrowed(&self.bounds)).map(|target| target.map(|target| target.key));
         let (from, to) = if direction == Direction::Forward { (lower, upper) } else { (upper, lower) };
-        let fences = sources.runs.iter().filter_map(|run| run.fence_after(from, direction, self.stripes));
+        let fences = sources.runs.iter().filter_map(|run| match direction {
+            Direction::Forward => run.fence_after(from, self.stripes),
+            Direction::Backward => run.fence_before(from, self.stripes),
+        });
         let nearest = fences.min_by(|one, other| direction.order(one.cmp(other)))?;
         let is_inside = to.is_none_or(|to| direction.order(nearest[..].cmp(to)).is_lt());
         is_inside.then_some(nearest)

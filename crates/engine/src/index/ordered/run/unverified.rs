@@ -20,7 +20,6 @@ use super::sorted_run::Run;
 use crate::env::{Scratch, will_read};
 use crate::format::bytes::length_u64;
 use crate::format::checkpoint::SectionKind;
-use crate::index::ordered::merge::Direction;
 use crate::index::version::VersionKind;
 use crate::log::checkpoint::reader::Checkpoint;
 
@@ -164,28 +163,28 @@ impl Run {
         Approach::Within(Descent { height: 0, number: next_block - 1 })
     }
 
-    /// The fence that ends `stripes` stripes of a scan, which starts at the key `from` or else at the end of the run. It
-    /// differs from `from`. Returns `None` if the run ends before that, or is verified.
-    pub(crate) fn fence_after(
-        &self,
-        from: Option<&[u8]>,
-        direction: Direction,
-        stripes: usize,
-    ) -> Option<Vec<u8>> {
+    /// The fence at which `stripes` stripes end for a forward scan, which starts at the key `from` or else at the first key.
+    /// It lies after `from`. Returns `None` if the run ends before that, or is verified.
+    pub(crate) fn fence_after(&self, from: Option<&[u8]>, stripes: usize) -> Option<Vec<u8>> {
         let fences = &self.unverified.as_ref()?.fences;
-        let number = match direction {
-            Direction::Forward => {
-                from.map_or(1, |key| fences.seek(Target { key, is_after: true })) + stripes - 1
-            }
-            Direction::Backward => from
-                .map_or(fences.len(), |key| fences.seek(Target { key, is_after: false }))
-                .checked_sub(stripes)?,
-        };
-        if number >= fences.len() {
+        let next = from.map_or(1, |key| fences.seek(Target { key, is_after: true }));
+        fences.stored_key(next + stripes - 1)
+    }
+
+    /// [`Self::fence_after`] for a backward scan.
+    pub(crate) fn fence_before(&self, from: Option<&[u8]>, stripes: usize) -> Option<Vec<u8>> {
+        let fences = &self.unverified.as_ref()?.fences;
+        let earlier = from.map_or(fences.len(), |key| fences.seek(Target { key, is_after: false }));
+        fences.stored_key(earlier.checked_sub(stripes)?)
+    }
+
+    /// The stored part of the key of a record, if the run has that record.
+    fn stored_key(&self, record: usize) -> Option<Vec<u8>> {
+        if record >= self.len() {
             return None;
         }
         let mut decoder = KeyDecoder::default();
-        decoder.decode(&fences.keys, number);
+        decoder.decode(&self.keys, record);
         Some(decoder.key().to_vec())
     }
 }
