@@ -159,8 +159,8 @@ fn f04_damage_in_both_checkpoint_and_log_fails_every_call() {
     ];
     let scans: [Call; 7] = [
         |store| store.delete_range(key(0)..).map(drop),
-        |store| store.iter().rev().last().unwrap().map(drop),
-        |store| store.iter().keys().rev().last().unwrap().map(drop),
+        |store| store.iter().rev().try_for_each(|row| row.map(drop)),
+        |store| store.iter().keys().rev().try_for_each(|row| row.map(drop)),
         |store| store.iter().visit_back(|_, _| ControlFlow::<()>::Continue(())).map(drop),
         |store| store.snapshot()?.count("0"..).map(drop),
         |store| store.snapshot()?.estimate("1"..).map(drop),
