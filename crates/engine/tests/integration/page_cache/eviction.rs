@@ -88,7 +88,11 @@ fn reads_bring_back_both_indexes_of_a_checkpoint() {
     let reader = Store::open_read_only(dir.path()).unwrap();
     let keys = || (0..KEYS).step_by(2400).map(u32::to_be_bytes);
     let get = || keys().for_each(|key| assert!(reader.get(key).unwrap().is_some()));
-    let list = || keys().for_each(|key| assert!(reader.prefix(key).next().unwrap().is_ok()));
+    let list = || {
+        // An estimate loads the runs. Otherwise the first lists would read them in small pages, which stay in two maps.
+        reader.snapshot().unwrap().estimate([0]..[1]).unwrap();
+        keys().for_each(|key| assert!(reader.prefix(key).next().unwrap().is_ok()));
+    };
     // Only mapped pages can be evicted here, and these gets map the whole hash index.
     assert!((0..KEYS).step_by(10).all(|key| reader.contains_key(key.to_be_bytes()).unwrap()));
     for read in [&get as &dyn Fn(), &list] {

@@ -95,15 +95,16 @@ impl WriteBuffer {
         }
     }
 
-    /// Makes room for more records. A buffer that has reached [`Self::LOADING_RECORDS`] gets its whole capacity, which
-    /// saves the copies of several doublings. The system provides the pages only as they are written.
+    /// Makes room for more records. A buffer that has reached [`Self::LOADING_RECORDS`] grows eightfold, which
+    /// saves the copies of several doublings.
     #[cold]
     fn grow(&mut self) {
         let BufferSize { records, key_bytes } = self.size();
         if records >= Self::LOADING_RECORDS {
-            let expected_key_bytes = key_bytes.div_ceil(records) * BufferSize::MAX.records;
+            let capacity = BufferSize::MAX.records.min(8 * records);
+            let expected_key_bytes = key_bytes.div_ceil(records) * capacity;
             self.keys.reserve(expected_key_bytes.min(BufferSize::MAX.key_bytes).saturating_sub(key_bytes));
-            self.records.reserve(BufferSize::MAX.records.saturating_sub(records));
+            self.records.reserve(capacity.saturating_sub(records));
         }
         self.records.reserve(1);
     }

@@ -90,7 +90,7 @@ fn f48_an_interrupted_sort_goes_on_in_parts_that_stay() {
     let Loaded { mut store, options, dir, .. } =
         load(Options::new().retention(Retention::Commits(0)), random_order, 0);
     let mut log_mebibytes = Vec::new();
-    for is_interrupted in [true, true, false, false, false, false] {
+    for is_interrupted in [true, true, false, false, false, false, false] {
         store.close().unwrap();
         store = options.open(dir.path()).unwrap();
         let maintenance = &store.locked().maintenance;
@@ -103,7 +103,7 @@ fn f48_an_interrupted_sort_goes_on_in_parts_that_stay() {
         }
         log_mebibytes.push(store.stats().log_bytes >> 20);
     }
-    // Each part has about a quarter. The last one takes a short rest too, and leaves only the active segment.
+    // A quarter has room for two of the ten sealed segments. The last part leaves only the active segment.
     let [all, _, rest, .., active] = log_mebibytes[..] else { unreachable!() };
     assert!(rest < all * 7 / 8 && rest > all / 2 && active <= 8, "{log_mebibytes:?}");
     assert_eq!(store.iter().map(Result::unwrap).count() as u64, COMMITS * COMMIT_ROWS);
