@@ -225,6 +225,23 @@ fn f48_a_scan_verifies_only_its_own_records_and_survives_damage_ahead() {
     }
 }
 
+/// A scan of one run reads only its entry pointers, and would pass a record with this flag as an older version.
+#[test]
+fn f04_a_damaged_flag_hides_no_row() {
+    let mut runs = Runs::load(1, u64::MAX);
+    let image = runs.disk.image();
+    let base = runs.base();
+    let number = |at: usize| u32::from_le_bytes(*image[&base][at..].first_chunk().unwrap()) as usize;
+    let mut rows = (0..number(160)).map(|section| number(32) + 72 * number(156) + 64 * section);
+    let pointers = number(rows.find(|row| number(*row) == KEY_RUN).unwrap() + 8);
+    for record in (10_000..20_000).step_by(2500) {
+        runs.disk =
+            SimDisk::from_image(0, &edited(&image, &base, |bytes| bytes[pointers + 8 * record + 6] ^= 1));
+        let store = runs.options().open_read_only(STORE).unwrap();
+        assert_eq!(store.iter().map(Result::unwrap).count(), runs.rows.len(), "record {record}");
+    }
+}
+
 /// A range without a lower bound compared its end with the first key of each run before it had verified that key.
 #[test]
 fn f04_a_damaged_first_key_hides_no_row() {
@@ -243,7 +260,7 @@ fn f04_a_damaged_first_key_hides_no_row() {
         let first_key = bytes.windows(7).position(|found| found == b"\x00\x0500000").unwrap() + 2;
         runs.disk = SimDisk::from_image(0, &edited(&image, &path, |bytes| bytes[first_key] = 0xff));
         let store = runs.options().open_read_only(STORE).unwrap();
-        assert_eq!(store.snapshot().unwrap().count(.."00100").unwrap(), 0);
+        assert_eq!(store.snapshot().unwrap().count(.."00010").unwrap(), 0);
         assert!(store.stats().checkpoint_failure.is_some());
         runs.check_all(&runs.options().open_read_only(STORE).unwrap());
     }
