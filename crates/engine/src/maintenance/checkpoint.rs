@@ -270,7 +270,10 @@ impl Maintenance {
     fn needs_whole_after_delta(&self, writer: &LogWriter) -> bool {
         let has_grown = self.has_grown_for_close(writer.tail());
         let may_write = self.checkpoint_pays(writer.tail()) && self.state.lifecycle.poisoned.get().is_none();
-        let Some(opened) = self.checkpoints.opened().filter(|_| may_write) else { return has_grown };
+        if !may_write {
+            return has_grown;
+        }
+        let Some(opened) = self.checkpoints.opened() else { return has_grown };
         let has_deltas = opened.header().parent.is_some();
         self.drop_history();
         let Some(delta) = self.reduce_to_delta(self.freeze(writer), opened) else {

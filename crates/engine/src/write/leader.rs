@@ -166,10 +166,14 @@ impl Committer {
     fn try_commit_unconditional(&self, batch: &Batch, result: &mut Option<JobResult>) {
         let state = &*self.state;
         let mut guard = self.writer();
-        let Some(writer) = guard.as_mut().filter(|_| state.lifecycle.check_writable().is_ok()) else {
+        let Some(writer) = guard.as_mut() else {
             std::hint::cold_path();
             return;
         };
+        if state.lifecycle.check_writable().is_err() {
+            std::hint::cold_path();
+            return;
+        }
         let _held_time = state.commit_time.hold(writer.state.time);
         let sequence = writer.state.last_sequence.next();
         let mut group = Group::of_unconditional(state, batch, state.time.now(), sequence);

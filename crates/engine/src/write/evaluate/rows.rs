@@ -61,7 +61,8 @@ impl<'g> Rows<'g> {
             if let Operation::Put { key, value: Content::Copied(value), expiry: Expiry::Never } = operation
                 && keyspace.is_own()
             {
-                let (key, value) = (contents.bytes(*key), contents.bytes(*value));
+                let key = contents.bytes(*key);
+                let value = contents.bytes(*value);
                 visit(IndexKey { space: Space::Keys, key, hash: key_hash(key) }, value, None);
                 continue;
             }
