@@ -20,6 +20,16 @@
 //! - The simulated disk renames only within a directory, so a received snapshot is copied.
 //! - Stores hold a few keys. The table of requests never fills, and each file of a snapshot is one chunk.
 //!
+//! The simulation injects these faults:
+//!
+//! | part | faults |
+//! | --- | --- |
+//! | process | kill or power cut of one node or all, between any two disk operations, also during recovery; orderly restart; pause |
+//! | network | cut links, in one direction or both; lost, late, reordered and duplicated messages |
+//! | disk | loss of unsynced sectors and names; slow or hung log and store; full disk; failed write or sync |
+//! | clock | drift of a tenth; wall clocks up to five hours wrong; suspension |
+//! | operator | snapshots, transfers of leadership, joins and removals at any moment |
+//!
 //! Invariant: the seed decides everything, so a seed that fails once fails every time.
 //!
 //! | file | contents |

@@ -12,6 +12,9 @@
 //! 3. A last write refers to the uploads, and commits everything.
 //! 4. If that write is not applied, the uploads are discarded, or else they expire.
 //!
+//! A commit sends at most 8 MiB of streams in one message, and only a few commits read from the client's
+//! spool at a time. The pieces of a stream have 2 MiB.
+//!
 //! Invariants: a write that fits is sent as it is. Any other write is still one commit,
 //! and nothing of it is visible before that commit.
 

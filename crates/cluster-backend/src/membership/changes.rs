@@ -19,6 +19,9 @@
 //! In this file, `me` is this node, and a member *responds* if the leader has heard from it within
 //! `silent_max`, three seconds by default.
 //!
+//! Versions before 0.1.1 may report a removal before its commit. So a removed node serves again if a leader
+//! still sends it appends.
+//!
 //! Invariants:
 //! - An id is never reused, not even after its member was removed.
 //! - A node that shares the id, the address or the store of a member, but is not that member, is refused

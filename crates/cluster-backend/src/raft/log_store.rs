@@ -7,6 +7,10 @@
 //! This file opens the log and has the writes of openraft. `reader` has its reads, and `stored_entry` the
 //! encoding.
 //!
+//! A node may apply a committed entry before its own log has synced it. If the log lacks the last applied
+//! entry after a crash, the node syncs the store, starts the log after that entry, and takes a snapshot for
+//! the others.
+//!
 //! Invariants that openraft relies on:
 //! - An entry is readable when `append` returns.
 //! - When the callback of an append is called, the entry and all earlier writes, including votes, are on

@@ -8,6 +8,10 @@
 //! `store` takes both steps, and repeats them until a deadline if there is no leader. `store_at_once` is the
 //! fast path: it makes one attempt, and does not wait in step 2.
 //!
+//! A lease read is refused unless a majority has answered within the last three quarters of the shortest
+//! election timeout. It is also refused while the leader is being removed. A cluster of one acknowledges only
+//! applied writes, so it skips both steps once it has applied an entry of its term.
+//!
 //! Invariant: a linearizable read or a lease read starts only after the replica has applied the read index.
 //! The leader of a cluster of one needs no read index.
 

@@ -11,6 +11,9 @@
 //! The fence of a commit under a lock is always false. The leader removes it if the lock is intact. Otherwise
 //! the fence stays, and the commit fails as a conflict.
 //!
+//! When the stream of a client ends, a follower forwards the release of its turns. If the follower itself
+//! dies, the leader skips its waiting turns, and its running turns run out.
+//!
 //! Invariant: a write that relies on a lock enters the log in the term of that lock, or not at all. For any
 //! other write, a turn only delays the proposal, or fails the write before it is proposed.
 //!

@@ -8,6 +8,8 @@
 //!
 //! A set can also stand for unknown keys. Only `overlaps` heeds that flag; `covers` looks at the spans alone.
 //!
+//! A set counts as too large beyond about 7,000 separate keys.
+//!
 //! Invariant: a set has at least the keys that were added. A large set also has keys between close
 //! neighbours.
 

@@ -24,6 +24,9 @@
 //!
 //! The queue holds 65,536 turns with 256 MiB of keys; further transactions run without one.
 //!
+//! When the queue becomes active, turns wait for the unlisted writes once, for at most 100 ms. A slower
+//! unlisted write can cost a transaction another run, and one that stalls breaks all locks.
+//!
 //! Invariants: while the queue is not active, a write takes no lock, and nobody computes its keys. While it
 //! is active, a timer runs, so no wait depends on the holder of a turn.
 

@@ -14,6 +14,11 @@
 //! A *quota* is a limit that the free bytes do not show. If the disk refuses a put in spite of its free
 //! bytes, the store counts as full. `Reserve::replenish` then tests whether the quota was raised.
 //!
+//! Prunes and sync markers may use the reserve too. A commit counts as a delete if it deletes a key or a
+//! system entry, and has no other key operations. In a record log all frames may use the reserve, except
+//! frames of records and frames written together with them. The records of a Raft log count as deletes,
+//! because a node refuses puts earlier.
+//!
 //! Invariants:
 //! - A write that adds data gets new blocks only while the reserve is whole. So it never gets blocks that the
 //!   reserve has released, or that a compaction has freed before the reserve took them back.

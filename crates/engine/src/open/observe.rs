@@ -16,6 +16,11 @@
 //! `Scanning` only if no writer runs, and `Polling` only if it has no reliable map. If the catalog is lost,
 //! it keeps all three flags.
 //!
+//! If the head file names a segment that the catalog does not list yet, the reader takes that segment from
+//! the directory. The open starts again if the writer has published a newer catalog meanwhile, because the
+//! last frame may refer to a new stream. If a writer starts while the reader scans for the end of the log, it
+//! leaves that file as it is, and begins a new segment.
+//!
 //! Invariants: every segment of an observed catalog is pinned, so its file exists. A reader raises its flags
 //! before it tests those of the writer, and the writer does the same. So at least one sees the other.
 

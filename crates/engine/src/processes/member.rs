@@ -8,6 +8,10 @@
 //! 3. If no leader answers, the member tries to take the lock. With it, the member becomes the leader, starts
 //!    a server, and sends the request to that server.
 //!
+//! The leader finds the receipts under the member's slot. Ids begin at a random number, so a receipt of the
+//! slot's previous holder never matches. A refused job gets a receipt too, unless it is the last of its
+//! request. A repeat would otherwise evaluate it after its successors.
+//!
 //! Invariant: a request whose connection breaks is repeated with the same id. Its receipts then keep the
 //! leader from executing a commit twice. A request to a paused leader is abandoned. It keeps its slot busy in
 //! the leader, so it cannot take place after a later request of this member.

@@ -16,6 +16,9 @@
 //! Multipart uploads and copies go to `LocalFileSystem`. A copy is a hard link, so it has the owner and the mode
 //! of its original.
 //!
+//! The crate `tempfile` cannot name the temporary files: its random names have letters, and would be listed
+//! as objects.
+//!
 //! Invariant: an object appears whole and durable, or not at all.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};

@@ -13,6 +13,8 @@
 //!    cannot see the progress of an upload. So an upload gets the patience, plus the time that all running
 //!    uploads need on a very slow link.
 //!
+//! The wait before the copy in step 2 grows by a second for each 64 kB.
+//!
 //! Invariant: any request can reach the service twice. So each caller of a create must recognize its own object,
 //! and each caller of a delete must accept a missing one.
 

@@ -1,5 +1,7 @@
 //! The limits of a batch, and its size in memory.
 //!
+//! Conditions and streamed values do not count towards the limits of a commit.
+//!
 //! Invariant: a batch beyond a limit is refused before any of it is sent.
 
 use pentad_keyspace::{Batch, Content, Expect, Step, escape_key};

@@ -4,6 +4,8 @@
 //! Writers that stop earlier would all repeat the same part of the merge. So a closing writer polls that
 //! progress, and passes it to [`MergeProgress::may_interrupt`]. It waits until each of its merges has
 //! recorded another table.
+//!
+//! Each finished table has 32 MiB.
 
 use std::collections::HashMap;
 

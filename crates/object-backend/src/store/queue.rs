@@ -2,6 +2,8 @@
 //!
 //! A commit enters the queue only when its ticket is ready, so no turn holds back a job here.
 //!
+//! Up to 128 MiB of commits wait in the queue. Further callers wait outside it, and can overtake each other.
+//!
 //! Invariant: jobs leave the queue in their order. A close ends all turns when it arrives.
 
 use std::collections::VecDeque;

@@ -11,6 +11,10 @@
 //! starts it. A listing by age starts it at its `SCANS_MAX`th scan, or if it needs a scan for its first
 //! entry.
 //!
+//! The cache of keys takes up to 256 MiB, which is 2.7 million short keys, and each call scans the rest
+//! again. Other reads by hash wait for a running scan. A listing by age reads the last 256 commits, and then
+//! scans once for each 900,000 short keys. A write by hash starts the build too.
+//!
 //! Invariants: the results are those of the indexes. Memory is bounded; beyond the bounds, reads repeat their
 //! scans.
 

@@ -12,6 +12,9 @@
 //!
 //! The request fails at the client's deadline. The transactions in the handle's queue then fail too, each
 //! when it has waited for that long.
+//!
+//! The first transaction on a key lets the next one ask when it gets its turn, or after the length of that
+//! turn. So the leader usually has two turns of a handle on a key.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -3,6 +3,9 @@
 //! The receiver stores each value as a stream, and the write names it by its index. So the values are never in
 //! memory together, and do not count towards the bytes of the commit. Values that fit into one step need no
 //! pack, and travel within their write.
+//!
+//! A write carries up to 8 MiB of short streams from the client's memory, and the others go ahead of it in
+//! the pack. While a member runs 0.1.3, the client sends them all within the write instead, up to 1 GiB.
 
 use std::sync::Arc;
 

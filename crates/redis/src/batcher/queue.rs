@@ -14,6 +14,9 @@
 //! The queue's task may fail a job without running it: if the job has waited for more than `WAIT_MAX`, or if
 //! its token has exceeded its rate of calls.
 //!
+//! A busy queue polls the connections up to twice before each batch, so requests that have arrived share its
+//! sync.
+//!
 //! Invariants: the jobs in the channel begin in their order. A connection that takes the free runner can
 //! overtake them; that is harmless, because a connection has one job at a time. One batch runs at a time,
 //! unless it is slow. No job waits for a request that has not arrived yet.

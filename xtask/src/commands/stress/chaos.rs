@@ -2,6 +2,20 @@
 //! clients are linearizable.
 //!
 //! Most nodes get eight threads on any host, because a node with two can hide a stall by going silent.
+//!
+//! Beside the competing clients, one reader is pinned to each node. It keeps sending lease reads and
+//! linearizable reads while its node is stopped or cut off. Each round has one fault of some seconds:
+//!
+//! | part | faults | made by |
+//! | --- | --- | --- |
+//! | process | the leader, a follower or two nodes are killed; a node is stopped; all restart in turn | signals |
+//! | members | a fourth node joins and a member is removed, with a kill during each change | |
+//! | links | an isolated leader, links cut in one direction, lost packets, a delay of up to a second | network namespaces, `nft`, the queue of a throttled link |
+//! | disks | stalls; a hung leader; no free block; a power cut of all nodes | ext4 on loop devices; a shutdown of the file system drops all unsynced data |
+//! | clocks | up to five hours ahead or behind | libfaketime |
+//!
+//! ext4 keeps more than POSIX promises, for example the name of a synced file. The simulated cluster loses
+//! those too.
 
 use std::path::{Path, PathBuf};
 

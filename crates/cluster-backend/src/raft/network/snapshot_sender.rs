@@ -7,6 +7,9 @@
 //!    bytes that were not sent, so the task reads every file in full.
 //! 3. `send` streams the queued messages, and waits for the receipt. The receipt comes after the receiver has
 //!    installed or refused the snapshot.
+//!
+//! After a refusal the leader pauses for a second, and twice as long after each further one, up to a minute.
+//! A restart of the receiver ends the pause.
 
 use std::io;
 use std::sync::Arc;

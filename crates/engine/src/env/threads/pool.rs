@@ -20,6 +20,9 @@
 //! store is closed. An open for writing fails if it cannot start these two. If the system refuses a further
 //! thread, tasks wait for the existing workers, and the timer thread retries.
 //!
+//! No crate offers such a pool: `rayon` has fixed threads and no timers, and the engine must work without
+//! `tokio`.
+//!
 //! Invariants:
 //! - A task runs on one thread at a time. After a wakeup, a new call of its work begins.
 //! - A task never waits behind a task of another lane.

@@ -15,6 +15,9 @@
 //! The pauses [for compaction](super::compaction_delay) join the same debt.
 //!
 //! All atomics are relaxed, because they only choose the length of a pause.
+//!
+//! One long wait at a fixed limit would give the same rate as the short pauses, but would take whole seconds
+//! on a slow disk.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

@@ -14,6 +14,9 @@
 //! compaction. If there are too many nearly empty log segments, it takes the oldest log segments, whatever
 //! their garbage. If the best part includes the active segment, it asks for a new segment first.
 //!
+//! A compaction also merges four or more short compacted segments, if they fit into its output and take at
+//! most half of the bytes that it frees.
+//!
 //! Invariant: the picked log segments are a prefix of the log. They are sealed, and lie wholly below the
 //! retention watermark. Recovery and `verify` detect a missing segment by a gap in the frames, so a damaged
 //! log segment holds back all later ones.

@@ -3,6 +3,14 @@
 //! The greeting and its answer are the same in all versions. The member sends its version, and the leader
 //! answers with the version that the connection uses. Each end refuses a peer below `VERSION_MIN`.
 //!
+//! The greeting does not name the release, so Pentad cannot tell 0.1.2 from 0.1.3.
+//!
+//! | protocol | release | as the leader | as a member |
+//! | --- | --- | --- | --- |
+//! | 6 | 0.2.0 | accepted | accepted |
+//! | 5 | 0.1.2 and 0.1.3 | Our increments and our puts that keep a deadline fail with `Unsupported`, except in a transaction. | accepted |
+//! | 1 to 4 | 0.1.1 and earlier builds | Our writes fail with `Locked`, and name the process, its version and the remedy. Reads go on. | Its writes fail with `Locked`, and name both protocols. Our leader warns with the remedy. |
+//!
 //! Invariant: a leader gets no operation that its version lacks.
 
 use std::io::{self, Write};
