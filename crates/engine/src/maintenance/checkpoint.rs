@@ -462,7 +462,7 @@ impl Maintenance {
         if let Some(changes) = parent.and(image.slot_changes.as_ref()) {
             writer.tuples(SectionKind::SlotChanges, changes.iter().copied())?;
         } else {
-            writer.begin(SectionKind::Slots, NO_SHAPE);
+            writer.begin(SectionKind::Slots, NO_SHAPE)?;
             let mut pages = Vec::new();
             for group in 0..image.groups() {
                 check_closing()?;

@@ -24,23 +24,16 @@ use crate::format::{align_up, checksum, names};
 use crate::log::aligned_writer::AlignedWriter;
 use crate::planted::{Bug, planted};
 
-/// The buffer is flushed at the end of a chunk once it has this many bytes.
-const FLUSH_BYTES: usize = 256 << 10;
-
 /// A checkpoint that is being written.
 #[derive(Debug)]
 pub(crate) struct CheckpointWriter {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     file: Box<dyn File>,
-    /// Appends the flushed bytes to `file`, and may hold some back until its own flush.
+    /// Appends the finished chunks to `file`, and may hold some back until its flush.
     appender: AlignedWriter,
-    /// The bytes that `appender` has not got yet.
-    buffer: Vec<u8>,
-    /// The offset in the file at which `buffer` begins.
-    buffer_offset: u64,
-    /// The index in `buffer` at which the current chunk begins.
-    chunk_start: usize,
+    /// The bytes of the current chunk.
+    open_chunk: Vec<u8>,
     /// The writer adds the sections to the table. The caller adds the segments that the checkpoint covers.
     pub(crate) table: Table,
 }
@@ -58,12 +51,10 @@ impl CheckpointWriter {
         };
         Ok(Self {
             file: create().map_err(|e| Error::io("create", &path, &e))?,
-            appender: AlignedWriter::new(length_u64(HEADER_BYTES)),
+            appender: AlignedWriter::buffered(length_u64(HEADER_BYTES)),
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
-            buffer: Vec::with_capacity(2 * FLUSH_BYTES),
-            buffer_offset: length_u64(HEADER_BYTES),
-            chunk_start: 0,
+            open_chunk: Vec::new(),
             table: Table::default(),
         })
     }
@@ -76,26 +67,28 @@ impl CheckpointWriter {
     ///
     /// `shape` is stored in the table. For a sorted run, its first number counts the records. The other
     /// numbers are 0.
-    pub(crate) fn begin(&mut self, kind: SectionKind, shape: [u64; 3]) {
-        debug_assert_eq!(self.chunk_start, self.buffer.len(), "the last chunk was not ended");
-        let previous_end = self.buffer_offset + length_u64(self.buffer.len());
-        let offset = align_up(previous_end, ALIGN);
-        let padding = usize::try_from(offset - previous_end).expect("fewer than 64 bytes");
-        self.buffer.resize(self.buffer.len() + padding, 0);
-        self.chunk_start = self.buffer.len();
+    pub(crate) fn begin(&mut self, kind: SectionKind, shape: [u64; 3]) -> Result<()> {
+        debug_assert!(self.open_chunk.is_empty(), "the last chunk was not ended");
+        let offset = align_up(self.appender.end(), ALIGN);
+        let padding = usize::try_from(offset - self.appender.end()).expect("fewer than 64 bytes");
         self.table.sections.push(Section { kind, offset, length: 0, shape, chunks: Chunks::default() });
+        self.append(&vec![0; padding])
     }
 
     /// Appends bytes to the section, and ends a chunk with each page of the file, so that a reader can verify a single
     /// page. The last chunk stays open until [`Self::end_chunk`].
     pub(crate) fn put(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
-            let end = self.buffer_offset + length_u64(self.buffer.len());
+            let end = self.appender.end() + length_u64(self.open_chunk.len());
             let free_in_page = usize::try_from(PAGE - end % PAGE).expect("a page is short");
             let (part, rest) = bytes.split_at(free_in_page.min(bytes.len()));
-            self.buffer.extend_from_slice(part);
             bytes = rest;
-            if part.len() == free_in_page {
+            if part.len() < free_in_page {
+                self.open_chunk.extend_from_slice(part);
+            } else if self.open_chunk.is_empty() {
+                self.chunk(part)?;
+            } else {
+                self.open_chunk.extend_from_slice(part);
                 self.end_chunk()?;
             }
         }
@@ -108,48 +101,43 @@ impl CheckpointWriter {
         kind: SectionKind,
         tuples: impl Iterator<Item = [u64; N]>,
     ) -> Result<()> {
-        self.begin(kind, [0; 3]);
+        self.begin(kind, [0; 3])?;
         for tuple in tuples {
             self.put(tuple.map(u64::to_le_bytes).as_flattened())?;
         }
         self.end_chunk()
     }
 
-    /// Ends the current chunk, and records its length and checksum in the table. An empty chunk is not
-    /// recorded.
+    /// Ends the current chunk.
     pub(crate) fn end_chunk(&mut self) -> Result<()> {
-        let chunk = &self.buffer[self.chunk_start..];
-        if !chunk.is_empty() {
-            let length = u32::try_from(chunk.len()).expect("a chunk is short");
-            let sum = checksum::plain(chunk);
-            if let Some(section) = self.table.sections.last_mut() {
-                section.length += u64::from(length);
-                section.chunks.push(length, sum);
-            }
-        }
-        self.chunk_start = self.buffer.len();
-        if self.buffer.len() >= FLUSH_BYTES { self.flush() } else { Ok(()) }
-    }
-
-    /// Appends one whole chunk.
-    pub(crate) fn chunk(&mut self, bytes: &[u8]) -> Result<()> {
-        self.buffer.extend_from_slice(bytes);
-        self.end_chunk()
-    }
-
-    fn flush(&mut self) -> Result<()> {
-        let written = self.appender.append(&*self.file, &self.buffer);
-        written.map_err(|e| Error::io("write to", &self.temporary_path(), &e))?;
-        self.buffer_offset += length_u64(self.buffer.len());
-        self.buffer.clear();
-        self.chunk_start = 0;
+        let mut chunk = std::mem::take(&mut self.open_chunk);
+        self.chunk(&chunk)?;
+        chunk.clear();
+        self.open_chunk = chunk;
         Ok(())
+    }
+
+    /// Appends one whole chunk, and records its length and checksum in the table. An empty chunk is not recorded.
+    pub(crate) fn chunk(&mut self, bytes: &[u8]) -> Result<()> {
+        debug_assert!(self.open_chunk.is_empty(), "the last chunk was not ended");
+        if !bytes.is_empty()
+            && let Some(section) = self.table.sections.last_mut()
+        {
+            let length = u32::try_from(bytes.len()).expect("a chunk is short");
+            section.length += u64::from(length);
+            section.chunks.push(length, checksum::plain(bytes));
+        }
+        self.append(bytes)
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> Result<()> {
+        let written = self.appender.append(&*self.file, bytes);
+        written.map_err(|e| Error::io("write to", &self.temporary_path(), &e))
     }
 
     /// Writes the table and the header, and makes the file durable. Returns its length.
     pub(crate) fn finish(&mut self, header: Header) -> Result<u64> {
-        self.flush()?;
-        let header = Header { table_at: self.buffer_offset, ..header };
+        let header = Header { table_at: self.appender.end(), ..header };
         // This adds the length of the file, and the counts and the checksum of the table.
         let (header, encoded_table) = header.seal(&self.table);
         let mut write = || {

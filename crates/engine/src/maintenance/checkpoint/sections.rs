@@ -47,7 +47,7 @@ pub(super) fn write_runs(
     writer: &mut CheckpointWriter,
 ) -> Result<()> {
     let mut write = |kind, run: &Run| {
-        writer.begin(kind, [run.len() as u64, 0, 0]);
+        writer.begin(kind, [run.len() as u64, 0, 0])?;
         run.write(|bytes| check_closing().and_then(|()| writer.put(bytes)))?;
         writer.end_chunk()
     };
@@ -101,14 +101,14 @@ pub(super) fn write_segment_sections(
         let position = in_parent.binary_search_by_key(&covered.id, |old| old.id).ok()?;
         Some(&in_parent[position]).filter(|old| old.end == covered.end)
     };
-    writer.begin(SectionKind::PageSums, NO_SHAPE);
+    writer.begin(SectionKind::PageSums, NO_SHAPE)?;
     for (covered, segment) in segments.iter().filter(|(covered, _)| unchanged(covered).is_none()) {
         let sums = segment.page_sums().encode(covered.end);
         writer.put(&sums)?;
     }
     writer.end_chunk()?;
 
-    writer.begin(SectionKind::FrameStarts, NO_SHAPE);
+    writer.begin(SectionKind::FrameStarts, NO_SHAPE)?;
     for (covered, segment) in segments {
         let starts = match unchanged(covered) {
             Some(old) => old.starts,
