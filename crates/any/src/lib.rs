@@ -53,6 +53,7 @@ mod backup;
 mod blocking;
 mod database;
 mod encryption;
+mod feed;
 #[cfg(doctest)]
 mod guide;
 mod open;
@@ -81,6 +82,7 @@ pub use backup::{
     single::BackupSubject,
 };
 pub use database::Database;
+pub use feed::{AsyncFeed, Feed, FeedBatch};
 #[doc(hidden)]
 pub use open::OpenMode;
 pub use open::{Options, open};

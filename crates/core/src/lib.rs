@@ -9,6 +9,7 @@
 //! | [`draft`] | buffers the reads and writes of a transaction |
 //! | [`turns`] | lets a transaction finish under contention |
 //! | `tables` | converts typed rows to bytes and back; needs the feature `tables` |
+//! | `feeds` | encodes the stored position of a named feed |
 //! | [`counters`] | parses and adds the numbers of increments |
 //! | [`keys`], [`limits`], [`WatchFilter`] | hash, bound and select keys |
 //! | [`error`], [`numbers`], [`reports`] | the engine's types that the codecs and the keyspace use too |
@@ -19,6 +20,8 @@
 pub mod counters;
 pub mod draft;
 pub mod error;
+#[doc(hidden)]
+pub mod feeds;
 pub mod keys;
 pub mod limits;
 pub mod numbers;

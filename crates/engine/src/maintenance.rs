@@ -19,6 +19,7 @@
 
 pub(crate) mod checkpoint;
 pub(crate) mod compaction;
+mod feeds;
 pub(crate) mod mapped_runs;
 mod pending;
 pub(crate) mod rate_limiter;

@@ -16,6 +16,7 @@
 //! - [`log_entries`] lets the index read keys from the log, and [`namespaces`] maps names to keyspaces.
 //! - [`lifecycle`] refuses work in a closed or poisoned store, and [`wakeups`] wakes the waiting watches.
 //!   [`idle_watches`] lets the watches of other [`watched_keys`] sleep, and [`key_summaries`] lets them skip commits.
+//! - [`feed_holds`] keeps the log for named feeds, and [`open_watches`] has the positions of the watches.
 //! - [`counters`] and [`background_errors`] collect numbers and errors for the statistics.
 //! - [`receipt_counter`] wakes the task that removes old receipts.
 //! - [`short_streams`] has the room in which short streams wait for their commits.
@@ -23,6 +24,7 @@
 pub(crate) mod background_errors;
 pub(crate) mod batch_log;
 pub(crate) mod counters;
+pub(crate) mod feed_holds;
 pub(crate) mod history;
 pub(crate) mod idle_watches;
 pub(crate) mod key_summaries;
@@ -30,6 +32,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod log_entries;
 pub(crate) mod log_holds;
 pub(crate) mod namespaces;
+pub(crate) mod open_watches;
 pub(crate) mod pins;
 pub(crate) mod published;
 pub(crate) mod receipt_counter;

@@ -58,6 +58,9 @@ pub trait Files: Send + Sync {
     /// call never waits.
     fn undo_limit(&self) -> Option<String>;
 
+    /// The named feeds of all namespaces.
+    fn feeds(&self) -> Result<Vec<crate::feeds::FeedStatus>>;
+
     /// Measures the disk.
     fn disk_space(&self) -> DiskSpace;
 
@@ -160,7 +163,8 @@ pub struct Report {
 
 /// The explanation for users if a compaction has held back segments although it found no damage.
 pub const HELD_FOR_BACKUP: &str = "a continuous backup keeps the log that it has not copied yet; try again after its \
-    next round. Deleted entries stay in the files until then. A server keeps that log for an hour after a backup has stopped";
+    next round. Deleted entries stay in the files until then. A server keeps that log for an hour after a backup has stopped. \
+    A feed that has not acknowledged the changes from before a restart has the same effect";
 
 /// Fails if a compaction has left out damaged segments.
 pub fn check_no_damage(damaged_segments: u64) -> Result<()> {

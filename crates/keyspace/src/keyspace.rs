@@ -125,12 +125,19 @@ pub struct Namespaces {
     pub fault: Option<String>,
 }
 
+/// Whether a namespace has records about the other namespaces: the types of their tables, or the positions of their feeds.
+/// The key of such a record begins with the name of its namespace and the byte 0xff.
+#[doc(hidden)]
+pub fn is_registry(namespace: &str) -> bool {
+    namespace == crate::tables::CATALOG || namespace == pentad_core::feeds::FEEDS
+}
+
 impl Namespaces {
-    /// For the front ends: omits the internal namespace that records the types of tables.
+    /// For the front ends: omits the internal namespaces with the types of tables and the positions of feeds.
     #[doc(hidden)]
     #[must_use]
     pub fn of_users(mut self) -> Self {
-        self.names.retain(|name| name != crate::tables::CATALOG);
+        self.names.retain(|name| !is_registry(name));
         self
     }
 }

@@ -55,6 +55,8 @@ mod error;
 #[doc(hidden)]
 pub mod expiries;
 #[doc(hidden)]
+pub mod feeds;
+#[doc(hidden)]
 pub mod files;
 mod handoff;
 mod interfaces;
@@ -83,10 +85,14 @@ pub use budget::yield_periodically;
 pub use copies::{carry, copy, transfer};
 pub use entry_handle::EntryHandleExt;
 pub use error::{Error, ErrorKind, Result, escape_key};
+#[doc(hidden)]
+pub use handoff::Handoff;
 pub use handoff::{Caller, on_thread};
 pub use interfaces::Interfaces;
 #[doc(hidden)]
 pub use interfaces::read_stream;
+#[doc(hidden)]
+pub use keyspace::is_registry;
 pub use keyspace::{
     At, Backup, Capabilities, Consistency, Keyspace, Members, Namespaces, Status, Turn, Upload,
 };

@@ -5982,6 +5982,32 @@ pub mod peer_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Requests the feeds.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedsRequest {}
+/// The feeds, in the order of their namespaces and names.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedsResponse {
+    /// The feeds.
+    #[prost(message, repeated, tag = "1")]
+    pub feeds: ::prost::alloc::vec::Vec<Feed>,
+}
+/// A named feed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Feed {
+    /// Its namespace; empty for the main keyspace.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Its name.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The number of commits after its position, whichever keys they change.
+    #[prost(uint64, tag = "3")]
+    pub lag: u64,
+    /// The bytes of the log from its position on. Absent if the node has dropped commits that the feed needs.
+    #[prost(uint64, optional, tag = "4")]
+    pub held_bytes: ::core::option::Option<u64>,
+}
 /// Requests a compaction.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CompactRequest {
@@ -6232,6 +6258,29 @@ pub mod maintenance_client {
                 .insert(GrpcMethod::new("pentad.v1.Maintenance", "Verify"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Lists the named feeds of all namespaces, once the replica has applied every acknowledged write. It reports no progress. A
+        /// node before version 0.2.0 answers with UNIMPLEMENTED.
+        pub async fn feeds(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FeedsRequest>,
+        ) -> std::result::Result<tonic::Response<super::FeedsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/pentad.v1.Maintenance/Feeds",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("pentad.v1.Maintenance", "Feeds"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6271,6 +6320,12 @@ pub mod maintenance_server {
             &self,
             request: tonic::Request<super::VerifyRequest>,
         ) -> std::result::Result<tonic::Response<Self::VerifyStream>, tonic::Status>;
+        /// Lists the named feeds of all namespaces, once the replica has applied every acknowledged write. It reports no progress. A
+        /// node before version 0.2.0 answers with UNIMPLEMENTED.
+        async fn feeds(
+            &self,
+            request: tonic::Request<super::FeedsRequest>,
+        ) -> std::result::Result<tonic::Response<super::FeedsResponse>, tonic::Status>;
     }
     /// Work on the files of one node, while it serves reads and writes.
     #[derive(Debug)]
@@ -6437,6 +6492,49 @@ pub mod maintenance_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/pentad.v1.Maintenance/Feeds" => {
+                    #[allow(non_camel_case_types)]
+                    struct FeedsSvc<T: Maintenance>(pub Arc<T>);
+                    impl<T: Maintenance> tonic::server::UnaryService<super::FeedsRequest>
+                    for FeedsSvc<T> {
+                        type Response = super::FeedsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FeedsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Maintenance>::feeds(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FeedsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

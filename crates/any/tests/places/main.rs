@@ -23,6 +23,7 @@
 //! | `program.rs` | a random program, whose answers must equal those of a store in memory |
 //! | `combinations.rs` | that program between maintenance, kills and copies, with the options of `setup.rs` |
 //! | `outages.rs` | ranges, readers and watches of a client whose node stops |
+//! | `feeds.rs` | named feeds through restarts, rivals, prunes and copies |
 //! | `listings.rs` | a snapshot, and the watch that continues it |
 //! | `between.rs` | copies between places, addresses, and the example of the README |
 //!
@@ -45,6 +46,7 @@ mod conformance;
 mod cursors;
 mod erasure;
 mod exports;
+mod feeds;
 mod handles;
 mod large_commits;
 mod listings;

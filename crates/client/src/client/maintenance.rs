@@ -12,8 +12,8 @@ use pentad_protocol::failure_of_request;
 use pentad_protocol::wire::maintenance_client::MaintenanceClient;
 use pentad_protocol::wire::maintenance_response::Event;
 use pentad_protocol::wire::{
-    CompactRequest, Compacted, Damage, Failure, FailureKind, MaintenanceProgress, MaintenanceResponse,
-    Verified, VerifyRequest,
+    CompactRequest, Compacted, Damage, Failure, FailureKind, Feed, FeedsRequest, MaintenanceProgress,
+    MaintenanceResponse, Verified, VerifyRequest,
 };
 use tokio::time::timeout;
 use tonic::{Response, Status, Streaming};
@@ -65,6 +65,16 @@ impl Cluster<'_> {
                 Event::Progress(_) | Event::Compacted(_) => {}
             }
         }
+    }
+
+    /// The named feeds, with the log that the node at `address` keeps for them.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::compact`].
+    pub async fn feeds(self, address: &str) -> Result<Vec<Feed>, Failure> {
+        let response = await_answer(self.maintenance_client(address)?.feeds(FeedsRequest {})).await?;
+        Ok(response.into_inner().feeds)
     }
 
     fn maintenance_client(self, address: &str) -> Result<MaintenanceClient<Route>, Failure> {

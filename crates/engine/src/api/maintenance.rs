@@ -24,6 +24,11 @@ use crate::options::{Options, Retention, Warning};
 use crate::processes::request::Command;
 use crate::progress::{Answer, Progress};
 
+const HELD_FOR_BACKUP: &str = "a continuous backup keeps the log that it has not copied yet, with its deleted entries; try \
+    again after its next round";
+const HELD_FOR_FEED: &str = "a feed has not acknowledged changes from before the store was opened, and needs their previous \
+    values; run its consumer, or drop the feed";
+
 /// # Maintenance
 impl Store {
     /// Rewrites the live entries of old segments in key order, and removes those segments. Segments with
@@ -33,7 +38,7 @@ impl Store {
     ///
     /// It waits up to half a minute for a continuous backup to copy the end of those segments.
     /// [`CompactReport::held_back_segments`] counts the segments that the backup still keeps, and the store
-    /// [warns](Options::on_warning) of them.
+    /// [warns](Options::on_warning) of them. It does the same for a feed that still needs commits from before the open.
     ///
     /// # Errors
     ///
@@ -53,11 +58,8 @@ impl Store {
         let report = self.route_compaction(progress)?;
         if report.damaged_segments == 0 && report.held_back_segments > 0 {
             let state = self.state();
-            let text = format!(
-                "the compaction of {} is incomplete: a continuous backup keeps the log that it has not copied yet, \
-                 with its deleted entries; try again after its next round",
-                state.dir.display()
-            );
+            let reason = if state.waits_for_history() { HELD_FOR_FEED } else { HELD_FOR_BACKUP };
+            let text = format!("the compaction of {} is incomplete: {reason}", state.dir.display());
             state.options.warn(Warning::HeldLog, &text);
         }
         Ok(report)

@@ -99,9 +99,10 @@ impl Maintenance {
     /// Whether this run must compact without a limit, because later runs may be unable to compact.
     ///
     /// While a range delete can still be undone, compaction must keep the deleted entries. Only an index that
-    /// was built from the whole log knows them. An index from a checkpoint does not.
+    /// was built from the whole log knows them. An index from a checkpoint does not. The same holds for
+    /// the previous values of a feed.
     fn owes_everything(&self) -> bool {
-        self.has_replayed_all && self.state.undo_window().is_some()
+        self.has_replayed_all && (self.state.undo_window().is_some() || self.state.has_holding_feed())
     }
 
     /// Runs the compactions that this run owes. Commits go on meanwhile. The statistics report a failure.

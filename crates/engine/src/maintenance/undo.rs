@@ -3,6 +3,7 @@
 //! An open from a checkpoint has no history, so no segment can be rewritten until the earlier deletes have
 //! left the window. A job that deletes a range in every run would prolong that wait forever. So a store with
 //! too much garbage gives up its checkpoint. The next open replays the log, has the history, and compacts.
+//! The same ends the wait for a stopped [feed](crate::state::feed_holds).
 
 use super::tasks::Maintenance;
 use crate::error::Result;
@@ -31,10 +32,10 @@ impl Maintenance {
     /// so that run can compact. It frees at least as much as the live data, which pays for the slower open.
     pub(super) fn needs_history(&self) -> bool {
         let state = &self.state;
-        if !state.options.auto_compact || !state.waits_for_undo() {
+        if !state.options.auto_compact || !state.waits_for_history() {
             return false;
         }
-        let Some(window) = state.undo_window() else { return false };
+        let deleted_bytes = state.undo_window().map_or(0, |window| window.deleted_bytes);
         // The retention reports an unreadable frame.
         let Ok(Some(retained)) = state.retained_bytes(state.published.tail()) else { return false };
         let table = state.log.segments.held();
@@ -43,7 +44,7 @@ impl Maintenance {
         let tolerated = 2 * (state.live_bytes() + retained) + state.options.segment_bytes;
         let mut unretained = table.logs().to_vec();
         unretained.retain(|log| log.last_sequence() < state.batches.oldest_or_next().0);
-        total_bytes.saturating_sub(window.deleted_bytes) > tolerated
+        total_bytes.saturating_sub(deleted_bytes) > tolerated
             || self.surplus_files(&unretained) > SURPLUS_FILES_MAX
     }
 

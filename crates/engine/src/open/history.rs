@@ -53,7 +53,7 @@ impl OpenStore {
             state.lifecycle.check_open()?;
             // A compaction can run for long. Its first step already makes the commit unreadable, so this
             // thread need not wait for its end.
-            if !state.is_replayable(sequence) {
+            if !state.is_replayable(sequence) && !state.replays_for_feed(sequence) {
                 return Err(state.not_readable(sequence));
             }
             if let Some(cached) = state.replayed.cached(sequence) {

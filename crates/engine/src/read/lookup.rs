@@ -164,6 +164,17 @@ impl StoreState {
         self.payload_of(hit)?.value()
     }
 
+    /// The value of a key in a pinned view, and the commit that has written it.
+    pub(crate) fn value_and_commit(
+        &self,
+        keyspace: Keyspace,
+        key: &[u8],
+        view: View,
+    ) -> Result<Option<(Value, Sequence)>> {
+        let look_up = || Ok(self.look_up(keyspace, Target::Key(key), view));
+        self.read_with_retry(look_up, |hit| Ok((self.value_of(hit)?, self.sequence_of(&hit.version))))
+    }
+
     pub(crate) fn info_of(&self, hit: &Hit) -> Result<EntryInfo> {
         self.info_at(&hit.version, &hit.subject, hit.hash)
     }

@@ -2,7 +2,7 @@
 //!
 //! Begin with [`cursor`], which holds the position of a [`Watch`]. [`changes`] reads a commit
 //! from the log, a [`WatchFilter`] selects its keys, and [`event`] defines the result. [`into_stream`] adapts a
-//! watch to `futures`. [`dispatcher`] spares a watch the commits of other keys.
+//! watch to `futures`. [`dispatcher`] spares a watch the commits of other keys, and [`pruned`] their loss.
 //!
 //! Invariant: a watch reads both old and new commits from the log, by sequence. So no gap or repeat separates
 //! replay from live changes, and a slow reader fills no queue. The group leader only sends a notification,
@@ -13,6 +13,7 @@ mod cursor;
 mod dispatcher;
 mod event;
 mod into_stream;
+mod pruned;
 
 pub use cursor::Watch;
 pub use event::{WatchEvent, WatchedChange, WatchedCommit};

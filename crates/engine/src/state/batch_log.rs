@@ -68,11 +68,6 @@ impl BatchLog {
         self.retention_watermark.fetch_max(clamped.0, Ordering::AcqRel);
     }
 
-    /// Drops all but the newest `count` commits.
-    pub(crate) fn keep_newest(&self, count: u64) {
-        self.prune(Sequence(self.next().0.saturating_sub(count)));
-    }
-
     /// Locks the cached position of the oldest retained commit. The position may be out of date, so the
     /// caller must compare its sequence with the retention watermark.
     pub(crate) fn oldest_location(&self) -> MutexGuard<'_, Option<CommitLocation>> {

@@ -108,6 +108,11 @@ impl StoreState {
         }))
     }
 
+    /// Whether compaction must wait, because an undo or a feed needs versions from before the history.
+    pub(crate) fn waits_for_history(&self) -> bool {
+        self.waits_for_undo() || !self.feeds_before_history().is_empty()
+    }
+
     /// The error for a read at a sequence before the history.
     pub(crate) fn not_readable(&self, sequence: Sequence) -> Error {
         let oldest = self.oldest_view();
@@ -181,15 +186,17 @@ impl StoreState {
         let first_retained = self.batches.oldest_or_next().max(old_begin);
         let mut surplus = self.history_surplus();
 
-        // Neither the request nor the surplus may move the beginning past the first commit of an undo.
+        // Neither the request nor the surplus may move the beginning past the first commit of an undo or of a feed.
         let goes_beyond_retention = requested > first_retained || surplus > 0;
         let undo_window = if goes_beyond_retention { self.undo_window() } else { None };
-        let begin_max = undo_window.map_or(Sequence(u64::MAX), |window| window.first);
+        let feed_hold = if goes_beyond_retention { self.feed_hold() } else { None };
+        let needed = undo_window.map(|window| window.first).into_iter().chain(feed_hold);
+        let begin_max = needed.min().unwrap_or(Sequence(u64::MAX));
 
         // Apply the retention and the request.
         let begin_min = requested.min(begin_max);
         let mut begin = first_retained.max(begin_min);
-        // The surplus stays if an undo forbids a further move, or if the watches need it.
+        // The surplus stays if an undo or a feed forbids a further move, or if the watches need it.
         if begin >= begin_max || self.tolerates_surplus(surplus) {
             surplus = 0;
         }

@@ -20,7 +20,7 @@ use crate::log::segment::Segment;
 use crate::numbers::SegmentId;
 
 /// A hold keeps at most this much, and at most half of the free space.
-const HELD_BYTES_MAX: u64 = 4 << 30;
+pub(super) const HELD_BYTES_MAX: u64 = 4 << 30;
 /// A lease ends an hour after its last renewal.
 const LEASE_NS: u64 = 3_600 * 1_000_000_000;
 /// A backup is *frequent* if at most this time lies between its rounds; the default is ten seconds. A

@@ -49,6 +49,8 @@ pub(crate) struct Namespaces {
     any_dropped: AtomicBool,
     /// Whether `TABLE_CATALOG` was registered since the open. If not, a plain range need not look for tables.
     had_table_catalog: AtomicBool,
+    /// Whether the namespace of the feeds was registered since the open. If not, no feed holds the log.
+    had_feeds: AtomicBool,
     /// Held while a namespace is registered.
     registering: Mutex<()>,
 }
@@ -209,7 +211,16 @@ impl Namespaces {
         if name == TABLE_CATALOG {
             self.had_table_catalog.store(true, Ordering::Release);
         }
+        if name == pentad_core::feeds::FEEDS {
+            self.had_feeds.store(true, Ordering::Release);
+        }
         self.change(|state| state.register(name, keyspace));
+    }
+
+    /// Whether the namespace of the feeds exists, or has existed since the open.
+    #[inline]
+    pub(crate) fn had_feeds(&self) -> bool {
+        self.had_feeds.load(Ordering::Acquire)
     }
 
     /// Whether the table catalog exists, or has existed since the open.

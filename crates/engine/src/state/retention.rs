@@ -4,7 +4,8 @@
 //! `apply_retention` runs after commits, at the open and before a compaction. It finds the first commit that
 //! reaches into the window, and moves the retention watermark there.
 //!
-//! Two things extend the window:
+//! Three things extend the window:
+//! - The commits that a feed has not acknowledged stay (`feed_holds.rs`).
 //! - While there are watches, the end of the log stays for them (`watch_window.rs`).
 //! - For a day after a range delete, a window of bytes grows so that the undo of that delete fits
 //!   (`undo.rs`).
@@ -86,7 +87,7 @@ impl StoreState {
             let newest_dropped = table.logs().iter().rev().filter(|log| self.is_short(log)).nth(count);
             newest_dropped.map(|log| Sequence(log.last_sequence() + 1))
         };
-        // The higher limit applies in any case, even if it ends an undo.
+        // The higher limit applies in any case, even if it ends an undo or a feed.
         if let Some(watermark) = watermark_for(SHORT_SEGMENTS_FOR_UNDO) {
             self.batches.prune(watermark);
         }
@@ -95,7 +96,14 @@ impl StoreState {
             if let Some(undo) = self.undo_window() {
                 watermark = watermark.min(undo.first);
             }
-            self.batches.prune(self.first_to_retain(watermark));
+            self.prune_unheld(self.first_to_retain(watermark));
+        }
+    }
+
+    /// Drops the commits before `watermark`, except those that a feed holds.
+    pub(crate) fn prune_unheld(&self, watermark: Sequence) {
+        if watermark > self.batches.oldest_or_next() {
+            self.batches.prune(self.feed_hold().map_or(watermark, |hold| hold.min(watermark)));
         }
     }
 
@@ -142,7 +150,8 @@ impl StoreState {
         }
         let stays_for_watches = self.wakeups.has_watches()
             && oldest.log_end() > self.window_start(self.published.tail(), self.watched_bytes());
-        if stays_for_watches {
+        let stays_for_feeds = self.feed_hold().is_some_and(|hold| hold <= oldest.header.sequence);
+        if stays_for_watches || stays_for_feeds {
             return None;
         }
         let age_ns = u64::try_from(age.as_nanos()).ok()?;
@@ -215,7 +224,7 @@ impl StoreState {
             // Without watches the count alone gives the watermark, so no frame is read. Unlike `drop_while`,
             // this keeps no further commit for an undo.
             Retention::Commits(count) => {
-                self.batches.keep_newest(count);
+                self.prune_unheld(Sequence(self.batches.next().0.saturating_sub(count)));
                 Ok(())
             }
             Retention::Bytes(bytes) => self.drop_outside_bytes(tail, |_| bytes.max(watched_bytes)),
@@ -255,7 +264,7 @@ impl StoreState {
         }
         if window == 0 {
             // Everything is dropped, so no position must be found.
-            self.batches.prune(self.batches.next());
+            self.prune_unheld(self.batches.next());
             return Ok(());
         }
         let window_start = self.window_start(tail, window);
@@ -263,7 +272,7 @@ impl StoreState {
     }
 
     /// The bytes of the linked segments of the log, from a log segment on.
-    fn linked_bytes_from(&self, first: SegmentId) -> u64 {
+    pub(super) fn linked_bytes_from(&self, first: SegmentId) -> u64 {
         if !self.log.feature_flags.is_enabled(Feature::LinkedSegments) {
             return 0;
         }
@@ -302,6 +311,8 @@ impl StoreState {
     /// be false for all later commits too. If the undo of that first commit is kept, the commit before it
     /// stays as well, because the undo restores its state.
     fn drop_while(&self, is_outside: impl Fn(&CommitLocation) -> bool) -> Result<()> {
+        let hold = self.feed_hold().unwrap_or(Sequence(u64::MAX));
+        let is_outside = |commit: &CommitLocation| commit.header.sequence < hold && is_outside(commit);
         let mut cached = self.batches.oldest_location();
         let mut oldest = self.locate_oldest(&mut cached)?;
         let search = CommitSearch::new(self.log.segments.held());
@@ -312,7 +323,7 @@ impl StoreState {
             oldest = if steps < LINEAR_STEPS {
                 search.next_from(commit.segment, commit.end())?
             } else {
-                search.first_not(&is_outside)?
+                search.first_not(is_outside)?
             };
             steps += 1;
         }
@@ -348,21 +359,11 @@ impl StoreState {
         if !self.batches.retains(sequence) {
             return Ok(None);
         }
-        let search = CommitSearch::new(self.log.segments.held());
-        let is_wanted = |commit: &CommitLocation| commit.header.sequence == sequence;
-        let mut found = match hint {
-            Some((segment, offset)) => search.next_from(segment, offset),
-            None => Ok(None),
-        };
-        let is_found_by_hint = matches!(&found, Ok(Some(commit)) if is_wanted(commit));
-        if !is_found_by_hint {
-            found = search.first_not(|commit| commit.header.sequence < sequence);
-        }
-        match found {
-            Ok(Some(commit)) if is_wanted(&commit) => Ok(Some(commit)),
+        match self.find_in_log(sequence, hint) {
+            Ok(Some(commit)) => Ok(Some(commit)),
             // The commit was dropped and compacted meanwhile.
             _ if !self.batches.retains(sequence) => Ok(None),
-            Ok(_) => {
+            Ok(None) => {
                 let text =
                     format!("commit {sequence} is retained, and no segment of the log holds it any more");
                 Err(crate::Error::damaged(&self.dir, 0, text))
@@ -372,6 +373,23 @@ impl StoreState {
                 Err(crate::Error::new(error.kind(), text))
             }
         }
+    }
+
+    /// Like [`Self::find_commit`], but also finds a pruned commit that compaction has not removed yet.
+    pub(crate) fn find_in_log(
+        &self,
+        sequence: Sequence,
+        hint: Option<(SegmentId, u64)>,
+    ) -> Result<Option<CommitLocation>> {
+        let search = CommitSearch::new(self.log.segments.held());
+        let is_wanted = |commit: &CommitLocation| commit.header.sequence == sequence;
+        if let Some((segment, offset)) = hint
+            && let Ok(Some(commit)) = search.next_from(segment, offset)
+            && is_wanted(&commit)
+        {
+            return Ok(Some(commit));
+        }
+        Ok(search.first_not(|commit| commit.header.sequence < sequence)?.filter(is_wanted))
     }
 }
 

@@ -147,7 +147,7 @@ impl StoreState {
 
     /// Whether a compaction must wait, because the undo window begins before the history. The index does not
     /// know the deleted entries of those commits, so a compaction would drop them.
-    pub(crate) fn waits_for_undo(&self) -> bool {
+    pub(super) fn waits_for_undo(&self) -> bool {
         let begin = self.pins.history_begin();
         self.oldest_undoable() < begin && self.undo_window().is_some_and(|window| window.first < begin)
     }

@@ -159,6 +159,23 @@ impl Files for Directory {
                 &size.evicted_entries,
             );
         }
+        // The background errors report unreadable positions.
+        if let Ok(feeds) = self.store.feeds() {
+            let kept = || feeds.iter().filter(|feed| feed.held_bytes.is_some());
+            let lag = kept().map(|feed| feed.lag).max().unwrap_or(0);
+            add("pentad_feed_lag_commits", "Commits after the position of the slowest feed.", &lag);
+            let held_bytes = kept().filter_map(|feed| feed.held_bytes).max().unwrap_or(0);
+            add(
+                "pentad_feed_held_bytes",
+                "Bytes of the log after the position of the slowest feed.",
+                &held_bytes,
+            );
+            add(
+                "pentad_feeds_lost",
+                "Feeds whose next commit is no longer retained.",
+                &(feeds.len() - kept().count()),
+            );
+        }
         let age = stats.oldest_snapshot_age.unwrap_or_default().as_secs_f64();
         add("pentad_store_oldest_snapshot_seconds", "Age of the oldest open snapshot.", &age);
 
@@ -181,6 +198,10 @@ impl Files for Directory {
         ] {
             add(name, help, &value);
         }
+    }
+
+    fn feeds(&self) -> Result<Vec<pentad_keyspace::feeds::FeedStatus>> {
+        self.store.feeds().map_err(keyspace_error)
     }
 
     fn compact(&self, observer: Observer<'_>) -> Result<CompactReport> {

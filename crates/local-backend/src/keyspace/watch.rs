@@ -5,6 +5,8 @@
 //! It also implements `skip_lost`. The engine fails with `NotRetained` if a watch needs a commit that has been
 //! pruned, either at the open or later. With `skip_lost`, the watch instead continues at the oldest retained
 //! commit, and reports the loss as `Event::Lost`.
+//!
+//! After a restart, the previous values that a feed needs may be only in the log. The watch then waits for a replay.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -12,7 +14,9 @@ use std::task::{Context, Poll, ready};
 use futures_util::Stream;
 use pentad_engine::{self as engine, ErrorKind, Sequence, Store, Timestamp, WatchEvent};
 use pentad_keyspace::files::LargeCommits;
-use pentad_keyspace::{Bytes, Change, Commit, Event, KeyRange, Result, Watch, WatchRequest};
+use pentad_keyspace::{
+    Bytes, Change, Commit, Event, Handoff, KeyRange, Result, Watch, WatchRequest, on_thread,
+};
 
 use crate::errors::keyspace_error;
 
@@ -23,6 +27,8 @@ pub(super) struct DirectoryWatch {
     skip_lost: bool,
     /// Whether the first requested commit is no longer retained, and the watch has not reported that yet.
     began_late: bool,
+    /// The replay that the next commit waits for.
+    replay: Option<Handoff<engine::Result<()>>>,
 }
 
 impl DirectoryWatch {
@@ -49,7 +55,7 @@ impl DirectoryWatch {
         if previous {
             watch = watch.with_previous();
         }
-        Ok(Self { store: store.clone(), watch, skip_lost, began_late: first != requested })
+        Ok(Self { store: store.clone(), watch, skip_lost, began_late: first != requested, replay: None })
     }
 
     /// Prepares the watch for a server: it reports only the keys in `range`, and a poll yields after a short
@@ -61,6 +67,19 @@ impl DirectoryWatch {
             LargeCommits::InParts => served.in_parts(),
         };
         Self { watch, ..self }
+    }
+
+    /// Whether `error` is about previous values from before the open, which the store keeps for a feed.
+    fn needs_replay(&self, error: &engine::Error) -> bool {
+        error.kind() == ErrorKind::NotRetained && self.store.needs_replay_for_feed(self.watch.resume_at())
+    }
+
+    /// A replay blocks, so another thread does it.
+    fn begin_replay(&mut self) -> Result<()> {
+        let store = self.store.own_keyspace();
+        let commit = self.watch.resume_at();
+        self.replay = Some(on_thread("pentad-replay", move |_| store.replay_for_feed(commit))?);
+        Ok(())
     }
 
     /// Converts an event of the engine; `None` for a kind of event that the keyspace does not have.
@@ -94,12 +113,22 @@ impl Stream for DirectoryWatch {
             return Poll::Ready(Some(Ok(Event::Lost(self.resume_at()))));
         }
         loop {
+            if let Some(replay) = &mut self.replay {
+                let replayed = ready!(Pin::new(replay).poll(context));
+                self.replay = None;
+                replayed?.map_err(keyspace_error)?;
+                self.watch.retry();
+            }
             let item = match ready!(self.watch.poll_next(context)) {
                 None => return Poll::Ready(None),
                 Some(Ok(event)) => match self.convert_event(event) {
                     Some(event) => Ok(event),
                     None => continue,
                 },
+                Some(Err(error)) if self.needs_replay(&error) => {
+                    self.begin_replay()?;
+                    continue;
+                }
                 Some(Err(error)) if self.skip_lost && error.kind() == ErrorKind::NotRetained => {
                     let resumed_at = self.watch.skip_lost();
                     Ok(Event::Lost(resumed_at.0))

@@ -8,8 +8,8 @@
 //! 2. The token's namespace and prefix, if it has any, cover the target.
 //! 3. A token with a namespace or a prefix stores no data of its own in an internal namespace.
 //!
-//! Three namespaces are internal. `TOKENS` has the records of the tokens, `LEASES` has the leases of etcd,
-//! and `CATALOG` has the key type of each typed table.
+//! Four namespaces are internal. `TOKENS` has the records of the tokens, and `LEASES` has the leases of etcd. The other
+//! two are *registries*: `CATALOG` has the key type of each typed table, and `FEEDS` the position of each feed.
 //!
 //! | call | lists its effects in |
 //! | --- | --- |
@@ -27,8 +27,9 @@ use std::borrow::Cow;
 use std::ops::Bound;
 
 use pentad_keyspace::effects::{Action, Effect, Effects, Target};
+use pentad_keyspace::feeds::{FEEDS, is_record};
 use pentad_keyspace::tables::{CATALOG, catalog_key, is_definition, split_catalog_key};
-use pentad_keyspace::{KeyRange, escape_key};
+use pentad_keyspace::{KeyRange, escape_key, is_registry};
 use pentad_protocol::security::{Scope, TOKENS, TokenRecord};
 
 /// The namespace of the leases of etcd. The port of etcd writes it on behalf of its clients.
@@ -128,14 +129,14 @@ impl Rights {
         let is_covered = match target {
             Target::AllNamespaces if self.is_restricted() => return Err("lacks the scope admin".into()),
             Target::Store | Target::AllNamespaces => true,
-            // Every token may name the catalog, because it has the records of the token's own tables.
-            Target::Namespace => namespace == CATALOG || self.reaches(namespace),
+            // Every token may name a registry, because it has the records of the token's own tables or feeds.
+            Target::Namespace => is_registry(namespace) || self.reaches(namespace),
             Target::Key(start) | Target::Prefix(start) => {
                 self.prefix_for(namespace, start).is_some_and(|prefix| start.starts_with(&prefix))
             }
             // An empty range reveals only that its namespace exists.
             Target::Range(start, end) if is_empty_range(start, end) => {
-                namespace == CATALOG || self.reaches(namespace)
+                is_registry(namespace) || self.reaches(namespace)
             }
             Target::Range(Bound::Included(start) | Bound::Excluded(start), end) => {
                 self.prefix_for(namespace, start).is_some_and(|prefix| is_within(start, end, &prefix))
@@ -155,7 +156,7 @@ impl Rights {
         if is_covered { Ok(()) } else { Err(self.describe_coverage(namespace).into()) }
     }
 
-    /// Checks that a restricted token stores nothing in `LEASES`, and only well-formed records in `CATALOG`.
+    /// Checks that a restricted token stores nothing in `LEASES`, and only well-formed records in a registry.
     /// These namespaces are never evicted and serve all clients.
     fn check_internal_data(&self, effect: Effect<'_>) -> Verdict {
         if !effect.stores || !self.is_restricted() {
@@ -164,6 +165,8 @@ impl Rights {
         match (effect.namespace, effect.target) {
             (CATALOG, Target::Key(key)) if is_definition(key, effect.value) => Ok(()),
             (CATALOG, _) => Err(format!("may put only the key types of tables into {CATALOG:?}").into()),
+            (FEEDS, Target::Key(key)) if is_record(key, effect.value) => Ok(()),
+            (FEEDS, _) => Err(format!("may put only the positions of feeds into {FEEDS:?}").into()),
             (LEASES, _) => Err("may write leases only through the protocol of etcd".into()),
             _ => Ok(()),
         }
@@ -173,11 +176,11 @@ impl Rights {
     /// reach the namespace.
     fn prefix_for(&self, namespace: &str, key: &[u8]) -> Option<Cow<'_, [u8]>> {
         let prefix = &self.record.prefix[..];
-        if namespace != CATALOG || !self.is_restricted() {
+        if !is_registry(namespace) || !self.is_restricted() {
             return self.reaches(namespace).then_some(prefix.into());
         }
         // A key of the catalog consists of a table's namespace and the start of the table's keys. So a token
-        // covers the records of those tables that it covers whole.
+        // covers the records of those tables that it covers whole. The name of a feed takes the place of that start.
         let (table_namespace, _) = split_catalog_key(key)?;
         self.reaches(table_namespace).then(|| catalog_key(table_namespace, prefix).into())
     }
@@ -194,6 +197,12 @@ impl Rights {
         match self.record.namespace.as_deref() {
             None if namespace == TOKENS => "lacks the scope admin, which this namespace needs".to_owned(),
             None if namespace == LEASES => "may use leases only through the protocol of etcd".to_owned(),
+            _ if namespace == FEEDS && !self.record.prefix.is_empty() => {
+                format!(
+                    "is good only for its own feeds, whose names begin with {}",
+                    escape_key(&self.record.prefix)
+                )
+            }
             None => format!("is good for {keys} only"),
             Some("") => format!("is good for {keys} outside of namespaces only"),
             Some(name) => format!("is good for {keys} of the namespace {} only", escape_key(name.as_bytes())),

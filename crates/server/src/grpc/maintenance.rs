@@ -12,6 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pentad_keyspace::feeds::FeedStatus;
 use pentad_keyspace::files::{CompactReport, Damage, Observer, VerifyReport};
 use pentad_protocol::wire;
 use pentad_protocol::wire::maintenance_response::Event;
@@ -114,6 +115,15 @@ impl Maintenance for MaintenanceService {
 
     async fn verify(&self, _: Request<wire::VerifyRequest>) -> Result<Response<Responses>, Status> {
         Ok(self.start(Job::verify))
+    }
+
+    async fn feeds(&self, _: Request<wire::FeedsRequest>) -> Result<Response<wire::FeedsResponse>, Status> {
+        self.service.backend.refresh(CATCH_UP_MAX).await?;
+        let source = self.service.backend.current()?;
+        let feeds = source.files()?.feeds().map_err(failure_of)?;
+        let message_of =
+            |FeedStatus { namespace, name, lag, held_bytes }| wire::Feed { namespace, name, lag, held_bytes };
+        Ok(Response::new(wire::FeedsResponse { feeds: feeds.into_iter().map(message_of).collect() }))
     }
 }
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use pentad_keyspace::Consistency;
 use pentad_keyspace::files::SIZE_REFUSAL;
-use pentad_keyspace::tables::CATALOG;
+use pentad_keyspace::is_registry;
 use pentad_protocol::decode_part;
 use pentad_protocol::wire::{Stage, Write, operation::Kind, stage::Step};
 
@@ -154,7 +154,7 @@ impl Guest {
         }
         let keyspace = self.service.backend.current()?.keyspace;
         let mut count = 0;
-        for name in names.iter().filter(|name| **name != CATALOG) {
+        for name in names.iter().filter(|name| !is_registry(name)) {
             let found = keyspace.find_namespace(name, Consistency::Eventual).await.map_err(failure_of)?;
             count += u64::from(found.is_none());
         }

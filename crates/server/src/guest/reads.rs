@@ -15,7 +15,7 @@ use std::borrow::Cow;
 
 use futures_util::{StreamExt as _, stream};
 use pentad_keyspace::effects::{Action, Effect, Target, Visitor};
-use pentad_keyspace::tables::CATALOG;
+use pentad_keyspace::is_registry;
 use pentad_keyspace::{Items, KeyRange, Lookup};
 use pentad_protocol::Failure;
 
@@ -105,7 +105,7 @@ impl Guest {
         let Some(prefix) = self.access.restriction()? else { return Ok(false) };
         // The catalog lists the tables of all namespaces, under keys that begin with the namespace. So a
         // token for one namespace has a prefix there too, as it has among the leases.
-        Ok(!prefix.is_empty() || name == CATALOG || name == LEASES)
+        Ok(!prefix.is_empty() || is_registry(name) || name == LEASES)
     }
 
     /// Passes `items` on, and checks the token again before every `items_per_check`-th item. If the token has

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use pentad_keyspace::effects::{Action, Effect, Target};
-use pentad_keyspace::tables::CATALOG;
+use pentad_keyspace::is_registry;
 use pentad_keyspace::{Consistency, Error, ErrorKind, Namespaces, Result, Status};
 use pentad_protocol::keyspace::calls;
 
@@ -40,7 +40,7 @@ impl Guest {
     /// The prefix of the keys that the status of a namespace may count; `None` if the token covers all keys.
     pub(super) fn counted_prefix(&self, name: &str) -> Result<Option<Bytes>, Failure> {
         let Some(prefix) = self.access.restriction()? else { return Ok(None) };
-        if name == CATALOG || name == LEASES {
+        if is_registry(name) || name == LEASES {
             // The catalog has a record for each table of the store, and a limited token must not count the
             // tables of others, nor their leases. No record begins with these bytes, so the count is 0.
             return Ok(Some(Bytes::from_static(b"\xff\xff")));

@@ -4,7 +4,7 @@
 //! `LiveSize` has the bytes of all namespaces of a store in a directory, for the chart of its space.
 
 use pentad_engine::Store;
-use pentad_keyspace::tables::CATALOG;
+use pentad_keyspace::is_registry;
 use pentad_keyspace::{ErrorKind, KeyRange, escape_key, wait};
 use serde_json::{Value, json};
 
@@ -36,8 +36,8 @@ impl Space {
         };
         for name in names {
             match place.part(&name).and_then(|namespace| Self::of(&namespace)) {
-                // The catalog of the typed tables is internal, so it appears only if it has keys.
-                Ok(space) if name == CATALOG && space.keys == 0 => {}
+                // A registry of tables or feeds is internal, so it appears only if it has keys.
+                Ok(space) if is_registry(&name) && space.keys == 0 => {}
                 Ok(space) => spaces.push(space),
                 // Another client has dropped the namespace since it was listed.
                 Err(Failure::Absent(_)) => {}

@@ -236,6 +236,7 @@ impl Maintenance {
     /// entries, and the versions of dropped snapshots.
     pub(super) fn release_old_versions(&self) {
         let state = &self.state;
+        state.renew_feed_holds();
         state.apply_retention(state.published.tail());
         state.background_errors.record("releasing old streams", self.release_old_streams());
         state.collect(state.oldest_snapshot());
@@ -419,11 +420,11 @@ impl Maintenance {
 
     /// The segments that a compaction or a sort may take, ascending by id: the compacted segments, and the
     /// oldest sealed log segments that have no retained commit and that no backup holds. Leaves out the
-    /// `damaged` ones. The list is empty while compaction waits for the undo of a range delete.
+    /// `damaged` ones. The list is empty while compaction waits for the undo of a range delete, or for a feed.
     pub(super) fn inputs(&self, damaged: &BTreeSet<SegmentId>) -> Vec<Arc<Segment>> {
         let state = &self.state;
-        // A compaction would drop entries that the undo of a range delete may still need.
-        if state.waits_for_undo() {
+        // A compaction would drop entries that they may still need.
+        if state.waits_for_history() {
             return Vec::new();
         }
         let retention_watermark = state.batches.oldest_or_next();

@@ -60,6 +60,10 @@ impl Maintenance {
         // A requested compaction puts space first, so earlier range deletes can no longer be undone.
         self.give_up_undo()?;
         self.sweep_receipts();
+        if self.keeps_versions_for_feeds()? {
+            let held_back_segments = self.state.log.segments.held().all().count() as u64;
+            return Ok(CompactReport { held_back_segments, ..CompactReport::default() });
+        }
         let held_for_backup = self.wait_for_backup(limiter)?;
         let mut report = self.run_exclusively(None, || self.compact_whole(limiter))?;
         if report.damaged_segments == 0 {

@@ -257,7 +257,7 @@ fn limit_batch_log(state: &StoreState, old: &[OldStream<'_>]) {
     for stream in old.iter().rev() {
         bytes += stream.bytes;
         if bytes > bytes_max {
-            state.batches.prune(stream.last_commit().next());
+            state.prune_unheld(stream.last_commit().next());
             return;
         }
     }

@@ -32,7 +32,7 @@ use crate::log::segment::Segment;
 use crate::log::writer::WriteFailure;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
-use crate::numbers::SegmentId;
+use crate::numbers::{SegmentId, Sequence};
 use crate::planted::{NewerBug, planted};
 
 /// The rate limiter's cost for updating one address in the index. Reading this many bytes takes about as
@@ -81,6 +81,11 @@ impl Maintenance {
         if let Err(error) = verified.and_then(|()| self.committer.sync_beside_commits()) {
             output.discard();
             return Err(error);
+        }
+
+        let logs = inputs.iter().filter(|segment| segment.kind == SegmentKind::Log);
+        if let Some(last_removed) = logs.map(|log| log.last_sequence()).max() {
+            state.move_watches_to(Sequence(last_removed + 1));
         }
 
         // 3. Change the catalog.

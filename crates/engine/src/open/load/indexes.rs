@@ -13,7 +13,6 @@ use crate::numbers::{SegmentId, Sequence};
 use crate::open::checkpoint::end_read_ahead_if_large;
 use crate::open::ranges::RangeLoader;
 use crate::open::rebuild::IndexBuilder;
-use crate::options::Retention;
 use crate::state::batch_log::BatchLog;
 use crate::state::log_entries::LogEntries;
 use crate::state::time::StoreTime;
@@ -44,9 +43,6 @@ impl RetainedCommits {
         let first_retained = log.state.retention_watermark.max(Sequence(1));
         let next_commit = log.state.last_sequence.next();
         let batches = batches_of(&log.segments, first_retained, next_commit);
-        if let Some(Retention::Commits(count)) = options.retention {
-            batches.keep_newest(count);
-        }
         // The index of a checkpoint lacks the older versions, so its history is empty, and begins at the next
         // commit.
         let has_old_versions = checkpoint_index.is_none() && log.recorded_history.0 > 0 && !policy.skips();

@@ -60,6 +60,8 @@ impl Loader<'_> {
             space_requests: Default::default(),
             batches,
             log_holds: Default::default(),
+            feed_holds: Default::default(),
+            open_watches: Default::default(),
             watch_window: Default::default(),
             time,
             replayed: ReplayedHistory::new(log.recorded_history, history_begin),

@@ -260,7 +260,11 @@ impl StoreState {
             self.trim_history(Sequence(0))?;
         }
         if !self.pins.pin_in_history(view, self.time.now()) {
-            return Ok(false);
+            let is_replayed = self.replays_for_feed(commit.sequence);
+            let Some(replayed) = is_replayed.then(|| self.replayed.cached(commit.sequence)).flatten() else {
+                return Ok(false);
+            };
+            return replayed.add_previous(keyspace, commit, earlier_values, location);
         }
         let added = self.add_previous_at(keyspace, commit, earlier_values, view);
         self.pins.unpin(view);

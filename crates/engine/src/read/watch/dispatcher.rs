@@ -25,7 +25,7 @@ use crate::format::range::DeletedKeys;
 use crate::log::frame_reader::FrameReader;
 use crate::numbers::Sequence;
 use crate::read::deleted_keys::DeletedKeyLists;
-use crate::state::idle_watches::Position;
+use crate::state::idle_watches::{IdleWatches, Position};
 use crate::state::key_summaries::{KEY_OVERHEAD_BYTES, KeySummary};
 use crate::state::namespaces::DROPPED;
 use crate::state::store_state::StoreState;
@@ -66,8 +66,9 @@ impl Wake for Dispatcher {
             expiry: state.index.expiry_log_end(),
         };
         // Each step passes one expiry or one commit.
-        while let Some(wakers) =
-            state.idle_watches.step(end, |from, to, wakers| state.dispatch(from, to, wakers))
+        while let Some(wakers) = state
+            .idle_watches
+            .step(end, |from, to, wakers| state.dispatch(&state.idle_watches, from, to, wakers))
         {
             wake_all(wakers);
         }
@@ -86,8 +87,14 @@ impl StoreState {
     ///
     /// Returns `None` if the expiry is lost, or if the commit is unreadable or drops a namespace. The caller
     /// then wakes all idle watches, and each looks for itself.
-    fn dispatch(&self, from: Position, to: Position, wakers: &mut Vec<Waker>) -> Option<Position> {
-        let mut visit = |keyspace, key: &[u8]| self.idle_watches.take_affected(keyspace, key, wakers);
+    pub(super) fn dispatch(
+        &self,
+        watches: &IdleWatches,
+        from: Position,
+        to: Position,
+        wakers: &mut Vec<Waker>,
+    ) -> Option<Position> {
+        let mut visit = |keyspace, key: &[u8]| watches.take_affected(keyspace, key, wakers);
         if from.expiry < to.expiry {
             let expiry = self.index.logged_expiry(from.expiry).ok()??;
             visit_subject(expiry.space.subject(&expiry.key), &mut visit);
@@ -162,7 +169,7 @@ impl StoreState {
         hint: Option<PositionHint>,
         visit: Visit<'_>,
     ) -> Option<PositionHint> {
-        let location = self.find_commit(commit, hint).ok()??;
+        let location = self.find_in_log(commit, hint).ok()??;
         let segment = self.log.segments.get(location.segment)?;
         let map = segment.map().ok()?;
         let mut frames =

@@ -13,7 +13,7 @@
 //! The state at the end of a load stays readable, so that the first mistake after it can be taken back. The system
 //! entry [`END_KEY`] tells that to later processes, because after a prune the state before the batch log is not readable.
 //!
-//! Invariant: no load is found with another retention than the automatic one, in a replica, or while a watch, an undo or
+//! Invariant: no load is found with another retention than the automatic one, in a replica, or while a watch, a feed, an undo or
 //! another process may need the commits. A continuous backup holds its log segments whatever the retention.
 
 use std::sync::Arc;
@@ -107,6 +107,7 @@ impl StoreState {
             && self.options.default_retention == Retention::Automatic
             && !self.wakeups.has_watches()
             && self.undo_window().is_none()
+            && !self.has_holding_feed()
             && !self.has_flag(Flag::Reader)
             && !self.has_flag(Flag::Member)
     }

@@ -1,14 +1,18 @@
 //! The protected namespaces, whose entries are never evicted, and their part of the size. Keys with a lease stay too.
 
+use pentad_core::feeds::FEEDS;
+
 use crate::format::keyspace::Keyspace;
 use crate::index::View;
 use crate::numbers::Sequence;
+use crate::state::namespaces::TABLE_CATALOG;
 use crate::state::store_state::StoreState;
 
 pub(crate) const TOKENS: &str = "pentad-tokens";
 const LEASES: &str = "etcd-leases";
-/// The namespaces of the tokens, the leases of etcd and the types of tables. The crates above the engine own them.
-const PROTECTED: [&str; 3] = [TOKENS, LEASES, "pentad-tables"];
+/// The namespaces of the tokens, the leases of etcd, the types of tables and the positions of feeds. The crates above the
+/// engine own them.
+const PROTECTED: [&str; 4] = [TOKENS, LEASES, TABLE_CATALOG, FEEDS];
 /// The record of the node that expires the leases, and the most bytes of its entry.
 const LESSOR: &[u8] = b"n";
 const LESSOR_BYTES_MAX: u64 = 64;
