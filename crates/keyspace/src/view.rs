@@ -217,6 +217,12 @@ pub trait View: Debug + Send + Sync + 'static {
     /// The approximate size of `range`. The cost does not depend on that size.
     async fn estimate(&self, range: KeyRange) -> Result<Estimate>;
 
+    /// [`Estimate::keys`] alone, which may cost less.
+    #[doc(hidden)]
+    async fn estimate_keys(&self, range: KeyRange) -> Result<u64> {
+        Ok(self.estimate(range).await?.keys)
+    }
+
     /// At most `limit` entries, newest first, prehashed ones included.
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged>;
 

@@ -74,9 +74,9 @@ pub(crate) fn may_delete_many(store: &Store, write: &Write) -> bool {
                 let bounds = range_of(range.bounds.as_ref()).ok();
                 let snapshot = keyspace.as_ref().and_then(|keyspace| keyspace.snapshot().ok());
                 if let (Some(bounds), Some(snapshot)) = (bounds, snapshot)
-                    && let Ok(estimate) = snapshot.estimate(bounds)
+                    && let Ok(keys) = snapshot.estimate_keys(bounds)
                 {
-                    deleted_keys += estimate.keys;
+                    deleted_keys += keys;
                 }
             }
             _ => {}

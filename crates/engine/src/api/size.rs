@@ -54,8 +54,7 @@ impl Store {
         state.note_expiries();
         // `live_bytes` includes the replaced, deleted and expired versions that older views still need.
         let entry_bytes = state.live_bytes().saturating_sub(state.index.held_bytes());
-        let every_keyspace = |_| true;
-        Some(entry_bytes + state.stream_bytes(every_keyspace))
+        Some(entry_bytes + state.stream_bytes(|_, _| true))
     }
 
     /// For the `pentad` command: the number of entries that this process has evicted since the open. Returns

@@ -7,6 +7,7 @@ mod cancellation;
 mod compression;
 mod concurrency;
 mod dictionaries;
+mod estimates;
 mod futures;
 mod history;
 mod idle_watches;

@@ -166,6 +166,10 @@ impl View for DirectoryView {
         Ok(Estimate { keys: estimate.keys, bytes: estimate.bytes })
     }
 
+    async fn estimate_keys(&self, range: KeyRange) -> Result<u64> {
+        self.snapshot().estimate_keys(range).map_err(keyspace_error)
+    }
+
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
         let snapshot = self.snapshot().clone();
         // The engine sorts all entries first, and may have to wait for a compaction. So another thread does

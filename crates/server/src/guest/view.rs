@@ -267,7 +267,7 @@ impl View for GuestView {
             return view.estimate(range).await;
         }
         // The estimate of the store depends on keys that the token does not cover.
-        sampled_estimate(&self.guest.service.scan_threads, view, range).await
+        sampled_estimate(&**view, range).await
     }
 
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {

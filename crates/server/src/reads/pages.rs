@@ -16,16 +16,16 @@ use std::sync::Arc;
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::budget::yielding;
 use pentad_keyspace::{
-    At, Consistency, Error, ErrorKind, Estimate, KeyRange, Keyspace, PageToken, Result, Row, Scan, Values,
-    View,
+    At, Consistency, Error, ErrorKind, Estimate, KeyRange, Keyspace, Lookup, PageToken, Result, Row, Scan,
+    Values, View,
 };
 use pentad_protocol::{PAGE_BYTES_MAX, wire};
 
 use super::sizes::{bytes_of, check_answer};
 use super::{ReadThreads, page_token, range_of};
 
-/// The number of rows whose average size stands for a range.
-const SAMPLE_ROWS: usize = 100;
+/// The most rows whose average size stands for a range.
+const SAMPLE_ROWS_MAX: usize = 256;
 /// How long a page from a bucket may take.
 const PAGE_SECONDS_MAX: u64 = 2;
 
@@ -74,19 +74,29 @@ pub(crate) async fn retained(keyspace: &dyn Keyspace, sequence: u64, time: u64) 
 }
 
 /// An estimate that depends on no key outside of `range`, for a client whose token covers only some keys. It
-/// counts the keys, and multiplies that count by the average size of the first rows.
-pub(crate) async fn sampled_estimate(
-    threads: &ReadThreads,
-    view: &Arc<dyn View>,
-    range: KeyRange,
-) -> Result<Estimate> {
-    let keys = threads.count(view, range.clone()).await?;
-    let sample = view.scan(Scan { limit: SAMPLE_ROWS, ..Scan::new(range) }).map_ok(Row::into_pair);
-    let lengths: Vec<_> =
-        sample.map_ok(|(key, value)| (key.len() + value.len()) as u64).try_collect().await?;
-    let sample_bytes: u64 = lengths.iter().sum();
-    let sample_rows = (lengths.len() as u64).max(1);
-    let bytes = keys.saturating_mul(sample_bytes) / sample_rows;
+/// counts the keys, and multiplies that count by the average size of evenly spread rows. It reads no value.
+pub(crate) async fn sampled_estimate(view: &dyn View, range: KeyRange) -> Result<Estimate> {
+    let mut rows = yielding(view.scan(Scan::keys(range)), |_| 0);
+    let mut keys = 0_u64;
+    let mut sample = Vec::new();
+    let mut step = 1;
+    while let Some(row) = rows.try_next().await? {
+        if keys.is_multiple_of(step) {
+            // The key of the row may share a larger buffer.
+            sample.push(row.key.to_vec());
+        }
+        keys += 1;
+        if sample.len() == SAMPLE_ROWS_MAX {
+            sample = sample.into_iter().step_by(2).collect();
+            step *= 2;
+        }
+    }
+    let mut sample_bytes = 0;
+    for key in &sample {
+        let value_bytes = view.info(Lookup::Key(key)).await?.map_or(0, |info| info.length);
+        sample_bytes += key.len() as u64 + value_bytes;
+    }
+    let bytes = keys.saturating_mul(sample_bytes) / (sample.len() as u64).max(1);
     Ok(Estimate { keys, bytes })
 }
 
@@ -129,7 +139,7 @@ pub(super) async fn answer_range(
     }
     if request.estimate_only {
         let Estimate { keys, bytes } = if restriction.is_some() {
-            sampled_estimate(threads, &view, range).await?
+            sampled_estimate(&*view, range).await?
         } else {
             view.estimate(range).await?
         };

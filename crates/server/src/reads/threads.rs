@@ -49,7 +49,7 @@ impl ReadThreads {
         range: KeyRange,
         read: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
-        let is_long = view.estimate(range).await.is_ok_and(|estimate| estimate.keys > SHORT_KEYS_MAX);
+        let is_long = view.estimate_keys(range).await.is_ok_and(|keys| keys > SHORT_KEYS_MAX);
         if !is_long {
             return read.await;
         }

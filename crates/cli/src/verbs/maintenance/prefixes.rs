@@ -134,9 +134,8 @@ impl Survey {
         let usage = self.prefixes.entry(skipped.prefix).or_default();
         usage.count = Count::AtLeast;
         if place.capabilities().estimates {
-            // The store's estimate of the bytes assumes that all its entries have one size. The average of
-            // the counted entries of this prefix is closer.
-            let uncounted_keys = wait(place.held()?.estimate(skipped.uncounted))?.keys;
+            // The store estimates the bytes on disk, whereas the survey counts those before compression.
+            let uncounted_keys = wait(place.held()?.estimate_keys(skipped.uncounted))?;
             let bytes_per_key = usage.bytes / usage.keys.max(1);
             usage.bytes += bytes_per_key * uncounted_keys;
             usage.keys += uncounted_keys;

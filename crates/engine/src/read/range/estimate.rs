@@ -23,8 +23,7 @@ pub struct Estimate {
     /// Number of keys. Keys that were deleted or overwritten lately may count too, until the index has merged
     /// its runs.
     pub keys: u64,
-    /// Bytes of their entries on disk, at the store's average per key, without streams. For a whole keyspace,
-    /// the average is that of its own entries, and its streams count.
+    /// Bytes of their entries on disk, and of their streams. Beyond 4,096 keys, it comes from a sample of them.
     pub bytes: u64,
 }
 
@@ -96,32 +95,37 @@ impl Snapshot {
         Ok(counted.keys)
     }
 
-    /// The estimated size of `bounds`. Costs a few searches, whatever the size. For all keys it reads the
-    /// headers of up to 4,096 entries.
+    /// The estimated size of `bounds`. Whatever that size is, the call reads the headers of up to 4,096 entries, and
+    /// looks up the streams of the store.
     ///
     /// # Errors
     ///
     /// [`ErrorKind::Closed`].
     pub fn estimate<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<Estimate> {
-        let state = &self.pinned.state;
-        state.prepare_scan(self.pinned.keyspace)?;
+        let bounds = bounds_of(&bounds);
+        let keys = self.estimate_keys(bounds.clone())?;
         let keyspace = self.pinned.keyspace;
-        if !state.namespaces.is_visible(keyspace, self.pinned.view) {
+        if !self.pinned.state.namespaces.is_visible(keyspace, self.pinned.view) {
             return Ok(Estimate::default());
         }
-        let bounds = bounds_of(&bounds);
         let is_whole = is_everything(&bounds);
-        let full_bounds = keyspace.bounds(bounds);
-        state.note_expiries();
-        let store_keys = state.index.total_len();
-        // The index counts old versions too, so its estimate may exceed the live keys of the whole store.
-        let keys = state.index.count_about(keyspace.keys(), borrowed(&full_bounds)).min(store_keys);
-        if is_whole {
-            return Ok(Estimate { keys, bytes: self.keyspace_bytes(keys)? });
+        let bytes = self.sampled_bytes(&keyspace.bounds(bounds), keys, is_whole)?;
+        Ok(Estimate { keys, bytes })
+    }
+
+    /// For servers: [`Estimate::keys`] alone, which costs only a few searches.
+    #[doc(hidden)]
+    pub fn estimate_keys<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
+        let state = &self.pinned.state;
+        let keyspace = self.pinned.keyspace;
+        state.prepare_scan(keyspace)?;
+        if !state.namespaces.is_visible(keyspace, self.pinned.view) {
+            return Ok(0);
         }
-        // The range gets its share of the live bytes of the store.
-        let bytes = u128::from(state.live_bytes()) * u128::from(keys) / u128::from(store_keys.max(1));
-        Ok(Estimate { keys, bytes: u64::try_from(bytes).unwrap_or(u64::MAX) })
+        let full_bounds = keyspace.bounds(bounds_of(&bounds));
+        state.note_expiries();
+        // The index counts old versions too, so its estimate may exceed the live keys of the whole store.
+        Ok(state.index.count_about(keyspace.keys(), borrowed(&full_bounds)).min(state.index.total_len()))
     }
 
     /// Splits `bounds` into at most `parts` ranges of about the same size, in key order; fewer if there are

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
 use crate::format::entry::Place;
-use crate::format::keyspace::Keyspace;
 use crate::format::segment_header::SegmentKind;
 use crate::format::space::Space;
 use crate::index::{IndexKey, KeyBuffer, View};
@@ -40,8 +39,8 @@ enum ListedValue {
 }
 
 impl StoreState {
-    /// The bytes of the live streams in the keyspaces that `is_wanted` accepts.
-    pub(crate) fn stream_bytes(&self, is_wanted: impl Fn(Keyspace) -> bool) -> u64 {
+    /// The bytes of the live streams whose keys `is_wanted` accepts. It gets each key as the index has it.
+    pub(crate) fn stream_bytes(&self, is_wanted: impl Fn(Space, &[u8]) -> bool) -> u64 {
         let mut stream_keys = self.size.streams.lock().unwrap_or_else(PoisonError::into_inner);
         let table = self.log.segments.held();
         if table.all().all(|segment| segment.kind != SegmentKind::Stream) {
@@ -55,7 +54,7 @@ impl StoreState {
         let mut bytes = 0;
         stream_keys.keys.retain(|(space, key)| match self.listed_value(*space, key, view) {
             ListedValue::Stream(length) => {
-                if is_wanted(space.keyspace(key)) {
+                if is_wanted(*space, key) {
                     bytes += length;
                 }
                 true

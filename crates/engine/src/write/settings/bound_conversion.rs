@@ -119,8 +119,7 @@ impl StoreState {
                 keyspaces.push(keyspace);
             }
         }
-        let all_keyspaces = |_: Keyspace| true;
-        let mut bytes = self.stream_bytes(all_keyspaces);
+        let mut bytes = self.stream_bytes(|_, _| true);
         for keyspace in keyspaces {
             let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
             let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
