@@ -83,7 +83,7 @@ pub enum ErrorKind {
 
 /// An error of the engine. Cheap to clone: all commits of a failed group share one.
 ///
-/// If a system call has failed, `source` returns its [`io::Error`].
+/// Its message includes the cause, so it has no `source`. [`Error::io_error`] returns the error of a system call.
 #[derive(Clone)]
 pub struct Error {
     inner: Arc<Inner>,
@@ -160,9 +160,14 @@ impl Error {
         self.inner.kind
     }
 
+    /// The error of the system call that has failed, if there was one.
+    pub fn io_error(&self) -> Option<&io::Error> {
+        self.inner.io.as_ref()
+    }
+
     /// The [`io::ErrorKind`] of the operating system's error that caused this one, if there was one.
     pub fn io_kind(&self) -> Option<io::ErrorKind> {
-        self.inner.io.as_ref().map(io::Error::kind)
+        self.io_error().map(io::Error::kind)
     }
 
     /// Whether an open failed because a newer version of Pentad has written the directory. The kind is then
@@ -178,11 +183,7 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        Some(self.inner.io.as_ref()?)
-    }
-}
+impl std::error::Error for Error {}
 
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

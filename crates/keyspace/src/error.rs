@@ -61,6 +61,9 @@ pub enum ErrorKind {
 }
 
 /// An error of a backend. Cheap to clone.
+///
+/// Its message includes the cause, so a report with all sources, such as that of `anyhow`, states the cause once.
+/// [`Error::cause`] and [`Error::io_error`] return it as a value.
 #[derive(Clone)]
 pub struct Error(Box<Inner>);
 
@@ -143,6 +146,11 @@ impl Error {
     pub fn cause<T: std::error::Error + 'static>(&self) -> Option<&T> {
         self.0.cause.as_ref()?.downcast_ref()
     }
+
+    /// The error of the system call that has failed in this process, if there was one.
+    pub fn io_error(&self) -> Option<&io::Error> {
+        self.cause().or_else(|| self.cause::<pentad_core::error::Error>()?.io_error())
+    }
 }
 
 impl fmt::Display for Error {
@@ -158,11 +166,10 @@ impl fmt::Debug for Error {
 }
 
 impl std::error::Error for Error {
-    /// The [`io::Error`] of a failed system call, or the source of the backend's error. The backend's error
-    /// itself is left out, because it has the same message; [`Error::cause`] returns it.
+    /// The first source of the backend's error that the message does not include.
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        let cause = self.0.cause.as_deref()?;
-        if cause.is::<io::Error>() { Some(cause) } else { cause.source() }
+        let mut sources = std::iter::successors(self.0.cause.as_deref()?.source(), |&error| error.source());
+        sources.find(|source| !self.0.text.contains(&source.to_string()))
     }
 }
 

@@ -180,12 +180,23 @@ fn an_open_waits_for_the_lock_and_a_store_in_memory_is_never_read_only() {
     assert_eq!(refusal.kind(), ErrorKind::InvalidInput);
 }
 
+/// A report with all sources named the error of the system twice.
 #[test]
-fn the_source_of_an_error_is_that_of_the_system() {
-    use std::error::Error as _;
-
+fn an_error_with_its_sources_states_its_cause_once() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let error = Store::open(file.path().join("below").join("a-file")).unwrap_err();
-    let source = error.source().and_then(|source| source.downcast_ref::<std::io::Error>());
-    assert!(source.is_some_and(|source| source.raw_os_error().is_some()), "{error:?}");
+    let path = file.path().join("below").join("a-file");
+    let of_store = Store::open(&path).unwrap_err();
+    let of_system = of_store.io_error().unwrap();
+    let cause = of_system.to_string();
+    let of_system = std::io::Error::from_raw_os_error(of_system.raw_os_error().unwrap());
+    for error in [
+        anyhow::Error::from(pentad_engine::Store::open(&path).unwrap_err()),
+        std::io::Error::from(of_store.clone()).into(),
+        pentad_any::Error::from(of_system).into(),
+        of_store.into(),
+    ] {
+        for report in [format!("{error}"), format!("{error:#}")] {
+            assert_eq!(report.matches(&cause).count(), 1, "{report}");
+        }
+    }
 }
