@@ -164,7 +164,12 @@ impl DirectKeyspace for GuestKeyspace {
         let commit = store.submit_drafts(drafts);
         let commit = commit.map_err(|error| self.guest.access.restrict_failure(failure_of(error)))?;
         let guest = Arc::clone(&self.guest);
-        Ok(async move { guest.run_write(CallKind::Write, commit).await }.boxed())
+        let counted = async move {
+            let outcome = guest.run_write(CallKind::Write, commit).await?;
+            guest.count_if_unapplied(&outcome);
+            Ok(outcome)
+        };
+        Ok(counted.boxed())
     }
 
     fn commit_drafts(&self, drafts: Drafts<'_>) -> Result<Outcome> {

@@ -49,12 +49,20 @@ impl Guest {
         let writer = Arc::clone(writer);
         let commit = async move { writer.commit_batch(batch).await }.boxed();
         let (mut outcome, last_sequence) = self.run_write(CallKind::Write, commit).await?;
+        self.count_if_unapplied(&outcome);
         // The tail is the offset of the log's end, which reveals how much others have written. A limited
         // token gets an offset that depends only on the sequence.
         if outcome.tail > 0 && !self.access.covers_all_keys() {
             outcome.tail = offset_of_commits(last_sequence);
         }
         outcome.ensured(is_ensured)
+    }
+
+    /// Counts a commit whose conditions did not hold as a conflict.
+    pub(super) fn count_if_unapplied(&self, outcome: &Outcome) {
+        if !outcome.applied {
+            self.service.host.telemetry.calls.count_conflict();
+        }
     }
 
     /// Counts a write against the rate limit of the token, and refuses it during a shutdown. The caller has
@@ -85,7 +93,10 @@ impl Guest {
                 Ok(outcome) => Ok(Ok(outcome)),
                 // A conflict must not become a `Failure`, which has no such kind. The transaction has to
                 // recognise the conflict in order to run again.
-                Err(error) if error.kind() == ErrorKind::Conflict => Ok(Err(error)),
+                Err(error) if error.kind() == ErrorKind::Conflict => {
+                    self.service.host.telemetry.calls.count_conflict();
+                    Ok(Err(error))
+                }
                 Err(error) => Err(Error::from(self.access.restrict_failure(failure_of(error)))),
             }
         };

@@ -88,6 +88,9 @@ impl Guest {
         self.service.host.telemetry.calls.finished(timer, answer.as_ref().err());
 
         if let Ok(reply::Kind::Write(result)) = &mut answer {
+            if !result.applied {
+                self.service.host.telemetry.calls.count_conflict();
+            }
             // This lets the program that runs the server read its own writes on a follower.
             self.note_write(result);
             // The tail is the offset of the log's end, which reveals how much others have written. A limited

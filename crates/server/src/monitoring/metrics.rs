@@ -63,7 +63,7 @@ fn add_backend(out: &mut Exposition, backend: &dyn Backend) {
     }
 }
 
-/// Adds the durations and the failures of each kind of client call.
+/// Adds the durations and the failures of each kind of client call, and the conflicts.
 fn add_calls(out: &mut Exposition, host: &Host) {
     let calls = &host.telemetry.calls;
     let mut family =
@@ -76,6 +76,11 @@ fn add_calls(out: &mut Exposition, host: &Host) {
     for (call, failure_kind, count) in calls.failures() {
         family.sample(&[("call", call), ("kind", &failure_kind)], count);
     }
+    out.counter(
+        "pentad_conflicts_total",
+        "Transactions and conditional writes of this node's clients whose reads or conditions did not hold.",
+        calls.conflicts(),
+    );
 }
 
 /// Adds the refused requests and the refused connections, each with one sample for every reason.

@@ -1,4 +1,4 @@
-//! Counts the calls of clients by kind: their durations and their failures.
+//! Counts the calls of clients by kind: their durations and their failures. It also counts their conflicts.
 //!
 //! The server starts a `Timer` when a call arrives, and passes it to `Calls::finished` with the result.
 //! Counting takes no lock. The metrics and the status page read the counters.
@@ -50,6 +50,7 @@ const FAILURES_MAX: usize = 32;
 pub(crate) struct Calls {
     /// Indexed by `CallKind`.
     kinds: [Kind; CALLS.len()],
+    conflicts: AtomicU64,
 }
 
 /// The counters of one kind of call.
@@ -83,6 +84,16 @@ impl Calls {
             let number = usize::try_from(failure.kind).ok().filter(|number| *number < FAILURES_MAX);
             counters.failures[number.unwrap_or(0)].fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// Counts a commit whose conditions did not hold. A client sends the reads of a transaction as conditions, so a
+    /// server cannot tell its conflict from a compare-and-swap that has missed.
+    pub(crate) fn count_conflict(&self) {
+        self.conflicts.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn conflicts(&self) -> u64 {
+        self.conflicts.load(Ordering::Relaxed)
     }
 
     /// The durations of each kind, in the order of [`CALLS`].
