@@ -139,6 +139,9 @@ pub(crate) struct Shared {
     /// The cached checks of the key types of tables.
     #[cfg(feature = "tables")]
     pub(crate) catalog: crate::table::Catalog,
+    /// The state of the increments of rows.
+    #[cfg(feature = "tables")]
+    pub(crate) counters: crate::table::Counters,
     /// The longest key, if this crate has opened a directory or a bucket, whose options set that limit.
     #[cfg(feature = "tables")]
     pub(crate) key_bytes_max: Option<usize>,

@@ -40,6 +40,7 @@ use pentad_keyspace::{Batch, Result};
 
 pub(crate) use self::catalog::Catalog;
 pub(crate) use self::checks::UsedTables;
+pub(crate) use self::counter::Counters;
 pub use self::counter::TableCounter;
 pub use self::cursor::{AsyncTableCursor, TableCursor};
 pub use self::keys::TableKeys;

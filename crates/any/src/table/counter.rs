@@ -1,25 +1,44 @@
 //! `increment` for tables of integers.
 //!
 //! `Layout::increment` does the work inside a transaction: it gets the row, adds the delta, and puts the sum,
-//! all with the table's codec. The table of a store runs it in a new transaction, and the table of a
-//! transaction calls it directly.
+//! all with the table's codec. The table of a transaction calls it directly. Transactions on one row would commit one
+//! by one, each with its own sync, so the table of a store has two other paths:
 //!
-//! Invariant: tables never use `Batch::increment`. That operation reads and writes only decimal text, and
-//! ignores the range of the value's type. So the table of a batch has no `increment`.
+//! 1. An integer in JSON is decimal text, like a plain counter. If the value's type holds every sum that
+//!    `Batch::increment` can reach, the store adds by itself, for any number of clients.
+//! 2. Otherwise the concurrent increments of a handle share one transaction (`groups`). This path also decides
+//!    whatever the first one refuses.
+//!
+//! Invariant: no sum leaves the range of the value's type. The table of a batch cannot ensure that, so it has no
+//! `increment`.
+
+mod groups;
+mod unsigned_rows;
 
 use std::any::type_name;
 use std::fmt::Display;
 
+use futures_util::FutureExt as _;
 use pentad_core::tables::TableKey;
+use pentad_core::turns::{CallStyle, turn_of_thread};
 use pentad_keyspace::tables::WriteKind;
-use pentad_keyspace::{Error, ErrorKind, Expiry, Result};
+use pentad_keyspace::{Batch, Error, ErrorKind, Expiry, Result, wait};
 use serde::Serialize;
 
+use self::groups::{CounterGroups, Increment, RowId, Sums};
+use self::unsigned_rows::UnsignedRows;
 use super::checks::passed;
 use super::layout::Layout;
 use super::{Table, TableValue};
 use crate::blocking::with_blocking;
 use crate::{AsyncStore, AsyncTransaction, Store, Transaction};
+
+/// What the increments of a handle and its clones share.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    groups: CounterGroups,
+    unsigned_rows: UnsignedRows,
+}
 
 /// The values of a table that has `increment`: the primitive integers. Other crates cannot implement this
 /// trait.
@@ -33,7 +52,7 @@ pub trait TableCounter: TableValue + Serialize + Copy + Default + Display + seal
 }
 
 mod sealed {
-    pub trait Sealed {}
+    pub trait Sealed: Send + Sync + 'static {}
 }
 
 /// Implements [`TableCounter`] for types whose values all fit into an `i128`.
@@ -97,18 +116,114 @@ impl<K: TableKey, V: TableCounter> Layout<K, V> {
         transaction.put_expiring(key, value, expiry);
         Ok(sum)
     }
+
+    /// Applies `increments` in their order. One whose sum does not fit fails alone.
+    async fn increment_each(
+        &self,
+        transaction: &mut AsyncTransaction,
+        literal_key: &[u8],
+        increments: &[Increment],
+    ) -> Sums<V> {
+        let mut sums = Vec::with_capacity(increments.len());
+        for Increment { delta, expiry } in increments {
+            match self.increment(transaction, literal_key, *delta, *expiry).await {
+                Err(error) if error.kind() != ErrorKind::InvalidInput => return Err(error),
+                sum => sums.push(sum),
+            }
+        }
+        Ok(sums)
+    }
+
+    /// Whether the row at `key` gets decimal text. It does not if a put would refuse the key.
+    fn is_json(&self, key: &[u8]) -> bool {
+        self.values.write_value(key, &V::default()).is_ok_and(|zero| zero == b"0")
+    }
+
+    /// Lets the store add, as to a plain counter. Returns `None`, and changes nothing, if that needs a transaction.
+    async fn increment_in_store(
+        &self,
+        store: &AsyncStore,
+        key: &[u8],
+        increment: Increment,
+    ) -> Result<Option<V>> {
+        let Increment { delta, expiry } = increment;
+        let as_value = |number| V::default().checked_add_delta(number);
+        let has_old_row = self.values.floats().old_key(|| key.to_vec()).is_some();
+        // The store checks the sum only against the range of `i64`.
+        if as_value(i64::MAX).is_none() || as_value(delta).is_none() || has_old_row {
+            return Ok(None);
+        }
+        passed(store.check_read(&self.table)).await?;
+        let is_unsigned = as_value(-1).is_none();
+        let namespace = store.keyspace().name();
+        let unsigned_rows = &store.shared.counters.unsigned_rows;
+        if is_unsigned && !unsigned_rows.contains(namespace, key) {
+            // The store would also add to a negative number, which a writer with another type has left.
+            self.read_found(key, store.get(key).await)?;
+        }
+
+        let mut batch = Batch::new();
+        batch.note_table_write(&self.table, WriteKind::Put);
+        batch.increment_expiring(key, delta, expiry);
+        let outcome = match store.commit(batch).await {
+            Ok(outcome) => outcome,
+            // The row has another codec or exceeds an `i64`, or the store's writer has an older version.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::WrongType | ErrorKind::InvalidInput | ErrorKind::Unsupported
+                ) && !error.is_outcome_unknown() =>
+            {
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+        let had_own_type = |sum: &i64| sum.checked_sub(delta).and_then(as_value).is_some();
+        let sum = outcome.counter.filter(had_own_type).and_then(as_value);
+        if is_unsigned {
+            unsigned_rows.set(namespace, key, sum.is_some());
+        }
+        let sum = sum.ok_or_else(|| {
+            let row = self.values.describe(key);
+            let integer = type_name::<V>();
+            let text = format!(
+                "{delta} was added to {row}, but another writer had stored a number that is no {integer}"
+            );
+            Error::new(ErrorKind::WrongType, text).with_unknown_outcome(true)
+        })?;
+        Ok(Some(sum))
+    }
+}
+
+/// Commits `increments` of one row in one transaction.
+async fn commit_together<V: TableCounter>(
+    store: AsyncStore,
+    layout: Layout<Vec<u8>, V>,
+    key: Vec<u8>,
+    increments: Vec<Increment>,
+) -> Sums<V> {
+    if store.call_style == CallStyle::Blocking {
+        return Store(store)
+            .transact(|transaction| wait(layout.increment_each(transaction.inner(), &key, &increments)));
+    }
+    store.transact(async |transaction| layout.increment_each(transaction, &key, &increments).await).await
 }
 
 impl<K: TableKey, V: TableCounter> Table<&Store, K, V> {
     /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. The
     /// row keeps its deadline.
     ///
-    /// It runs as a [`Store::transact`], so concurrent increments of one row commit one after the other.
+    /// Concurrent increments of one row share their syncs. In JSON, the store itself adds to a signed integer of 64
+    /// bits or more, and also counts such an unsigned one up. So these calls share syncs among all clients. The others
+    /// run as a [`Store::transact`], which the concurrent calls of a handle and its clones share. A watch then sees
+    /// only their last sum.
     ///
     /// # Errors
     ///
     /// - [`ErrorKind::InvalidInput`] if the value's type cannot hold the sum. The row stays as it is.
-    /// - [`ErrorKind::WrongType`] if the table has another key type, or the row does not decode.
+    /// - [`ErrorKind::WrongType`] if the table has another key type, or the row does not decode. If another writer
+    ///   puts a negative number into a busy row of an unsigned table, the call may have added to it;
+    ///   [`Error::is_outcome_unknown`] then says so.
     /// - The errors of [`Store::transact`].
     ///
     /// # Example
@@ -132,17 +247,13 @@ impl<K: TableKey, V: TableCounter> Table<&Store, K, V> {
 
     /// Like [`Self::increment`]. If the row is missing, the new row gets `expiry` in the same commit.
     pub fn increment_expiring(&self, key: K::Given<'_>, delta: i64, expiry: impl Into<Expiry>) -> Result<V> {
-        let key = self.layout.literal_key(&key);
-        let expiry = expiry.into();
-        self.place.transact(|transaction| {
-            pentad_keyspace::wait(self.layout.increment(transaction.inner(), &key, delta, expiry))
-        })
+        wait(self.inner().increment_expiring(key, delta, expiry))
     }
 }
 
 impl<K: TableKey, V: TableCounter> Table<&AsyncStore, K, V> {
     /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. The
-    /// row keeps its deadline.
+    /// row keeps its deadline. Concurrent calls share their syncs, as those of a [`Store`] do.
     ///
     /// If you drop the future, the call may still take effect, but never in part.
     ///
@@ -164,10 +275,22 @@ impl<K: TableKey, V: TableCounter> Table<&AsyncStore, K, V> {
         expiry: impl Into<Expiry>,
     ) -> Result<V> {
         let key = self.layout.literal_key(&key);
-        let expiry = expiry.into();
-        self.place
-            .transact(async |transaction| self.layout.increment(transaction, &key, delta, expiry).await)
-            .await
+        let increment = Increment { delta, expiry: expiry.into() };
+        let is_json = self.layout.is_json(&key);
+        if is_json && let Some(sum) = self.layout.increment_in_store(self.place, &key, increment).await? {
+            return Ok(sum);
+        }
+
+        let row = RowId::new::<V>(self.place, key.clone(), self.layout.table.key_type, is_json);
+        let store = self.place.clone();
+        let layout = self.layout.with_stored_keys();
+        let commit = move |increments| commit_together(store, layout, key, increments).boxed();
+        // A group may be waiting for the turn or the lock that this caller holds.
+        let shared = &self.place.shared;
+        if turn_of_thread().is_some() || !shared.holders.is_empty() {
+            return commit(vec![increment]).await?.remove(0);
+        }
+        shared.counters.groups.apply(row, increment, commit).await
     }
 }
 

@@ -120,6 +120,12 @@ impl<K, V> Layout<K, V> {
         Layout { values: values.with_keys().within(table.key_type), table, fixed_parts }
     }
 
+    /// This layout for calls that take only stored keys. Unlike `K`, its key type borrows nothing.
+    pub(super) fn with_stored_keys(&self) -> Layout<Vec<u8>, V> {
+        let values = self.values.with_keys().within(self.table.key_type);
+        Layout { table: self.table.clone(), fixed_parts: self.fixed_parts.clone(), values }
+    }
+
     /// The common prefix of all keys, in which a -0.0 still has its sign.
     fn literal_start(&self) -> Vec<u8> {
         let mut start = self.table.start();
