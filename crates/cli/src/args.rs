@@ -25,6 +25,7 @@ mod encryption;
 mod entries;
 mod files;
 mod help;
+mod history;
 mod limits;
 mod namespaces;
 mod parse;
@@ -66,11 +67,12 @@ pub(crate) use self::encryption::{KeyArgs, KeyFile, unused_key};
 use self::entries::parse_wait_time;
 pub(crate) use self::entries::{DelArgs, ExpireArgs, IncrArgs, InfoArgs, PutArgs, TxnArgs};
 pub(crate) use self::files::{ExportArgs, ImportArgs};
+pub(crate) use self::history::{LogArgs, PruneArgs, WatchArgs};
 pub(crate) use self::namespaces::NamespacesArgs;
 pub(crate) use self::scan::{ScanArgs, key_range};
 use self::security::{CERTS_AFTER_HELP, SecurityArgs, TOKEN_AFTER_HELP};
 pub(crate) use self::security::{CertsArgs, CertsVerb, ScopeName, TokenArgs, TokenVerb, check_host};
-pub(crate) use self::tables::{Codec, TableArgs};
+pub(crate) use self::tables::{Codec, TableArgs, TablesArgs};
 pub(crate) use self::undo::{UNDO_RULE, UndoArgs};
 use crate::error::{Failure, Result};
 
@@ -197,9 +199,9 @@ pub(crate) enum Verb {
     /// List the namespaces, or drop one
     #[command(after_help = help::NAMESPACES)]
     Namespaces(NamespacesArgs),
-    /// List the typed tables, with their key types and numbers of rows
+    /// List the typed tables with their key types, rows and bytes, or drop one
     #[command(after_help = help::TABLES)]
-    Tables,
+    Tables(TablesArgs),
     /// Add a backup of the store to a directory of backups
     #[command(after_help = help::BACKUP)]
     Backup(BackupArgs),
@@ -305,44 +307,6 @@ pub(crate) struct GetArgs {
     pub(crate) reading: Reading,
 }
 
-/// Arguments of `watch`.
-#[derive(Args, Debug)]
-pub(crate) struct WatchArgs {
-    /// Only keys with this prefix
-    #[arg(long, value_name = "P", conflicts_with = "key")]
-    pub(crate) prefix: Option<OsString>,
-    /// Only this key
-    #[arg(long, value_name = "K")]
-    pub(crate) key: Option<OsString>,
-    /// Begin with this commit [default: the oldest that is retained]
-    #[arg(long, value_name = "SEQ")]
-    pub(crate) from: Option<u64>,
-    /// Stop after N commits
-    #[arg(long, value_name = "N")]
-    pub(crate) limit: Option<u64>,
-    /// Show the previous value of each key
-    #[arg(long)]
-    pub(crate) previous: bool,
-}
-
-/// Arguments of `prune`.
-#[derive(Args, Debug, Default)]
-#[group(required = true, multiple = false)]
-pub(crate) struct PruneArgs {
-    /// Discard the commits before this one
-    #[arg(long, value_name = "SEQ")]
-    pub(crate) before: Option<u64>,
-    /// Keep the newest N commits
-    #[arg(long, value_name = "N")]
-    pub(crate) keep: Option<u64>,
-    /// Keep the commits in the last BYTES of the log
-    #[arg(long, value_name = "BYTES", value_parser = size::bytes)]
-    pub(crate) keep_bytes: Option<u64>,
-    /// Keep the commits of the last SECONDS
-    #[arg(long, value_name = "SECONDS")]
-    pub(crate) keep_seconds: Option<u64>,
-}
-
 /// Arguments of `stats`.
 #[derive(Args, Debug)]
 pub(crate) struct StatsArgs {
@@ -363,14 +327,6 @@ pub(crate) struct CompactArgs {
     /// Discard the retained commits first, to free their space too
     #[arg(long)]
     pub(crate) prune: bool,
-}
-
-/// Arguments of `log`.
-#[derive(Args, Debug)]
-pub(crate) struct LogArgs {
-    /// Begin with this commit [default: the oldest that is retained]
-    #[arg(long, value_name = "SEQ")]
-    pub(crate) from: Option<u64>,
 }
 
 /// Keeps the global option `--wait` out of `serve`, which has a `--wait` of its own with another meaning.

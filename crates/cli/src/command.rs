@@ -43,7 +43,7 @@ fn run(mut arguments: Arguments, variables: &[(OsString, OsString)]) -> Result<(
         Verb::Verify => verbs::maintenance::verify::run(global),
         Verb::Repair(arguments) => verbs::maintenance::repair::run(global, arguments),
         Verb::Compact(arguments) => verbs::maintenance::compact::run(global, arguments),
-        Verb::Tables => verbs::keys::tables::run(global),
+        Verb::Tables(arguments) => verbs::keys::tables::run(global, arguments),
         Verb::Namespaces(arguments) => verbs::keys::namespaces::run(global, arguments),
         Verb::Backup(arguments) => verbs::maintenance::backup::take(global, arguments),
         Verb::Backups(arguments) => verbs::maintenance::backups::run(global, arguments),

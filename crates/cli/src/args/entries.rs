@@ -74,6 +74,9 @@ pub(crate) struct DelArgs {
 pub(crate) struct InfoArgs {
     /// The key
     pub(crate) key: OsString,
+    /// Show a row of a typed table; commas separate the parts of the key
+    #[arg(long, value_name = "NAME")]
+    pub(crate) table: Option<String>,
     #[command(flatten)]
     pub(crate) reading: Reading,
 }
@@ -89,6 +92,9 @@ pub(crate) struct ExpireArgs {
     /// Remove the time to live
     #[arg(long, conflicts_with = "ttl")]
     pub(crate) never: bool,
+    /// Change a row of a typed table; commas separate the parts of the key
+    #[arg(long, value_name = "NAME")]
+    pub(crate) table: Option<String>,
 }
 
 /// Arguments of `incr`.
@@ -102,6 +108,9 @@ pub(crate) struct IncrArgs {
     /// Let a new counter expire after this time
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) ttl: Option<Duration>,
+    /// Add to a row of a typed table; commas separate the parts of the key
+    #[arg(long, value_name = "NAME")]
+    pub(crate) table: Option<String>,
 }
 
 /// Arguments of `txn`.

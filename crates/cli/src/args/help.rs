@@ -33,7 +33,7 @@ With --json, one object: {\"key\", \"value\"}, as in the jsonl format.";
 pub(super) const LOG: &str = "\
 Shows one commit on each line, oldest first: sequence, time (UTC), number of changes, and the first keys, with + for a stored
 value and - for a delete. Only the changes of one keyspace count; --namespace selects another. A commit that has none of
-them shows `in another namespace, or without keys`.
+them shows `in another namespace, or without keys`. With --table, only the commits that change its rows are listed.
 
 With --json, one object for each commit: {\"sequence\", \"time\" (RFC 3339), \"time_ns\" (since 1970), \"changes\": [{\"op\": \"put\",
 \"key\", \"bytes\"} or {\"op\": \"delete\", \"key\"}]}; \"key_base64\" replaces \"key\" if it is not UTF-8. A commit without
@@ -164,6 +164,9 @@ The value is a decimal number. A missing key counts as 0. The command prints the
 The counter keeps its deadline. --ttl gives one to a new counter, for example for a limit that starts again every hour:
   pentad --store demo incr hits --ttl 1h
 
+With --table, the table must exist, and the row must be a number in JSON. The command does not know your value type, so keep
+the sum within its range.
+
 With --json, one object: {\"value\", \"sequence\"}.";
 
 pub(super) const TXN: &str = "\
@@ -201,14 +204,17 @@ space.
 With --json, one object: {\"namespaces\": [NAME, …]}, and with --drop {\"dropped\": NAME, \"sequence\"}.";
 
 pub(super) const TABLES: &str = "\
-Lists the tables of one namespace that have rows. A table from before 0.1.1 appears after a program has written it again.
+Lists the tables of one namespace that have rows: name, key type, rows, and bytes on the disk. The bytes come from a sample
+beyond 4,096 rows, and are - in a bucket. A table from before 0.1.1 appears after a program has written it again.
+--drop deletes all rows of a table in one commit, and names the command that undoes it.
   pentad --store shop scan --table orders --prefix ada
   pentad --store shop get --table orders ada,42
   pentad --store shop put --table orders ada,43 '{\"item\":\"tea\"}'
   pentad --store shop del --table orders --prefix ada
 
 Commas separate the parts of a key, and \\x2c is a comma within a part. Byte arrays are hexadecimal. These keys keep their escapes with
---raw and --json. --prefix and --from may omit the last parts. export and import take --table too.
+--raw and --json. --prefix and --from may omit the last parts. info, expire, incr, log, watch, export and import take
+--table too.
 
 Write -- before a key that begins with a minus. A new table needs --key-type. Values are raw bytes if the table's first row
 is raw, and must be JSON otherwise; --codec raw and --codec json override that. The command does not know your value type,
@@ -216,7 +222,8 @@ so it cannot check the fields. Values in postcard pass unchanged through JSON an
   pentad --store shop export orders.csv --table orders
   pentad --store copy import orders.csv --table orders --key-type str,u64
 
-With --json, one object for each table: {\"table\", \"key_type\", \"rows\"}.";
+With --json, one object for each table: {\"table\", \"key_type\", \"rows\", \"bytes\" (null in a bucket)}. With --drop
+{\"dropped\": NAME, \"deleted\", \"sequence\"}.";
 
 pub(super) const BACKUP: &str = "\
 Backs up the whole store with all its namespaces, whichever --namespace is given. TO is the directory with the backups

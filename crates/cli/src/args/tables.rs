@@ -1,8 +1,17 @@
-//! The arguments of the verbs that write the rows of a typed table.
+//! The arguments of `tables`, and of the verbs that write the rows of a typed table.
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 
 use crate::error::Failure;
+
+/// Arguments of `tables`.
+#[derive(Args, Debug)]
+pub(crate) struct TablesArgs {
+    /// Delete all rows of this table
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) drop: Option<String>,
+}
 
 /// The table of `put` and `import`.
 #[derive(Args, Debug)]

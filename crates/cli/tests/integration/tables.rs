@@ -21,6 +21,11 @@ fn fill(address: impl AsRef<OsStr>) -> Store {
     store
 }
 
+/// The lines of `tables` without their last column.
+pub(crate) fn without_bytes(listed: &Ran) -> Vec<&str> {
+    listed.text().lines().map(|line| line.rsplit_once('\t').unwrap().0).collect()
+}
+
 #[test]
 fn tables_are_listed_and_read_by_the_parts_of_their_keys() {
     let both = Both::new();
@@ -29,7 +34,6 @@ fn tables_are_listed_and_read_by_the_parts_of_their_keys() {
     let run = |line: &str| both.same(&Vec::from_iter(line.split(' ')));
     run(r"put old\x00\x01 1");
     for (line, expected) in [
-        ("tables", "blobs\t[2]\t1\norders\tstr,i32\t3\n"),
         ("namespaces", ""),
         ("scan --table orders", "ada,-1\t1\nada,42\t2\nada\\x2c b,7\t3\n"),
         ("scan --table orders --prefix ada --keys --reverse", "ada,42\nada,-1\n"),
@@ -116,7 +120,7 @@ fn a_copy_keeps_the_key_types_and_ignores_the_records_of_dropped_tables() {
         ["copied", "namespaces", "target_entries"].map(|name| report[name].as_u64().unwrap()),
         [4, 0, 4]
     );
-    assert_eq!(sandbox.done(&["tables"]).text(), "blobs\t[2]\t1\norders\tstr,i32\t3\n");
+    assert_eq!(without_bytes(&sandbox.done(&["tables"])), ["blobs\t[2]\t1", "orders\tstr,i32\t3"]);
 }
 
 #[test]
@@ -167,9 +171,8 @@ fn an_exported_table_imports_with_the_options_of_its_note() {
         let (_, options) = note.split_once("import these rows with ").unwrap();
         sandbox.done(&Vec::from_iter(["import", file].into_iter().chain(options.split_whitespace())));
     }
-    for verb in ["scan", "tables"] {
-        assert_eq!(sandbox.done(&[verb]).text(), on_source(&[verb]).text());
-    }
+    assert_eq!(sandbox.done(&["scan"]).text(), on_source(&["scan"]).text());
+    assert_eq!(without_bytes(&sandbox.done(&["tables"])), without_bytes(&on_source(&["tables"])));
 }
 
 /// `del --prefix order` emptied the table `orders`.
@@ -190,4 +193,74 @@ fn f47_plain_bounds_spare_the_rows() {
     }
     assert_eq!(both.sandbox.done(&["del", "--prefix", "order"]).text(), "deleted 1 key\n");
     assert_eq!(run("scan --table orders --count").text(), "3\n");
+}
+
+#[test]
+fn rows_are_counted_renewed_described_and_followed_by_their_typed_keys() {
+    let both = Both::new();
+    fill(both.sandbox.path("store")).close().unwrap();
+    fill(format!("pentad://{}", both.address));
+    let run = |line: &str| both.same(&Vec::from_iter(line.split(' ')));
+    run("put --table orders eve,1 [1]");
+    for (line, expected) in [
+        ("incr --table orders ada,42 5", "7\n"),
+        ("incr --table orders bob,1", "1\n"),
+        ("expire --table orders bob,1 --ttl 1h", ""),
+        ("expire --table orders bob,1 --never", ""),
+        ("watch --table orders --from 4 --limit 2", "4\tput\tada\\x2c b,7\t3\n6\tput\teve,1\t[1]\n"),
+        ("watch --table orders --prefix bob --limit 1", "8\tput\tbob,1\t1\n"),
+        ("watch --table orders --key ada,42 --from 4 --limit 1 --previous", "7\tput\tada,42\t7\twas\t2\n"),
+        ("watch --table blobs --limit 1", "5\tput\t00fe\t\\xf6raw\n"),
+    ] {
+        assert_eq!(run(line).text(), expected, "{line}");
+    }
+    let info = run("info --table orders ada,42 --json").json().remove(0);
+    assert!(info["key"] == "ada,42" && info["sequence"] == 7, "{info}");
+    assert_eq!(run("watch --table orders --limit 1 --json").json()[0]["changes"][0]["key"], "ada,-1");
+    assert_eq!(run("log --table orders --json").json()[0]["changes"][0]["key"], "ada,-1");
+    let log = run("log --table blobs");
+    assert!(log.text().lines().count() == 1 && log.text().ends_with("\t1 change\t+00fe\n"), "{log:?}");
+
+    for (line, code, reason) in [
+        ("info --table orders ada,5", 1, "no key \"ada,5\""),
+        ("expire --table orders ada,5 --never", 1, "no key \"ada,5\""),
+        ("incr --table orders eve,1", 3, "the value of \"eve,1\" is \"[1]\""),
+        ("incr --table orders ada,42 9223372036854775807", 2, "to \"ada,42\": it is 7"),
+        ("incr --table orders ada", 2, "part 2 (i32) is missing"),
+        ("incr --table blobs 0101", 2, "has raw bytes"),
+        ("incr --table order 1", 1, "no table \"order\""),
+        ("watch --table orders --key ada", 2, "part 2 (i32) is missing"),
+        ("log --table order", 1, "no table \"order\""),
+    ] {
+        let ran = run(line);
+        assert!(ran.code == code && ran.errors.contains(reason), "{line}: {ran:?}");
+    }
+    run("expire --table orders ada,42 --ttl 1h");
+    let refused = run("export --table orders rows.csv");
+    assert!(refused.errors.contains("such as \"ada,42\""), "{refused:?}");
+}
+
+#[test]
+fn tables_show_their_bytes_and_a_drop_spares_the_others() {
+    let both = Both::new();
+    for place in [both.sandbox.path("store").into_os_string(), format!("pentad://{}", both.address).into()] {
+        let store = fill(place);
+        store.table(BLOBS).put_ref([1, 1], &vec![7; 100_000]).unwrap();
+        store.table(ORDERS).named("orders 2").unwrap().put(("ada", 1), 1).unwrap();
+        store.close().unwrap();
+    }
+    for run in [Both::local, Both::remote] {
+        let run = |arguments: &[&str]| run(&both, arguments, b"");
+        let bytes =
+            Vec::from_iter(run(&["tables", "--json"]).json().iter().map(|it| it["bytes"].as_u64().unwrap()));
+        assert!((100_000..101_000).contains(&bytes[0]) && (30..300).contains(&bytes[1]), "{bytes:?}");
+        assert!(run(&["tables"]).text().starts_with(&format!("blobs\t[2]\t2\t{}\n", bytes[0])));
+
+        let dropped = run(&["tables", "--drop", "orders"]);
+        assert_eq!(dropped.text(), "dropped the table \"orders\" with 3 rows\n");
+        assert_eq!(without_bytes(&run(&["tables"])), ["blobs\t[2]\t2", "orders 2\tstr,i32\t1"]);
+        assert_eq!(["orders", ""].map(|name| run(&["tables", "--drop", name]).code), [1, 2]);
+        run(&["undo", dropped.errors.split_whitespace().last().unwrap()]);
+        assert_eq!(run(&["get", "--table", "orders", "ada,42"]).text(), "2");
+    }
 }

@@ -8,6 +8,7 @@ use pentad_engine::{Options, Retention};
 use crate::both::Both;
 use crate::run::Ran;
 use crate::support::Sandbox;
+use crate::tables::without_bytes;
 
 /// Runs the commands in the `messages` of a delete.
 pub(crate) fn paste(sandbox: &Sandbox, messages: &str) {
@@ -109,7 +110,7 @@ fn f41_an_undo_brings_back_a_namespace_and_the_type_of_its_table() {
     sandbox.write("rows.tsv", "a\t1\n");
     sandbox.done(&["import", "rows.tsv"]);
     sandbox.done(&["undo", dropped.split_whitespace().last().unwrap()]);
-    assert_eq!(sandbox.done(&["tables", "--namespace=n"]).text(), tables.text());
+    assert_eq!(without_bytes(&sandbox.done(&["tables", "--namespace=n"])), without_bytes(&tables));
 }
 
 /// One such table made the whole undo fail.

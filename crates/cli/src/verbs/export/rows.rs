@@ -7,7 +7,7 @@ use std::path::Path;
 
 use pentad_engine::Timestamp;
 use pentad_keyspace::tables::{CATALOG, catalog_key};
-use pentad_keyspace::{Row, Values, escape_key};
+use pentad_keyspace::{Row, Values};
 
 use super::contents::{Contents, Exported, Part};
 use super::run::is_standard_output;
@@ -130,7 +130,7 @@ pub(super) fn with_entry(
             namespace,
         });
     };
-    let refused = |why| Failure::Refused(format!("cannot export key {}: {why}", escape_key(&row.key)));
+    let refused = |why| Failure::Refused(format!("cannot export key {}: {why}", table.describe(&row.key)));
     let (key, value) = table.exported(&row.key, row.value.clone().unwrap_or_default()).map_err(refused)?;
     visit(Entry { key: &key, value: &value, deadline, namespace })
 }

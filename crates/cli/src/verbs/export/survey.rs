@@ -93,7 +93,7 @@ fn survey_rows(
             Err(failure) if failure.is_damage() => continue,
             Err(failure) => return Err(failure),
         };
-        let key = || escape_key(&row.key);
+        let key = || table.map_or_else(|| escape_key(&row.key), |table| table.describe(&row.key));
         if row.deadline.is_some() {
             needs.add("--skip-expiring", || {
                 format!("leaves out the entries with a deadline, such as {}", key())

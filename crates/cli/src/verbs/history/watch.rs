@@ -1,4 +1,4 @@
-//! `watch`: prints the changes to one key, to a prefix or to all keys, commit by commit.
+//! `watch`: prints the changes to one key, to a prefix, to a table or to all keys, commit by commit.
 //!
 //! The watch begins at `--from`, or else at the oldest retained commit, and then waits for new commits. It
 //! prints one line for each change, or one JSON object for each commit with `--json`.
@@ -21,12 +21,18 @@ use crate::terminal::output::Output;
 use crate::text::escape::write_escaped;
 use crate::text::json::write_field;
 use crate::text::time::rfc3339;
+use crate::verbs::keys::tables::{Table, marker_length};
 
 /// Opens the watch, and prints its commits.
 pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
-    let key = global.key("--key", arguments.key.as_deref())?.map(WatchFilter::Key);
-    let prefix = global.key("--prefix", arguments.prefix.as_deref())?.map(WatchFilter::Prefix);
-    let filter = key.or(prefix).unwrap_or_default();
+    let table = arguments.table.as_deref();
+    let key = arguments.key.as_deref();
+    let prefix = arguments.prefix.as_deref();
+    let plain_filter = match (key, prefix) {
+        (Some(key), _) => WatchFilter::Key(global.bytes_in(table, "--key", key)?.into()),
+        (None, Some(prefix)) => WatchFilter::Prefix(global.bytes_in(table, "--prefix", prefix)?.into()),
+        (None, None) => WatchFilter::All,
+    };
     // `--previous` also prints the value that each key had before the commit. That needs the older versions.
     let with_previous = arguments.previous;
     let access = if with_previous { Access::History } else { Access::Read };
@@ -34,6 +40,11 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
         if with_previous {
             place.needs(place.capabilities().history, "--previous")?;
         }
+        let table = table.map(|name| Table::open_without_view(place, name)).transpose()?;
+        let filter = match &table {
+            Some(table) => table.filter(key, prefix)?,
+            None => plain_filter,
+        };
         let from = match (arguments.from, place.extent()?.oldest_commit) {
             (None, Some(oldest)) => Some(place.first_watchable(&filter, oldest)?),
             (from, _) => from,
@@ -56,16 +67,21 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
                 }
             };
             let Some(event) = event else { break };
-            let commit = match event? {
+            let mut commit = match event? {
                 Event::Commit(commit) => commit,
                 // Only commits are printed. Without `skip_lost`, lost commits arrive as an error instead.
                 Event::Expired { .. } | Event::Lost(_) | Event::Progress(_) => continue,
             };
+            if let Some(table) = &table {
+                commit.changes.iter_mut().for_each(|change| show_as_row(change, table));
+            }
             if global.json {
                 output.with(|out| write_object(out, &commit, with_previous))?;
             } else {
                 for change in &commit.changes {
-                    output.with(|out| write_line(out, commit.sequence, change, with_previous))?;
+                    output.with(|out| {
+                        write_line(out, commit.sequence, change, with_previous, table.is_some())
+                    })?;
                 }
             }
             commits_left -= 1;
@@ -74,11 +90,29 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
     })
 }
 
+/// Gives a change the text of its key, and its values without the marker of raw bytes.
+fn show_as_row(change: &mut Change, table: &Table) {
+    change.key = table.show(&change.key).into();
+    for value in [&mut change.value, &mut change.previous].into_iter().flatten() {
+        *value = value.slice(marker_length(value)..);
+    }
+}
+
 /// Writes a change as `SEQUENCE put KEY VALUE` or `SEQUENCE delete KEY`, with tabs between the fields. With
-/// `with_previous`, `was PREVIOUS` follows if the key had a value.
-fn write_line(out: &mut dyn Write, sequence: u64, change: &Change, with_previous: bool) -> io::Result<()> {
+/// `with_previous`, `was PREVIOUS` follows if the key had a value. The key of a row is printable already.
+fn write_line(
+    out: &mut dyn Write,
+    sequence: u64,
+    change: &Change,
+    with_previous: bool,
+    is_row: bool,
+) -> io::Result<()> {
     write!(out, "{sequence}\t{}\t", operation(change))?;
-    write_escaped(out, &change.key)?;
+    if is_row {
+        out.write_all(&change.key)?
+    } else {
+        write_escaped(out, &change.key)?
+    }
     if let Some(value) = &change.value {
         out.write_all(b"\t")?;
         write_escaped(out, value)?;

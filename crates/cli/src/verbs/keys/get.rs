@@ -4,7 +4,7 @@
 
 use pentad_keyspace::{Blocking, Bytes, Lookup, escape_key, wait};
 
-use super::tables::{Table, marker_length};
+use super::tables::{NamedKey, marker_length};
 use crate::args::{GetArgs, Global};
 use crate::error::{Failure, Result};
 use crate::place::session;
@@ -12,19 +12,12 @@ use crate::terminal;
 use crate::terminal::output::{Output, warn};
 use crate::text::escape::readable;
 use crate::text::json::{show_row, write_row};
-use crate::text::table_keys::KeyParts;
 
 pub(crate) fn run(global: &Global, arguments: &GetArgs) -> Result<()> {
-    let name = global.bytes_in(arguments.table.as_deref(), "key", &arguments.key)?;
+    let table = arguments.table.as_deref();
+    let plain_key = global.bytes_in(table, "key", &arguments.key)?;
     session::read(global, arguments.reading, arguments.as_of, |place| {
-        let table = arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()?;
-        let (key, name) = match &table {
-            Some(table) => {
-                let key = table.key("key", &arguments.key, KeyParts::All)?;
-                (key.to_vec(), table.show(&key).into_bytes())
-            }
-            None => (name.clone(), name),
-        };
+        let NamedKey { stored: key, name } = NamedKey::new(place, table, &arguments.key, plain_key)?;
         let mut may_have_marker = table.is_some();
         let mut contents = move |piece: Bytes| {
             if std::mem::take(&mut may_have_marker) { piece.slice(marker_length(&piece)..) } else { piece }

@@ -4,6 +4,7 @@ use pentad_engine::Timestamp;
 use pentad_keyspace::{Lookup, key_hash, wait};
 use serde_json::{Map, Value};
 
+use super::tables::NamedKey;
 use crate::args::{AsOf, Global, InfoArgs};
 use crate::error::Result;
 use crate::place::session;
@@ -13,17 +14,20 @@ use crate::text::json::insert_bytes;
 use crate::text::time::rfc3339;
 
 pub(crate) fn run(global: &Global, arguments: &InfoArgs) -> Result<()> {
-    let key = global.bytes("key", &arguments.key)?;
-    let info = session::read(global, arguments.reading, AsOf::default(), |place| {
-        wait(place.held()?.info(Lookup::Key(&key)))?.ok_or_else(|| place.not_found("key", &key))
+    let table = arguments.table.as_deref();
+    let plain_key = global.bytes_in(table, "key", &arguments.key)?;
+    let (info, key) = session::read(global, arguments.reading, AsOf::default(), |place| {
+        let key = NamedKey::new(place, table, &arguments.key, plain_key)?;
+        let info = wait(place.held()?.info(Lookup::Key(&key.stored)))?;
+        Ok((info.ok_or_else(|| place.not_found("key", &key.name))?, key))
     })?;
     let checksum = info.checksum;
-    let hash = key_hash(&key);
+    let hash = key_hash(&key.stored);
     let expires = info.deadline.map(Timestamp).map(rfc3339);
     let mut output = Output::new();
     if global.json {
         let mut object = Map::new();
-        insert_bytes(&mut object, "key", &key);
+        insert_bytes(&mut object, "key", &key.name);
         object.insert("sequence".to_owned(), info.sequence.into());
         object.insert("created_sequence".to_owned(), info.created.into());
         object.insert("versions".to_owned(), info.versions.into());

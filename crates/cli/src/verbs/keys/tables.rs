@@ -1,50 +1,29 @@
-//! `tables`, which lists the typed tables, and `Table`, which serves the option `--table` of other verbs.
+//! `Table`, which serves the option `--table`. The module `listing` has the verb `tables`.
 //!
 //! The rows of a typed table are ordinary entries. The *stored key* of a row is the name of the table, a zero
 //! byte, and the encoded key of the row. An internal namespace records the key type of each table, such as
 //! `u64` or a tuple of several parts. With that type, the command converts between a stored key and its text,
 //! in which commas separate the parts: `7,ada`.
 
+mod listing;
 mod rows;
 
 use std::ffi::OsStr;
 
-use pentad_any::{FloatKeys, TableInfo, recorded_key_type, tables_in};
-use pentad_keyspace::{Bytes, KeyRange, Lookup, Scan, wait};
-use serde_json::json;
+use pentad_any::{FloatKeys, recorded_key_type};
+use pentad_keyspace::{Bytes, KeyRange, Lookup, Scan, WatchFilter, wait};
 
+pub(crate) use self::listing::run;
 pub(crate) use self::rows::TableRows;
-use crate::args::{Global, key_range};
+use crate::args::key_range;
 use crate::error::{Failure, Result};
 use crate::place::Place;
-use crate::place::session::{self, Access};
-use crate::terminal::output::{Output, warn};
+use crate::terminal::output::warn;
 use crate::text::escape::escape;
 use crate::text::table_keys::{KeyFormat, KeyParts};
 
 /// The marker in front of a table's value that is raw bytes, and not JSON; see `docs/format.md`.
 const RAW: u8 = 0xf6;
-
-/// Lists the tables of the namespace, each with its key type and its number of rows.
-pub(crate) fn run(global: &Global) -> Result<()> {
-    session::open(global, Access::Read, |place| {
-        let view = place.held()?;
-        let mut output = Output::new();
-        for TableInfo { name, key_type, .. } in wait(tables_in(view, place.name(), &KeyRange::ALL))? {
-            let rows = wait(view.count(KeyRange::prefix(key_prefix_of(&name))))?;
-            if global.json {
-                output.json(&json!({ "table": name, "key_type": key_type, "rows": rows }))?;
-            } else {
-                output.line(&format!(
-                    "{}\t{}\t{rows}",
-                    escape(name.as_bytes()),
-                    escape(key_type.as_bytes())
-                ))?;
-            }
-        }
-        output.finish()
-    })
-}
 
 /// The bytes with which all stored keys of a table begin.
 fn key_prefix_of(table: &str) -> Bytes {
@@ -52,14 +31,36 @@ fn key_prefix_of(table: &str) -> Bytes {
 }
 
 /// The length of the marker in front of a table's value: 1 for raw bytes, and otherwise 0.
-pub(super) fn marker_length(value: &[u8]) -> usize {
+pub(crate) fn marker_length(value: &[u8]) -> usize {
     usize::from(value.first() == Some(&RAW))
+}
+
+/// The key argument of a verb about one entry.
+pub(super) struct NamedKey {
+    pub(super) stored: Vec<u8>,
+    /// The key for output and messages: the text of a table's key, or else the stored key.
+    pub(super) name: Vec<u8>,
+}
+
+impl NamedKey {
+    /// Converts `argument` to a key of `table`. Without a table, the key is `plain_key`.
+    pub(super) fn new(
+        place: &Place,
+        table: Option<&str>,
+        argument: &OsStr,
+        plain_key: Vec<u8>,
+    ) -> Result<Self> {
+        let Some(table) = table else { return Ok(Self { stored: plain_key.clone(), name: plain_key }) };
+        let table = Table::open(place, table)?;
+        let stored = table.key("key", argument, KeyParts::All)?.to_vec();
+        Ok(Self { name: table.show(&stored).into_bytes(), stored })
+    }
 }
 
 /// The table of `--table`.
 pub(crate) struct Table {
     /// The prefix of all its stored keys: the name and a zero byte.
-    pub(super) start: Bytes,
+    pub(crate) start: Bytes,
     /// `None` if the store has no definition of the table. The keys then count as plain bytes.
     key_type: Option<String>,
     /// Converts between the encoded key of a row and its text.
@@ -82,6 +83,25 @@ impl Table {
         }
         let format = KeyFormat::new(key_type.as_deref().unwrap_or("bytes"));
         Ok(Self { start, key_type, format, place: place.clone() })
+    }
+
+    /// Like [`Self::open`], for a verb that runs long. Neither the table nor `place` keeps a view, which would hold back
+    /// compaction.
+    pub(crate) fn open_without_view(place: &Place, name: &str) -> Result<Self> {
+        Ok(Self { place: place.clone(), ..Self::open(&place.clone(), name)? })
+    }
+
+    /// The rows that a watch reports: that of `key`, those that begin with `prefix`, or else all.
+    pub(crate) fn filter(&self, key: Option<&OsStr>, prefix: Option<&OsStr>) -> Result<WatchFilter> {
+        Ok(match (key, prefix) {
+            (Some(key), _) => WatchFilter::Key(self.key("--key", key, KeyParts::All)?),
+            (None, Some(prefix)) => WatchFilter::prefix(self.floats().unified(self.literal_key(
+                "--prefix",
+                prefix,
+                KeyParts::First,
+            )?)),
+            (None, None) => WatchFilter::Prefix(self.start.clone()),
+        })
     }
 
     /// The stored keys that begin with `prefix`, and lie between `from` and `to`, both included.
@@ -139,7 +159,7 @@ impl Table {
     }
 
     /// The text of a stored key. A key that does not fit the key type is shown whole, as escaped bytes.
-    pub(super) fn show(&self, key: &[u8]) -> String {
+    pub(crate) fn show(&self, key: &[u8]) -> String {
         self.format.show(&key[self.start.len()..]).unwrap_or_else(|| escape(key))
     }
 }

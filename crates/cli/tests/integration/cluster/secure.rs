@@ -11,6 +11,7 @@ mod protocols;
 mod refusals;
 mod secrets;
 mod size_bound;
+mod tables;
 mod tokens;
 
 use std::fs;

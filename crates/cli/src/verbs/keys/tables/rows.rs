@@ -37,7 +37,7 @@ pub(crate) struct TableRows {
 }
 
 impl TableRows {
-    /// The rows of `table`, for an export.
+    /// The rows of `table`, for an export or an increment.
     pub(crate) fn of(place: &Place, table: Table) -> Result<Self> {
         let codec = first_codec(place, &table.start)?.unwrap_or(Codec::Json);
         Ok(Self { table, codec, is_new: false })
@@ -56,11 +56,11 @@ impl TableRows {
         let has_rows = codec_of_rows.is_some();
         let codec = arguments.codec.or(codec_of_rows).unwrap_or(Codec::Json);
         let Some(key_type) = &arguments.key_type else {
-            let table = Table::open(place, name).map_err(|failure| match failure {
+            let table = Table::open_without_view(&without_view, name).map_err(|failure| match failure {
                 Failure::Absent(text) => Failure::Absent(format!("{text}; --key-type creates it")),
                 failure => failure,
             })?;
-            return Ok(Some(Self { table: Table { place: without_view, ..table }, codec, is_new: false }));
+            return Ok(Some(Self { table, codec, is_new: false }));
         };
 
         let format = KeyFormat::new(key_type);
@@ -100,6 +100,12 @@ impl TableRows {
             return Err(refused(FloatKeys::NAN_REFUSAL));
         }
         self.table.key_of_row(literal).map_err(|failure| refused(&failure.to_string()))
+    }
+
+    /// Formats a stored key for a message.
+    pub(crate) fn describe(&self, key: &[u8]) -> String {
+        let text = self.table.format.show(&key[self.table.start.len()..]);
+        escape_key(text.as_ref().map_or(key, String::as_bytes))
     }
 
     /// The marker to put before each value, if the values are raw bytes. Such values need no check, so the
