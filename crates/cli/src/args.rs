@@ -36,7 +36,6 @@ pub(crate) mod settings;
 mod size;
 mod tables;
 mod typed;
-mod undo;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -67,13 +66,12 @@ pub(crate) use self::encryption::{KeyArgs, KeyFile, unused_key};
 use self::entries::parse_wait_time;
 pub(crate) use self::entries::{DelArgs, ExpireArgs, IncrArgs, InfoArgs, PutArgs, TxnArgs};
 pub(crate) use self::files::{ExportArgs, ImportArgs};
-pub(crate) use self::history::{LogArgs, PruneArgs, WatchArgs};
+pub(crate) use self::history::{LogArgs, PruneArgs, UNDO_RULE, UndoArgs, WatchArgs};
 pub(crate) use self::namespaces::NamespacesArgs;
 pub(crate) use self::scan::{ScanArgs, key_range};
 use self::security::{CERTS_AFTER_HELP, SecurityArgs, TOKEN_AFTER_HELP};
 pub(crate) use self::security::{CertsArgs, CertsVerb, ScopeName, TokenArgs, TokenVerb, check_host};
 pub(crate) use self::tables::{Codec, TableArgs, TablesArgs};
-pub(crate) use self::undo::{UNDO_RULE, UndoArgs};
 use crate::error::{Failure, Result};
 
 /// A key-value store in a directory, a cluster or a bucket.
@@ -176,7 +174,7 @@ pub(crate) enum Verb {
     #[command(after_help = help::WATCH)]
     Watch(WatchArgs),
     /// Restore the entries that a commit has deleted
-    #[command(after_help = undo::help())]
+    #[command(after_help = history::undo_help())]
     Undo(UndoArgs),
     /// Discard old commits, so that `compact` can free their space
     #[command(after_help = help::PRUNE)]

@@ -1,4 +1,4 @@
-//! The arguments of `log`, `watch` and `prune`, the verbs about the retained commits. The doc comments on the
+//! The arguments of `log`, `watch`, `prune` and `undo`, the verbs about the retained commits. The doc comments on the
 //! structs and their fields are the text of `--help`.
 
 use std::ffi::OsString;
@@ -57,4 +57,44 @@ pub(crate) struct PruneArgs {
     /// Keep the commits of the last SECONDS
     #[arg(long, value_name = "SECONDS")]
     pub(crate) keep_seconds: Option<u64>,
+}
+
+/// The promise of the engine, which each range delete prints.
+pub(crate) const UNDO_RULE: &str = "\
+The store keeps the deleted entries for a day, unless you compact or
+prune it. It drops them sooner only if the disk has less than 1 GiB free, or if
+other writes exceed its retention (usually 64 MiB, less with a small size bound).";
+
+/// Arguments of `undo`.
+#[derive(Args, Debug)]
+pub(crate) struct UndoArgs {
+    /// The commit of the delete, as `del` and `log` show it
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) commit: u64,
+    /// Only keys with this prefix, in the main keyspace or that of --namespace
+    #[arg(long, value_name = "P")]
+    pub(crate) prefix: Option<OsString>,
+}
+
+pub(super) fn undo_help() -> String {
+    format!(
+        "\
+Writes the deleted entries again, with their deadlines, in all namespaces. Keys
+that were written since stay as they are, so you can interrupt and repeat it.
+It does not take back puts. If the commit has deleted no key, the exit code is 1.
+
+The entries return as new commits, with the types of their tables. Keys that
+have expired, had a lease of etcd, or no longer fit their table are left out.
+An entry without a key returns only with its dropped namespace. Later writes in
+a namespace that was dropped since are not seen. A limited token needs
+--namespace or --prefix. In a store that evicts, an undo can evict too.
+
+This rule holds after a range delete, and after the drop of a namespace:
+{UNDO_RULE}
+
+Through a server, a dropped namespace returns only if --namespace names it.
+
+With --json, one object:
+{{\"restored\",\"written_since\",\"expired\",\"leased\",\"retyped\"}}."
+    )
 }
