@@ -20,6 +20,7 @@ EXCEPTIONS = {
     "Batch.when Batch.when_range Batch.with_previous": "a batch of Python has no outcome; use ensure or a transaction",
     "Batch.put_content Batch.drop_namespace": "Python has them only as commits of their own",
     "Table* *.table *.table_named BatchTables.* PageRequest.*": "Rust's types define the bytes of a table's rows",
+    "Store.migrate_table Store.rename_table MigrationTarget.*": "Python has no tables of Rust's types",
     "Database.* Store.traits Store.keyspace Store.new Watch.into_stream": "they convert to and from Rust's traits",
     "Cursor.* Range.cursor Transaction.read": "they serve Rust's borrows; Python seeks with a new range",
     "Options.index_memory_bytes Options.scrub Store.in_memory_with": "Python keeps their defaults",

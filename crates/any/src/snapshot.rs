@@ -42,6 +42,8 @@ pub struct AsyncSnapshot {
     pub(crate) namespace: String,
     #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables ask"))]
     pub(crate) age: ViewAge,
+    #[cfg(feature = "tables")]
+    pub(crate) taken: crate::table::Moment,
 }
 
 /// The engine's snapshot behind `view`, if that is the view of a directory.
@@ -136,7 +138,15 @@ impl AsyncSnapshot {
         // A watch that continues this snapshot looks the view up, to report the keys that have expired since.
         store.shared.snapshots.register(&view);
         let keyspace = Arc::clone(store.keyspace());
-        Self { view, namespace: keyspace.name().to_owned(), keyspace, shared: Arc::clone(&store.shared), age }
+        Self {
+            view,
+            namespace: keyspace.name().to_owned(),
+            keyspace,
+            shared: Arc::clone(&store.shared),
+            age,
+            #[cfg(feature = "tables")]
+            taken: crate::table::Moment::default(),
+        }
     }
 
     /// The last commit that the snapshot sees.

@@ -138,7 +138,7 @@ pub(crate) struct Shared {
     watches: OpenWatches,
     /// The cached checks of the key types of tables.
     #[cfg(feature = "tables")]
-    pub(crate) catalog: crate::table::Catalog,
+    pub(crate) catalog: Arc<crate::table::Catalog>,
     /// The longest key, if this crate has opened a directory or a bucket, whose options set that limit.
     #[cfg(feature = "tables")]
     pub(crate) key_bytes_max: Option<usize>,

@@ -16,6 +16,7 @@
 //! | --- | --- |
 //! | `reads`, `keys`, `cursor`, `page`, `writes`, `counter`, `watch` | the calls of a table |
 //! | `listing` | the list of tables, and their drop |
+//! | `migration` | the change of a table's types or name |
 //! | `layout`, `value` | the bytes of the rows of an open table, and the types of its values |
 //! | `catalog`, `key_types` | the recorded key types, and which other types can read them |
 //! | `checks`, `definitions` | how stores, snapshots, transactions and batches consult and change the catalog |
@@ -29,6 +30,7 @@ mod key_types;
 mod keys;
 mod layout;
 mod listing;
+mod migration;
 mod page;
 mod reads;
 mod watch;
@@ -38,13 +40,14 @@ pub use pentad_core::tables::{OwnedValueSuchAsString, TableValue};
 use pentad_core::tables::{TableDefinition, TableKey};
 use pentad_keyspace::{Batch, Result};
 
-pub(crate) use self::catalog::Catalog;
+pub(crate) use self::catalog::{Catalog, Moment};
 pub(crate) use self::checks::UsedTables;
 pub use self::counter::TableCounter;
 pub use self::cursor::{AsyncTableCursor, TableCursor};
 pub use self::keys::TableKeys;
 use self::layout::Layout;
 pub use self::listing::{TableInfo, recorded_key_type, tables_in};
+pub use self::migration::{MigratedRow, MigrationTarget};
 pub use self::page::{PageRequest, TablePage};
 pub use self::reads::TableRange;
 pub use self::watch::{TableChange, TableEvent, TableWatch};
@@ -109,8 +112,8 @@ use crate::{
 ///
 /// - A definition restricts the key type only while its table has rows. The definition stays after `drop_table`, and
 ///   the next put may replace it.
-/// - A handle trusts a check for 60 s, or for 1 s if the table has no definition. So it notices another program's
-///   new type late. If another handle has dropped a namespace, open it again: puts may otherwise go without a
+/// - A handle trusts a check for 1 s. So it notices another program's new type that late, and
+///   [`Store::migrate_table`] waits for it. If another handle has dropped a namespace, open it again: puts may otherwise go without a
 ///   definition for that time.
 /// - A table from before 0.1.1 or from `pentad-engine` is unlisted and unchecked until its next put through
 ///   `pentad-any`.

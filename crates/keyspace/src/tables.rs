@@ -48,6 +48,11 @@ use crate::{Consistency, ErrorKind, KeyRange, Keyspace, Result, Scan};
 
 /// The namespace that records the key types of all tables of a store.
 pub const CATALOG: &str = "pentad-tables";
+/// Stands in a definition in place of the key type while a migration runs. No key has these parts, so versions that
+/// know no migrations refuse the table too.
+pub const MIGRATING: &str = "u08,str,migrating";
+/// The key type of the table that records a finished migration.
+pub const MIGRATED: &str = "migrated";
 /// Ends the name of a namespace in a key of the catalog. UTF-8 never has this byte.
 const SEPARATOR: u8 = 0xff;
 /// The longest name of a key type (`docs/format.md`).

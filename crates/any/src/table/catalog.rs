@@ -18,7 +18,7 @@
 //!
 //! Invariants: a definition is written in the commit of a row, so it needs no commit of its own. A definition
 //! restricts the key type only while its table has rows, so a delete of rows need not update it. A refusal is
-//! never cached.
+//! never cached. An answer for later commits expires `TRUSTED` after its view was taken; migrations rely on that.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,23 +26,40 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{PoisonError, RwLock};
+use std::time::Duration;
 
 use hashbrown::HashTable;
 #[cfg(feature = "directory")]
 use pentad_engine::env::coarse_uptime_ns;
-use pentad_keyspace::tables::{CATALOG, TableId, catalog_key};
+use pentad_keyspace::tables::{CATALOG, MIGRATING, TableId, catalog_key};
 use pentad_keyspace::{Bytes, Error, ErrorKind, Expect, Lookup, Result, View, key_hash};
 
 use super::key_types::{agree, fits};
-use crate::snapshot::ViewAge;
 
-/// How long a handle trusts an answer. Another handle may give an emptied table a new type, and this handle
-/// notices that after this time.
-const TRUSTED_NS: u64 = 60_000_000_000;
-/// How long a handle trusts that a table has no definition.
-const UNRECORDED_NS: u64 = 1_000_000_000;
+/// How long a handle trusts an answer. Another handle may change a definition, and this handle notices that after
+/// this time. Other processes wait for it before they migrate a table, so no later version may trust longer.
+pub(super) const TRUSTED: Duration = Duration::from_nanos(TRUSTED_NS);
+const TRUSTED_NS: u64 = 1_000_000_000;
 /// At this number of tables, the catalog forgets all answers.
 const TABLES_MAX: usize = 16_384;
+
+/// The uptime at which a view has shown the present. The default is now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Moment(u64);
+
+impl Default for Moment {
+    #[inline]
+    fn default() -> Self {
+        Self(coarse_uptime_ns())
+    }
+}
+
+impl Moment {
+    /// Whether a view of this moment may still stand for the present.
+    pub(super) fn is_recent(self) -> bool {
+        coarse_uptime_ns() < self.0 + TRUSTED_NS
+    }
+}
 
 /// The cached answers of a store's handle and its clones.
 #[derive(Debug, Default)]
@@ -183,6 +200,13 @@ impl Access<'_> {
 
 pub(super) fn wrong_type(table: &TableId, recorded: &str) -> Error {
     let TableId { name, key_type } = table;
+    if recorded == MIGRATING {
+        let text = format!(
+            "the table {name:?} is being migrated; if that migration was interrupted, call `migrate_table` or \
+             `rename_table` again to finish it"
+        );
+        return Error::new(ErrorKind::WrongType, text);
+    }
     let text =
         format!("the table {name:?} has keys of the type ({recorded}), but was opened with ({key_type})");
     Error::new(ErrorKind::WrongType, text)
@@ -197,8 +221,8 @@ pub(super) async fn read_definition(view: &dyn View, key: &[u8]) -> Result<Optio
 
 /// The outcome of a check that has not refused its access.
 enum Verdict {
-    /// The access passes, and the catalog caches that for `trusted_ns`, for views from the commit `since` on.
-    Cache { covers_puts: bool, since: u64, trusted_ns: u64 },
+    /// The access passes, and the catalog caches that for views from the commit `since` on.
+    Cache { covers_puts: bool, since: u64 },
     /// The access passes, but the next access needs a new check.
     PassOnce,
     /// The put must record its key type. The value is the present state of the definition.
@@ -210,12 +234,13 @@ enum Verdict {
 ///
 /// | definition | stored row | a read | a put |
 /// | --- | --- | --- | --- |
-/// | none | none, or one that fits the type | cached briefly | records its type |
-/// | none | one that does not fit | cached briefly | cached briefly, records nothing |
+/// | none | none, or one that fits the type | cached | records its type |
+/// | none | one that does not fit | cached | cached, records nothing |
 /// | the same type | any | cached | cached |
 /// | another type | none | passes once | replaces the definition |
 /// | another type that agrees | some | cached | cached |
 /// | another type that does not agree | some | refused | refused |
+/// | the mark of a migration | any | refused | refused |
 async fn judge(
     access: Access<'_>,
     view: &dyn View,
@@ -225,18 +250,21 @@ async fn judge(
     let definition = read_definition(view, &access.catalog_key()).await?;
     let Some((recorded, since)) = definition else {
         if !is_put {
-            return Ok(Verdict::Cache { covers_puts: false, since: 0, trusted_ns: UNRECORDED_NS });
+            return Ok(Verdict::Cache { covers_puts: false, since: 0 });
         }
         // A stored key begins with the table's name and a zero byte.
         let prefix_length = table.name.len() + 1;
         return Ok(match old_key.await? {
             // The rows have another type. A definition of this type would lock out the program that wrote them.
             Some(key) if !fits(table.key_type, &key[prefix_length..]) => {
-                Verdict::Cache { covers_puts: true, since: 0, trusted_ns: UNRECORDED_NS }
+                Verdict::Cache { covers_puts: true, since: 0 }
             }
             _ => Verdict::Define(Expect::Absent),
         });
     };
+    if recorded == MIGRATING {
+        return Err(wrong_type(table, &recorded));
+    }
     if recorded != table.key_type {
         let has_rows = old_key.await?.is_some();
         if !has_rows {
@@ -251,7 +279,7 @@ async fn judge(
             return Err(wrong_type(table, &recorded));
         }
     }
-    Ok(Verdict::Cache { covers_puts: true, since, trusted_ns: TRUSTED_NS })
+    Ok(Verdict::Cache { covers_puts: true, since })
 }
 
 impl Catalog {
@@ -306,8 +334,8 @@ impl Catalog {
 
     /// Compares the key type of `access` with the table's definition in `view`, and refuses a wrong type.
     ///
-    /// `old_key` finds the key of a stored row that the caller neither deletes nor overwrites. If `view` is the
-    /// present, the answer also serves later commits.
+    /// `old_key` finds the key of a stored row that the caller neither deletes nor overwrites. `taken` says when
+    /// `view` was the present, if it ever was. The answer from a recent view also serves later commits.
     ///
     /// Returns `Some` if the commit must record the key type. The value is the present state of the definition,
     /// for a condition in that commit.
@@ -315,27 +343,26 @@ impl Catalog {
         &self,
         access: Access<'_>,
         view: &dyn View,
-        age: ViewAge,
+        taken: Option<Moment>,
         old_key: impl Future<Output = Result<Option<Bytes>>>,
     ) -> Result<Option<Expect>> {
         let verdict = match judge(access, view, old_key).await {
             Ok(verdict) => verdict,
             Err(error) => match error.kind() {
                 // No check is possible: the token cannot read the whole table.
-                ErrorKind::PermissionDenied => {
-                    Verdict::Cache { covers_puts: true, since: 0, trusted_ns: TRUSTED_NS }
-                }
+                ErrorKind::PermissionDenied => Verdict::Cache { covers_puts: true, since: 0 },
                 // A damaged definition must not block an intact table. `verify` reports it.
                 ErrorKind::Damaged => Verdict::PassOnce,
                 _ => return Err(error),
             },
         };
         match verdict {
-            Verdict::Cache { covers_puts, since, trusted_ns } => {
-                let until_ns = coarse_uptime_ns() + trusted_ns;
+            Verdict::Cache { covers_puts, since } => {
+                let recent = taken.filter(|taken| taken.is_recent());
+                let until_ns = recent.unwrap_or_default().0 + TRUSTED_NS;
                 let commits = since..=view.sequence();
                 let answer = Answer { key_type: access.table.key_type, covers_puts, commits, until_ns };
-                self.remember(access, answer, age);
+                self.remember(access, answer, recent.is_some());
                 Ok(None)
             }
             Verdict::PassOnce => Ok(None),
@@ -345,11 +372,11 @@ impl Catalog {
 
     /// Adds `new` to the shared map. If its view is the present, the answer is extended to all later commits,
     /// unless this handle has changed a definition after that view.
-    fn remember(&self, access: Access<'_>, mut new: Answer, age: ViewAge) {
+    fn remember(&self, access: Access<'_>, mut new: Answer, is_of_present: bool) {
         let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
         // Read `changed_at` under the lock. A concurrent `forget` has then either raised it already, or will
         // remove this answer.
-        if age == ViewAge::Present && *new.commits.end() >= self.changed_at.load(SeqCst) {
+        if is_of_present && *new.commits.end() >= self.changed_at.load(SeqCst) {
             new.commits = *new.commits.start()..=u64::MAX;
         }
         if tables.len() >= TABLES_MAX {

@@ -24,7 +24,7 @@
 //! | an exclusive transaction | no, because its lock keeps rivals away |
 //!
 //! A definition restricts the type only while its table has rows. So a check looks for one stored row, and a
-//! *migration*, which replaces all rows of a table in one commit, may change the type.
+//! commit that replaces all rows of a table may change the type.
 //!
 //! Invariant: after a recent check, a call reads nothing of the catalog.
 
@@ -40,9 +40,11 @@ use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _, TryStreamE
 use pentad_core::turns::CallStyle;
 use pentad_keyspace::tables::{DroppedDefinitions, TableId, TableWrite, WriteKind};
 use pentad_keyspace::turns::{Claim, Cut};
-use pentad_keyspace::{At, Batch, Bytes, ErrorKind, Items, KeyRange, Outcome, Result, Row, Scan, View};
+use pentad_keyspace::{
+    At, Batch, Bytes, ErrorKind, Items, KeyRange, Keyspace, Outcome, Result, Row, Scan, View,
+};
 
-use super::catalog::{Access, wrong_type};
+use super::catalog::{Access, Catalog, Moment, wrong_type};
 use super::definitions::NewDefinitions;
 use super::key_types::agree;
 use crate::snapshot::ViewAge;
@@ -103,39 +105,54 @@ pub(super) fn keys_of(table: &TableId) -> Scan {
 
 /// The owned arguments of a check before a read, so that its future borrows nothing.
 struct ReadCheck {
-    shared: Arc<Shared>,
+    catalog: Arc<Catalog>,
     namespace: String,
     table: TableId,
-    /// Whether the view shows the present, so that the answer also serves later commits.
-    age: ViewAge,
 }
 
 impl ReadCheck {
     /// The check for a read of `table` in a view of the commit `sequence`; `None` if a recent check covers
     /// it.
-    fn if_needed(shared: &Arc<Shared>, namespace: &str, table: &TableId, sequence: u64) -> Option<Self> {
-        if shared.catalog.has_accepted(Access { namespace, table, is_put: false }, sequence) {
+    fn if_needed(catalog: &Arc<Catalog>, namespace: &str, table: &TableId, sequence: u64) -> Option<Self> {
+        if catalog.has_accepted(Access { namespace, table, is_put: false }, sequence) {
             return None;
         }
-        Some(Self {
-            shared: Arc::clone(shared),
-            namespace: namespace.to_owned(),
-            table: table.clone(),
-            age: ViewAge::Present,
-        })
+        Some(Self { catalog: Arc::clone(catalog), namespace: namespace.to_owned(), table: table.clone() })
     }
 
     /// Checks the table in `view`. The check may need one stored key, to learn whether the table has rows. A
-    /// transaction with writes passes `unchanged_rows`, the stored rows that it has not changed.
-    async fn run(self, view: Arc<dyn View>, unchanged_rows: Option<Items<Row>>) -> Result<()> {
+    /// transaction with writes passes `unchanged_rows`, the stored rows that it has not changed. `taken` is as in
+    /// `Catalog::check`.
+    async fn run(
+        self,
+        view: Arc<dyn View>,
+        taken: Option<Moment>,
+        unchanged_rows: Option<Items<Row>>,
+    ) -> Result<()> {
         let old_key = async {
             let mut rows =
                 unchanged_rows.unwrap_or_else(|| view.scan(Scan { limit: 1, ..keys_of(&self.table) }));
             Ok(rows.try_next().await?.map(|row| row.key))
         };
         let access = Access { namespace: &self.namespace, table: &self.table, is_put: false };
-        self.shared.catalog.check(access, &*view, self.age, old_key).await.map(drop)
+        self.catalog.check(access, &*view, taken, old_key).await.map(drop)
     }
+}
+
+/// The check of `table` in a new view of the present; `None` if a recent check covers it.
+pub(super) fn check_present(
+    catalog: &Arc<Catalog>,
+    keyspace: &Arc<dyn Keyspace>,
+    table: &TableId,
+) -> Option<Check> {
+    let check = ReadCheck::if_needed(catalog, keyspace.name(), table, PRESENT)?;
+    let keyspace = Arc::clone(keyspace);
+    let running = async move {
+        let taken = Moment::default();
+        let view = keyspace.view(At::NOW).await?;
+        check.run(view, Some(taken), None).await
+    };
+    Some(running.boxed())
 }
 
 /// The writes to the table of `write`, with any key type.
@@ -151,8 +168,8 @@ fn writes_to_same_table<'w>(
         .take_while(|other| other.namespace == write.namespace && other.table.name == write.table.name)
 }
 
-/// Whether the check of `write` may ignore the stored rows that the commit overwrites or deletes. A migration
-/// needs that, because it replaces all rows of another key type.
+/// Whether the check of `write` may ignore the stored rows that the commit overwrites or deletes. A commit
+/// needs that if it replaces all rows of another key type.
 ///
 /// The answer is no if the commit uses only this key type for the table, and deletes with it. A delete with a
 /// wrong type must not pass just because it hits all rows.
@@ -174,13 +191,12 @@ pub(super) struct UncheckedWrite<'w> {
     pub(super) may_replace: bool,
 }
 
-/// The writes that no recent check covers in a view of the commit `sequence`. `own_namespace` applies to
+/// The writes that no recent check covers. `own_namespace` applies to
 /// writes that name no namespace. Fails if `writes` put keys of two types that do not agree into one table.
 fn unchecked_writes<'w>(
     shared: &Shared,
     own_namespace: &'w str,
     writes: &'w BTreeSet<TableWrite>,
-    sequence: u64,
 ) -> Result<Vec<UncheckedWrite<'w>>> {
     // The writes are sorted, so the puts to one table follow each other.
     let mut last_put = None::<Access<'_>>;
@@ -198,7 +214,7 @@ fn unchecked_writes<'w>(
             }
             last_put = Some(access);
         }
-        if !shared.catalog.has_accepted(access, sequence) {
+        if !shared.catalog.has_accepted(access, PRESENT) {
             unchecked.push(UncheckedWrite { access, may_replace: may_replace(writes, write) });
         }
     }
@@ -220,16 +236,23 @@ impl AsyncStore {
         self.shared.catalog.has_accepted(access, PRESENT)
     }
 
-    /// The slow path of `check_read`: a check that takes its own view of the present.
+    /// The slow path of `check_read`.
     #[cold]
     fn begin_check(&self, table: &TableId) -> Option<Check> {
-        let check = ReadCheck::if_needed(&self.shared, self.keyspace().name(), table, PRESENT)?;
+        check_present(&self.shared.catalog, self.keyspace(), table)
+    }
+
+    /// `check_read` for a range. An asynchronous range takes its view at its first poll, which may come after a
+    /// migration has begun. So it asks the cache only then.
+    #[inline]
+    pub(super) fn check_range(&self, table: &TableId) -> Option<Check> {
+        if self.call_style == CallStyle::Blocking {
+            return self.check_read(table);
+        }
+        let catalog = Arc::clone(&self.shared.catalog);
         let keyspace = Arc::clone(self.keyspace());
-        let running = async move {
-            let view = keyspace.view(At::NOW).await?;
-            check.run(view, None).await
-        };
-        Some(running.boxed())
+        let table = table.clone();
+        Some(async move { passed(check_present(&catalog, &keyspace, &table)).await }.boxed())
     }
 
     /// Commits a batch that drops namespaces, and deletes the definitions of their tables with it.
@@ -254,7 +277,7 @@ impl AsyncStore {
         writes: BTreeSet<TableWrite>,
     ) -> Result<Outcome> {
         let keyspace = self.keyspace();
-        let unchecked = unchecked_writes(&self.shared, keyspace.name(), &writes, PRESENT)?;
+        let unchecked = unchecked_writes(&self.shared, keyspace.name(), &writes)?;
         if unchecked.is_empty() {
             return self.commit_as_it_is(batch).await;
         }
@@ -266,9 +289,10 @@ impl AsyncStore {
             Claim::new(writes.written_keys(keyspace.name()), Duration::ZERO)
         });
         let is_written = |namespace: &str, key: &Bytes| written.covers(namespace, &Cut::around(key.clone()));
+        let taken = Moment::default();
         let view = keyspace.view(At::NOW).await?;
         let mut definitions =
-            NewDefinitions::check(&self.shared, keyspace, &*view, unchecked, &is_written).await?;
+            NewDefinitions::check(&self.shared, keyspace, (&*view, taken), unchecked, &is_written).await?;
         drop((written, view));
 
         let mut outcome = self.commit_with_definitions(batch, &mut definitions).await?;
@@ -311,11 +335,11 @@ impl AsyncStore {
 
 impl AsyncSnapshot {
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
-        let check = ReadCheck::if_needed(&self.shared, &self.namespace, table, self.sequence())?;
+        let check = ReadCheck::if_needed(&self.shared.catalog, &self.namespace, table, self.sequence())?;
         // A snapshot of an older commit may show an outdated definition, so its answer must not serve the
         // present.
-        let check = ReadCheck { age: self.age, ..check };
-        Some(check.run(Arc::clone(&self.view), None).boxed())
+        let taken = (self.age == ViewAge::Present).then_some(self.taken);
+        Some(check.run(Arc::clone(&self.view), taken, None).boxed())
     }
 }
 
@@ -325,6 +349,8 @@ type QualifiedTable = (String, TableId);
 /// The tables that a transaction has used. Each repeat of the transaction begins with none.
 #[derive(Debug, Default)]
 pub(crate) struct UsedTables {
+    /// When this run has taken its view.
+    began: Moment,
     writes: BTreeSet<TableWrite>,
     /// The tables whose check before a read has passed. Such a check may pass only because this transaction
     /// has replaced the stored rows, and the catalog does not cache that result.
@@ -353,7 +379,7 @@ impl AsyncTransaction {
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
         self.core.note_table_read(table);
         let namespace = self.core.namespace();
-        let check = ReadCheck::if_needed(&self.shared, namespace, table, self.sequence())?;
+        let check = ReadCheck::if_needed(&self.shared.catalog, namespace, table, self.sequence())?;
         // The shared cache has no answer. The transaction's own set `readable` is the second cache.
         let qualified = (namespace.to_owned(), table.clone());
         let readable = Arc::clone(self.tables.readable.get_or_init(Arc::default));
@@ -361,8 +387,8 @@ impl AsyncTransaction {
             return None;
         }
         let view = Arc::clone(self.core.view());
-        // Rows that the transaction has deleted or overwritten must not count, so that a migration can read
-        // its new rows. A peek adds nothing to the reads on which the commit depends.
+        // Rows that the transaction has deleted or overwritten must not count, so that it can read
+        // its rows of a new type. A peek adds nothing to the reads on which the commit depends.
         let unchanged_rows = if self.core.has_writes() {
             // This scan asks for no values, so a row has a value only if the transaction has put it.
             let rows = self.core.peek_scan(keys_of(table));
@@ -370,7 +396,7 @@ impl AsyncTransaction {
         } else {
             None
         };
-        let check = check.run(view, unchanged_rows);
+        let check = check.run(view, Some(self.tables.began), unchanged_rows);
         let remember = move |()| {
             readable.lock().unwrap_or_else(PoisonError::into_inner).insert(qualified);
         };
@@ -383,7 +409,7 @@ impl AsyncTransaction {
         let writes = &self.tables.writes;
         // An error counts as unchecked, so that `commit_to_tables` reports it.
         let is_covered = writes.is_empty()
-            || unchecked_writes(&self.shared, MAIN_KEYSPACE, writes, self.sequence())
+            || unchecked_writes(&self.shared, MAIN_KEYSPACE, writes)
                 .is_ok_and(|unchecked| unchecked.is_empty());
         if is_covered {
             self.tables = UsedTables::default();
@@ -394,13 +420,20 @@ impl AsyncTransaction {
     /// Checks the tables that the transaction changes, and commits it with their new definitions. A blocking commit
     /// runs on the calling thread.
     pub(crate) async fn commit_to_tables(&mut self, style: CallStyle) -> Result<Outcome> {
-        let writes = std::mem::take(&mut self.tables).writes;
-        let unchecked = unchecked_writes(&self.shared, MAIN_KEYSPACE, &writes, self.sequence())?;
+        let UsedTables { writes, began, .. } = std::mem::take(&mut self.tables);
+        let unchecked = unchecked_writes(&self.shared, MAIN_KEYSPACE, &writes)?;
         let core = &mut self.core;
+        // The writes go to the present, so an old view must not decide: a migration may have begun since.
+        let (taken, view) = if began.is_recent() {
+            (began, Arc::clone(core.view()))
+        } else {
+            (Moment::default(), core.keyspace().view(At::NOW).await?)
+        };
         let is_written = |namespace: &str, key: &Bytes| core.has_written_in(namespace, key);
         let check =
-            NewDefinitions::check(&self.shared, core.keyspace(), &**core.view(), unchecked, &is_written);
+            NewDefinitions::check(&self.shared, core.keyspace(), (&*view, taken), unchecked, &is_written);
         let mut definitions = check.boxed().await?;
+        drop(view);
         // An exclusive transaction has a lease on its lock, and that lock keeps rivals from its tables.
         let may_have_rivals = core.lease().is_none();
         // Conditions on the definitions need a commit that can be repeated. A large transaction cannot, because
@@ -440,6 +473,20 @@ impl AsyncTransactionReader<'_> {
         self.0.check_read(table)
     }
 }
+
+/// These handles have their view already, so a range checks like any read.
+macro_rules! check_ranges_at_once {
+    ($($handle:ty),*) => {$(
+        impl $handle {
+            #[inline]
+            pub(super) fn check_range(&self, table: &TableId) -> Option<Check> {
+                self.check_read(table)
+            }
+        }
+    )*};
+}
+
+check_ranges_at_once!(AsyncSnapshot, AsyncTransaction, AsyncTransactionReader<'_>);
 
 impl Transaction {
     pub(super) fn note_table_write(&mut self, table: &TableId, kind: WriteKind) {

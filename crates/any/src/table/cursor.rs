@@ -118,7 +118,7 @@ macro_rules! cursors {
                 &$($mut)? self,
                 bounds: impl RangeBounds<K::Given<'k>>,
             ) -> AsyncTableCursor<K, V> {
-                let check = PendingCheck::new(self.place.check_read(&self.layout.table));
+                let check = PendingCheck::new(self.place.check_range(&self.layout.table));
                 let rows = self.place.rows(self.layout.range(&bounds));
                 AsyncTableCursor { rows: rows.cursor(), layout: self.layout.clone(), check }
             }

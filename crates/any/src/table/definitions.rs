@@ -17,13 +17,12 @@ use std::sync::Arc;
 
 use futures_util::future::ready;
 use futures_util::{FutureExt as _, TryStreamExt as _};
-use pentad_keyspace::tables::{CATALOG, TableId};
+use pentad_keyspace::tables::{CATALOG, MIGRATING, TableId};
 use pentad_keyspace::{At, Batch, Bytes, Expect, Keyspace, Outcome, Result, Step, View};
 
-use super::catalog::{read_definition, wrong_type};
+use super::catalog::{Moment, read_definition, wrong_type};
 use super::checks::{UncheckedWrite, keys_of};
 use super::key_types::agree;
-use crate::snapshot::ViewAge;
 use crate::store::Shared;
 
 /// The definitions that one commit adds to the catalog. Drop this value only after the commit, because the drop
@@ -59,11 +58,11 @@ impl NewDefinitions {
     /// Checks the key types of `writes` against the definitions in `view`, and collects the definitions that the
     /// commit must write. Fails if a table has a key type that does not agree.
     ///
-    /// `is_written` says whether the commit overwrites or deletes a key of a namespace.
+    /// `taken` says when `view` was the present. `is_written` says whether the commit overwrites or deletes a key of a namespace.
     pub(super) async fn check(
         shared: &Arc<Shared>,
         keyspace: &Arc<dyn Keyspace>,
-        view: &dyn View,
+        (view, taken): (&dyn View, Moment),
         writes: Vec<UncheckedWrite<'_>>,
         is_written: &(dyn Fn(&str, &Bytes) -> bool + Sync),
     ) -> Result<Self> {
@@ -82,8 +81,7 @@ impl NewDefinitions {
                 kept_keys.try_next().await
             };
             // The result is `Some` if the commit must write the definition.
-            let expected =
-                shared.catalog.check(access, view, ViewAge::Present, first_kept_key.boxed()).await?;
+            let expected = shared.catalog.check(access, view, Some(taken), first_kept_key.boxed()).await?;
             let key = access.catalog_key();
             // The writes are sorted, so those to one table follow each other.
             let is_collected = definitions.last().is_some_and(|last| last.key == key);
@@ -142,7 +140,7 @@ impl NewDefinitions {
                 continue;
             }
             if let Some(recorded_type) = recorded_type
-                && !agree(&recorded_type, table.key_type)
+                && (recorded_type == MIGRATING || !agree(&recorded_type, table.key_type))
             {
                 return Err(wrong_type(table, &recorded_type));
             }

@@ -171,6 +171,14 @@ mod tests {
         }
     }
 
+    /// Versions before 0.2.0 know the mark of a migration only as a key type.
+    #[test]
+    fn the_mark_of_a_migration_agrees_with_no_usual_type() {
+        for key_type in ["u8", "u8,str,u8", "u64", "str", "str,u64", "bytes,u8", "[32]", "Uuid", "Uuid,str"] {
+            assert!(!agree(pentad_keyspace::tables::MIGRATING, key_type), "{key_type}");
+        }
+    }
+
     #[test]
     fn a_key_fits_by_its_length_and_its_delimiters() {
         // The key `("a", 7_u16)`: the text, a delimiter of two bytes, and the two bytes of the number.

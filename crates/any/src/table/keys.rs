@@ -76,7 +76,7 @@ macro_rules! keys {
             /// The keys in `bounds`, in their order. `keys(..)` lists the table. No value is decoded, and
             /// only a transaction reads the values.
             pub fn keys<'k>(&$($mut)? self, bounds: impl RangeBounds<K::Given<'k>>) -> TableKeys<K, V> {
-                let check = PendingCheck::new(self.place.check_read(&self.layout.table));
+                let check = PendingCheck::new(self.place.check_range(&self.layout.table));
                 let rows = self.place.rows(self.layout.range(&bounds)).without_values();
                 TableKeys { rows, layout: self.layout.clone(), check, is_refused: false }
             }

@@ -43,7 +43,7 @@ const SPARE_BYTES_MAX: usize = 4096;
 type Row<K, V> = (<K as TableKey>::Read, V);
 
 #[derive(Debug)]
-pub(super) struct Layout<K, V> {
+pub(crate) struct Layout<K, V> {
     /// The name of the table, and the name of its whole key type, including the fixed parts.
     pub(super) table: TableId,
     /// The encoded parts that all keys have before `K`.

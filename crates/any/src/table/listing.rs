@@ -3,15 +3,17 @@
 //! `pentad_keyspace::tables` has the form of the keys in the table catalog.
 //!
 //! A definition stays after its table has lost all rows. So a listing walks through the definitions in order, and
-//! reports a table only if a seek finds a row with that start.
+//! reports a table only if a seek finds a row with that start. A table under migration is always reported, because
+//! its rows may be elsewhere, and a copy must take the mark along.
 
 use std::ops::{Bound, RangeBounds as _};
 
 use futures_util::TryStreamExt as _;
-use pentad_keyspace::tables::{CATALOG, catalog_key};
+use pentad_keyspace::tables::{CATALOG, MIGRATED, MIGRATING, catalog_key};
 use pentad_keyspace::{At, Bytes, KeyRange, Result, Scan, View};
 
-use super::catalog::read_definition;
+use super::catalog::{read_definition, wrong_type};
+use super::checks::passed;
 use super::layout::table_named;
 use crate::blocking::with_blocking;
 use crate::{AsyncStore, Store};
@@ -22,7 +24,7 @@ use crate::{AsyncStore, Store};
 pub struct TableInfo {
     /// The name.
     pub name: String,
-    /// The parts of its keys, such as `str,u64`.
+    /// The parts of its keys, such as `str,u64`. During a migration, the last part is `migrating`.
     pub key_type: String,
 }
 
@@ -33,7 +35,9 @@ with_blocking!(
         /// version or of `pentad-engine` appears after its next put through this crate.
         pub async fn tables(&self) -> Result<Vec<TableInfo>> {
             let view = self.keyspace().view(At::NOW).await?;
-            tables_in(&*view, self.keyspace().name(), &KeyRange::ALL).await
+            let mut tables = tables_in(&*view, self.keyspace().name(), &KeyRange::ALL).await?;
+            tables.retain(|table| table.key_type != MIGRATED);
+            Ok(tables)
         }
     }
 );
@@ -42,9 +46,11 @@ with_blocking!(
     #[blocking(Store, dropped = "may apply")]
     impl AsyncStore {
         /// Deletes all rows of the table `name`, and returns their number. The next put may have any key
-        /// type.
+        /// type. Fails with [`WrongType`](crate::ErrorKind::WrongType) while the table is being migrated.
         pub async fn drop_table(&self, name: &str) -> Result<u64> {
-            let table_start = table_named(name)?.start();
+            let table = table_named(name)?;
+            passed(self.check_read(&table)).await?;
+            let table_start = table.start();
             let deleted = self.delete_prefix(&table_start).await;
             // This handle has cached its checks of the key type. It forgets them even after an error, because
             // the delete may have been applied nevertheless.
@@ -56,7 +62,7 @@ with_blocking!(
     }
 );
 
-/// For the `pentad` command: the tables that have rows in `range`. `view` must be a view of `namespace`. A
+/// For the `pentad` command: the tables that have rows in `range`, with the records of migrations. `view` must be a view of `namespace`. A
 /// client needs a token only for that range, if the range covers whole tables.
 #[doc(hidden)]
 pub async fn tables_in(view: &dyn View, namespace: &str, range: &KeyRange) -> Result<Vec<TableInfo>> {
@@ -72,16 +78,19 @@ pub async fn tables_in(view: &dyn View, namespace: &str, range: &KeyRange) -> Re
     let name_offset = catalog_key(namespace, b"").len();
     // The key of the row that the last seek has found. Tables that sort before this row are empty, so they
     // need no seek of their own.
-    let mut found_key = Bytes::new();
+    // `None` once there is no further row.
+    let mut found_key = Some(Bytes::new());
     while let Some(definition) = definitions.try_next().await? {
         let (definition_key, key_type) = definition.into_pair();
         let table_start = definition_key.slice(name_offset..);
-        if found_key < table_start {
-            let Some(key) = first_key_from(view, range, &table_start).await? else { break };
-            found_key = key;
+        if found_key.as_ref().is_some_and(|key| *key < table_start) {
+            found_key = first_key_from(view, range, &table_start).await?;
         }
-        let has_rows = found_key.starts_with(&table_start);
-        if has_rows && let Some(name) = table_start.strip_suffix(&[0]) {
+        let has_rows = found_key.as_ref().is_some_and(|key| key.starts_with(&table_start));
+        let is_migrating = key_type == MIGRATING && range.holds(&table_start);
+        if (has_rows || is_migrating)
+            && let Some(name) = table_start.strip_suffix(&[0])
+        {
             tables.push(TableInfo {
                 name: String::from_utf8_lossy(name).into_owned(),
                 key_type: String::from_utf8_lossy(&key_type).into_owned(),
@@ -105,9 +114,12 @@ async fn first_key_from(view: &dyn View, range: &KeyRange, from: &Bytes) -> Resu
 }
 
 /// For the `pentad` command: the key type in the definition of the table `name`, if the table has a definition.
+/// Fails while the table is being migrated.
 #[doc(hidden)]
 pub async fn recorded_key_type(view: &dyn View, namespace: &str, name: &str) -> Result<Option<String>> {
-    let definition_key = catalog_key(namespace, &table_named(name)?.start());
-    let definition = read_definition(view, &definition_key).await?;
-    Ok(definition.map(|(key_type, _sequence)| key_type))
+    let table = table_named(name)?;
+    match read_definition(view, &catalog_key(namespace, &table.start())).await? {
+        Some((key_type, _sequence)) if key_type == MIGRATING => Err(wrong_type(&table, &key_type)),
+        definition => Ok(definition.map(|(key_type, _sequence)| key_type)),
+    }
 }

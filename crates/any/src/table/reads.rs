@@ -242,7 +242,7 @@ macro_rules! reads {
 
             /// The rows in `range`, a range of stored keys.
             fn rows(&$($mut)? self, range: KeyRange) -> TableRange<K, V> {
-                let state = match self.place.check_read(&self.layout.table) {
+                let state = match self.place.check_range(&self.layout.table) {
                     Some(check) => State::Checking(check),
                     None => State::Accepted,
                 };

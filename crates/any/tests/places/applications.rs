@@ -3,7 +3,7 @@
 mod app;
 mod calls;
 mod contended;
-mod probe;
+pub(crate) mod probe;
 mod seeks;
 
 use std::sync::Arc;

@@ -16,6 +16,7 @@
 //! | `cursors.rs` | random moves of cursors, and what they keep open |
 //! | `handles.rs` | options, maintenance and exclusive transactions |
 //! | `plain_ranges.rs` | a plain delete that a new table overtakes, and one whose token may only write |
+//! | `migrations.rs` | migrations of tables beside interruptions, rivals, readers and writers |
 //! | `warnings.rs` | the channel for warnings |
 //! | `ports.rs` | the habits of programs that come from redb |
 //! | `exports.rs` | the names that each backend exports for the five traits |
@@ -49,6 +50,7 @@ mod handles;
 mod large_commits;
 mod listings;
 mod locks;
+mod migrations;
 #[cfg(feature = "object")]
 mod object;
 mod outages;

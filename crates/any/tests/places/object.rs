@@ -25,6 +25,11 @@ fn f31_f32_applications_run_on_a_served_bucket() {
 }
 
 #[test]
+fn tables_migrate_in_a_bucket() {
+    crate::migrations::check(Place::Bucket);
+}
+
+#[test]
 fn asynchronous_calls_work_in_a_bucket() {
     crate::asynchronous::check(Place::Bucket);
 }

@@ -69,6 +69,7 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     tables::an_error_shows_the_key_of_its_row,
     tables::f47_equal_floats_are_one_key,
     tables::tables_are_listed_dropped_and_given_another_type,
+    tables::a_migration_runs_once,
     tables::a_loop_over_a_prefix_of_two_parts_writes_raw_values,
     table_counters::an_increment_writes_what_a_get_reads,
     table_counters::a_row_keeps_its_deadline,

@@ -1,26 +1,31 @@
 //! A keyspace that counts the rows that transactions examine, and fails some of their calls.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use futures_util::StreamExt as _;
 use pentad_any::keyspace::turns::Claim;
 use pentad_any::keyspace::{
     Aged, At, Batch, Bytes, Capabilities, Commit, Consistency, Error, ErrorKind, Estimate, Info, Items,
-    KeyRange, Keyspace, Lookup, Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, Values, View,
-    Watch, WatchRequest, async_trait, key_hash,
+    KeyRange, Keyspace, Lookup, Namespaces, Outcome, Result, Row, Scan, Status, Step, Turn, Upload, Values,
+    View, Watch, WatchRequest, async_trait, key_hash,
 };
 
 pub(super) const INJECTED: &str = "an injected error";
 
 #[derive(Debug, Default)]
-pub(super) struct Counters {
+pub(crate) struct Counters {
     /// The rows of gets, of scans, and of the counts for conditions.
     pub(super) rows: AtomicU64,
     pub(super) scans: AtomicU64,
     /// One of this many reads and commits fails; none for 0.
     pub(super) failure_period: AtomicU64,
     pub(super) failures: AtomicU64,
+    /// Whether a commit that applies then fails with an unknown outcome.
+    pub(crate) loses_answers: AtomicBool,
+    /// The most operations in one commit, and the most bytes of values.
+    pub(crate) most_operations: AtomicU64,
+    pub(crate) most_bytes: AtomicU64,
     calls: AtomicU64,
 }
 
@@ -37,7 +42,7 @@ impl Counters {
 }
 
 #[derive(Debug)]
-pub(super) struct Probe<T: ?Sized>(pub(super) Arc<T>, pub(super) Arc<Counters>);
+pub(crate) struct Probe<T: ?Sized>(pub(crate) Arc<T>, pub(crate) Arc<Counters>);
 
 /// Implements a trait with the methods in braces, and forwards the plain and the asynchronous ones in brackets.
 macro_rules! probe {
@@ -60,7 +65,14 @@ probe!(Keyspace {
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
         self.1.examine(0)?;
-        self.0.commit(batch).await
+        let bytes_of = |step: &Step| if let Step::Put { value, .. } = step { value.length() } else { 0 };
+        self.1.most_operations.fetch_max(batch.len() as u64, Relaxed);
+        self.1.most_bytes.fetch_max(batch.steps.iter().map(bytes_of).sum(), Relaxed);
+        let outcome = self.0.commit(batch).await?;
+        if outcome.applied && self.1.loses_answers.load(Relaxed) {
+            return Err(Error::new(ErrorKind::Unavailable, INJECTED).with_unknown_outcome(true));
+        }
+        Ok(outcome)
     }
 
     /// Like a follower that has yet to apply the newest commit.

@@ -65,6 +65,7 @@ pub(super) static EVENTS: &[Event] = &[
         suits: |plan| plan.setup.has(crate::setup::ENCRYPTION) && !plan.has_engine(),
         happen: Run::change_key,
     },
+    Event { name: "migration", suits: |_| true, happen: Run::migrate },
 ];
 
 impl Run {

@@ -63,6 +63,21 @@ pub(super) fn tables_are_listed_dropped_and_given_another_type(case: &Case) {
     assert_eq!(kind(store.table(UNSIGNED).get(1)), Some(ErrorKind::WrongType));
 }
 
+pub(super) fn a_migration_runs_once(case: &Case) {
+    let store = case.fresh("migrated");
+    store.table(UNSIGNED).put(1, 1).unwrap();
+    store.table(UNSIGNED).put(2, 2).unwrap();
+    for _start in 0..2 {
+        store
+            .migrate_table("negate", UNSIGNED, SIGNED, |key, value, new| {
+                new.row(-key.cast_signed(), value + 1)
+            })
+            .unwrap();
+    }
+    assert_eq!(Vec::from_iter(store.table(SIGNED).iter().map(Result::unwrap)), [(-2, 3), (-1, 2)]);
+    assert_eq!(kind(store.table(UNSIGNED).get(1)), Some(ErrorKind::WrongType));
+}
+
 pub(super) fn a_loop_over_a_prefix_of_two_parts_writes_raw_values(case: &Case) {
     const FILES: TableDefinition<(Uuid, &str, u8), Bytes> = TableDefinition::new("t/files").raw();
     let store = case.fresh("raw");

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::ops::Range;
 use std::time::Duration;
 
-use pentad_any::{Backups, Batch, Expiry, KeyRange, WatchFilter};
+use pentad_any::{Backups, Batch, BatchTables as _, Expiry, KeyRange, TableDefinition, WatchFilter};
 use pentad_testkit::until;
 use pentad_testkit_nodes::spend_stream_budget;
 
@@ -78,6 +78,8 @@ pub(super) const PILES: &[Pile] = &[
     Pile { percent: 3000, places: &[Node], ..pile("streams in a pack", put_pack, delete_keys) },
     Pile { percent: 150, ..pile("namespaces", make_namespaces, drop_namespaces) },
     Pile { percent: 15, read: Some(read_tables), ..pile("tables", make_tables, drop_tables) },
+    Pile { percent: 15, ..pile("migrations", record_migrations, drop_records) },
+    Pile { percent: 1000, ..pile("migrated rows", migrate_rows, drop_migrated_rows) },
     Pile { percent: 30, places: ON_DISKS, ..pile("leases", grant_leases, revoke_leases) },
     pile("range deletes", delete_ranges, forget),
     pile("separate ranges in a batch", delete_separate_ranges, forget),
@@ -146,11 +148,16 @@ pub(super) const LINEAR: &[Linear] = &[
     Linear {
         calls: &[Call::Open],
         places: ON_DISKS,
-        piles: Some(&["range deletes", "tables", "undos"]),
+        piles: Some(&["range deletes", "tables", "migrations", "undos"]),
         writes: false,
     },
-    // A plain range reads the definitions of all tables within its bounds.
-    Linear { calls: &[Call::Seek], places: EVERYWHERE, piles: Some(&["tables"]), writes: false },
+    // A plain range reads the definitions of all tables within its bounds. The record of a migration is a table.
+    Linear {
+        calls: &[Call::Seek],
+        places: EVERYWHERE,
+        piles: Some(&["tables", "migrations"]),
+        writes: false,
+    },
     // Until the next merge, each run leaves a version of a node's record, or a table in a bucket's manifest.
     Linear { calls: &[Call::Build], places: &[Node, Bucket], piles: Some(&["short runs"]), writes: true },
     // An open removes the rows of each stream that the last writer has left without a commit.
@@ -279,6 +286,43 @@ fn drop_tables(site: &mut Site, numbers: Range<u64>) {
     for number in numbers {
         assert_eq!(site.store().drop_table(&name(number)).unwrap(), 1);
     }
+}
+
+const PRICES: TableDefinition<u64, u64> = TableDefinition::new("item prices");
+
+fn migrate(site: &Site, table: TableDefinition<u64, u64>, name: &str) {
+    site.store().migrate_table(name, table, table, |key, value, new| new.row(!key, value)).unwrap();
+}
+
+/// The table is empty, so these migrations do not wait.
+fn record_migrations(site: &mut Site, numbers: Range<u64>) {
+    for number in numbers {
+        migrate(site, TableDefinition::new("item:"), &name(number));
+    }
+}
+
+fn drop_records(site: &mut Site, numbers: Range<u64>) {
+    for number in numbers {
+        assert_eq!(site.store().drop_table(&format!("item: (migrated: {})", name(number))).unwrap(), 1);
+    }
+}
+
+/// Only the first call finds the migration undone.
+fn migrate_rows(site: &mut Site, numbers: Range<u64>) {
+    let mut batch = Batch::new();
+    for number in numbers {
+        batch.table(PRICES).put(number, number).unwrap();
+    }
+    site.store().commit(batch).unwrap();
+    migrate(site, PRICES, "reverse");
+}
+
+fn drop_migrated_rows(site: &mut Site, numbers: Range<u64>) {
+    let mut batch = Batch::new();
+    for number in numbers.clone() {
+        batch.table(PRICES).delete(!number);
+    }
+    assert_eq!(site.store().commit(batch).unwrap().deleted, numbers.end - numbers.start);
 }
 
 fn grant_leases(site: &mut Site, numbers: Range<u64>) {
