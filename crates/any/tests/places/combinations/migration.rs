@@ -45,6 +45,10 @@ impl Run {
         assert!(read == Err(ErrorKind::WrongType) || read == Ok(orders(&model)), "{read:?}");
         migrate(&self.store()).unwrap();
 
+        let new_orders = orders(&self.store());
+        assert!(old_orders.iter().all(|(key, sum)| new_orders.contains(&(key ^ 1, sum + 1))));
+        assert_eq!(self.store().table(ORDERS).entry_info(0).unwrap().unwrap().deadline, Some(DEADLINE));
+
         // One copy finishes the migration, and the other knows that it is done.
         for path in [halfway, self.copy_or_export()] {
             let copy = Store::open(path).unwrap();
