@@ -138,7 +138,7 @@ pub(crate) struct Shared {
     watches: OpenWatches,
     /// The cached checks of the key types of tables.
     #[cfg(feature = "tables")]
-    pub(crate) catalog: crate::table::Catalog,
+    pub(crate) catalog: Arc<crate::table::Catalog>,
     /// The state of the increments of rows.
     #[cfg(feature = "tables")]
     pub(crate) counters: crate::table::Counters,
