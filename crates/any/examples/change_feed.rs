@@ -1,42 +1,43 @@
-//! Keeps a copy of a table in memory: it lists a snapshot, and then follows the changes after that snapshot.
-//!
-//! A watch that falls behind the retained commits fails with `NotRetained`. Then begin again with a new snapshot.
+//! Keeps the total price of a table current, with a named feed that goes on after a restart.
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
-use pentad_any::{Result, Store, TableDefinition, TableEvent};
+use pentad_any::{Result, Store, TableDefinition};
 
-const PRICES: TableDefinition<&str, u64> = TableDefinition::new("prices");
+const PRICES: TableDefinition<&str, i64> = TableDefinition::new("prices");
 
-/// Applies one whole commit, or one expiry.
-fn apply(copy: &mut BTreeMap<String, u64>, event: TableEvent<String, u64>) {
-    for change in event.changes {
-        println!("commit {}: {} is now {:?}", event.sequence, change.key, change.value);
-        match change.value {
-            Some(price) => copy.insert(change.key, price),
-            None => copy.remove(&change.key),
-        };
+/// Applies the changes so far. A service would wait with `next_batch`, on a thread of its own.
+fn update_total(store: &Store) -> Result<()> {
+    let mut feed = store.table(PRICES).feed("total")?;
+    while let Some(batch) = feed.next_timeout(Duration::from_millis(100))? {
+        store.transact(|transaction| {
+            transaction.acknowledge(&batch)?; // commits together with the total
+            if batch.is_first {
+                transaction.delete("total");
+            }
+            for change in &batch.changes {
+                transaction.increment("total", change.value.unwrap_or(0) - change.previous.unwrap_or(0))?;
+            }
+            Ok(())
+        })?;
     }
+    Ok(())
 }
 
 fn main() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
-    let store = Store::open(directory.path().join("shop.pentad"))?;
-    let prices = store.table(PRICES);
-    prices.put("tea", 240)?;
-    prices.put("salt", 90)?;
+    let path = directory.path().join("shop.pentad");
+    let store = Store::open(&path)?;
+    store.table(PRICES).put("tea", 240)?;
+    store.table(PRICES).put("salt", 90)?;
+    update_total(&store)?; // a new feed begins with the present rows
 
-    let snapshot = store.snapshot()?;
-    let mut copy = snapshot.table(PRICES).iter().collect::<Result<BTreeMap<_, _>>>()?;
-    prices.put("tea", 260)?; // a write before the watch begins is not missed
-    let feed = prices.watch(snapshot.sequence() + 1)?;
-    drop(snapshot); // only now, so that the watch also reports the rows that have expired meanwhile
-    prices.delete("salt")?;
+    store.table(PRICES).put("tea", 260)?; // the store keeps these changes for the feed
+    store.table(PRICES).delete("salt")?;
+    store.close()?;
 
-    // A service would run this loop on a thread of its own, without `take`.
-    for event in feed.take(2) {
-        apply(&mut copy, event?);
-    }
-    assert_eq!(copy, BTreeMap::from([("tea".to_owned(), 260)]));
+    let store = Store::open(&path)?;
+    update_total(&store)?;
+    assert_eq!(store.get("total")?.as_deref(), Some(&b"260"[..]));
     Ok(store.close()?)
 }

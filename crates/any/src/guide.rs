@@ -21,6 +21,9 @@ mod processes {}
 #[doc = include_str!("../../../docs/guide/service.md")]
 mod service {}
 
+#[doc = include_str!("../../../docs/guide/feeds.md")]
+mod feeds {}
+
 #[doc = include_str!("../../../docs/guide/tables.md")]
 mod tables {}
 

@@ -92,9 +92,9 @@ pub use store::{AsyncStore, Stats, Store};
 pub use stream::{AsyncStreamWriter, AsyncValueReader, StreamWriter};
 #[cfg(feature = "tables")]
 pub use table::{
-    AsyncTableCursor, BatchTables, MigratedRow, MigrationTarget, PageRequest, Table, TableChange,
-    TableCounter, TableCursor, TableEvent, TableInfo, TableKeys, TablePage, TableRange, TableValue,
-    TableWatch,
+    AsyncTableCursor, BatchTables, FeedChange, MigratedRow, MigrationTarget, PageRequest, Table, TableChange,
+    TableCounter, TableCursor, TableEvent, TableFeed, TableInfo, TableKeys, TablePage, TableRange,
+    TableValue, TableWatch,
 };
 #[cfg(feature = "tables")]
 #[doc(hidden)]

@@ -66,7 +66,7 @@ pub(crate) use self::encryption::{KeyArgs, KeyFile, unused_key};
 use self::entries::parse_wait_time;
 pub(crate) use self::entries::{DelArgs, ExpireArgs, IncrArgs, InfoArgs, PutArgs, TxnArgs};
 pub(crate) use self::files::{ExportArgs, ImportArgs};
-pub(crate) use self::history::{LogArgs, PruneArgs, UNDO_RULE, UndoArgs, WatchArgs};
+pub(crate) use self::history::{FeedsArgs, LogArgs, PruneArgs, UNDO_RULE, UndoArgs, WatchArgs};
 pub(crate) use self::namespaces::NamespacesArgs;
 pub(crate) use self::scan::{ScanArgs, key_range};
 use self::security::{CERTS_AFTER_HELP, SecurityArgs, TOKEN_AFTER_HELP};
@@ -176,6 +176,9 @@ pub(crate) enum Verb {
     /// Restore the entries that a commit has deleted
     #[command(after_help = history::undo_help())]
     Undo(UndoArgs),
+    /// List the named feeds with their lag and held bytes, or drop one
+    #[command(after_help = history::FEEDS)]
+    Feeds(FeedsArgs),
     /// Discard old commits, so that `compact` can free their space
     #[command(after_help = help::PRUNE)]
     Prune(PruneArgs),

@@ -37,6 +37,7 @@ fn run(mut arguments: Arguments, variables: &[(OsString, OsString)]) -> Result<(
         Verb::Log(arguments) => verbs::history::log::run(global, arguments),
         Verb::Watch(arguments) => verbs::history::watch::run(global, arguments),
         Verb::Undo(arguments) => verbs::history::undo::run(global, arguments),
+        Verb::Feeds(arguments) => verbs::history::feeds::run(global, arguments),
         Verb::Prune(arguments) => verbs::history::prune::run(global, arguments),
         Verb::Stats(arguments) => verbs::maintenance::stats::run(global, arguments),
         Verb::Bound(arguments) => verbs::maintenance::bound::run(global, arguments),

@@ -44,7 +44,8 @@ pub use self::list::{Tables, is_plain};
 pub use self::view::{plain_scan, plain_view};
 pub use self::watch::plain_watch;
 use crate::batch::{Batch, Outcome, Step};
-use crate::{Consistency, ErrorKind, KeyRange, Keyspace, Result, Scan};
+use crate::feeds::FEEDS;
+use crate::{Consistency, ErrorKind, KeyRange, Keyspace, Result, Scan, is_registry};
 
 /// The namespace that records the key types of all tables of a store.
 pub const CATALOG: &str = "pentad-tables";
@@ -92,6 +93,8 @@ pub fn is_definition(key: &[u8], value: &[u8]) -> bool {
 #[derive(Debug, Default)]
 pub struct DroppedDefinitions {
     pub keys: BTreeSet<Bytes>,
+    /// The records of their feeds, which would keep the log.
+    feeds: BTreeSet<Bytes>,
 }
 
 impl DroppedDefinitions {
@@ -101,35 +104,40 @@ impl DroppedDefinitions {
         if !can_count_definitions(batch) {
             return Ok(Self::default());
         }
-        let mut keys = BTreeSet::new();
+        let mut dropped = Self::default();
         for step in &batch.steps {
             let Step::DropNamespace(name) = step else { continue };
-            if name == CATALOG {
+            if is_registry(name) {
                 return Ok(Self::default());
             }
-            match definitions_of(keyspace, name).await {
-                Ok(definitions) => keys.extend(definitions),
-                // The drop must also work for a token that cannot read, and in a damaged store.
-                Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Damaged) => {}
-                Err(error) => return Err(error),
+            for (registry, keys) in [(CATALOG, &mut dropped.keys), (FEEDS, &mut dropped.feeds)] {
+                match records_of(keyspace, registry, name).await {
+                    Ok(records) => keys.extend(records),
+                    // The drop must also work for a token that cannot read, and in a damaged store.
+                    Err(error)
+                        if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Damaged) => {}
+                    Err(error) => return Err(error),
+                }
             }
         }
-        if !keys.is_empty() {
-            // Another commit may delete a definition first. The previous values show which ones this commit has
-            // deleted.
-            batch.in_namespace(CATALOG).with_previous();
+        for (registry, keys) in [(CATALOG, &dropped.keys), (FEEDS, &dropped.feeds)] {
+            if !keys.is_empty() {
+                // Another commit may delete a definition first. The previous values show which ones this commit has
+                // deleted.
+                batch.in_namespace(registry).with_previous();
+            }
+            for key in keys {
+                batch.delete(key);
+            }
         }
-        for key in &keys {
-            batch.delete(key);
-        }
-        Ok(Self { keys })
+        Ok(dropped)
     }
 
     /// Takes the deletes of the definitions out of the `outcome` of the batch.
     pub fn hide_in(&self, mut outcome: Outcome) -> Outcome {
         // The deletes of the definitions are the last steps, so they have the last previous values. A definition that
         // was already gone has `None`.
-        let first_definition = outcome.previous.len().saturating_sub(self.keys.len());
+        let first_definition = outcome.previous.len().saturating_sub(self.keys.len() + self.feeds.len());
         let definitions = outcome.previous.split_off(first_definition);
         let deleted_definitions = definitions.iter().flatten().count();
         outcome.deleted = outcome.deleted.saturating_sub(deleted_definitions as u64);
@@ -151,13 +159,13 @@ fn can_count_definitions(batch: &Batch) -> bool {
     batch.request.is_none() && may_return_previous
 }
 
-/// The keys of the definitions of all tables in `namespace`.
-async fn definitions_of(keyspace: &dyn Keyspace, namespace: &str) -> Result<Vec<Bytes>> {
+/// The keys of all records that `registry` has for `namespace`.
+async fn records_of(keyspace: &dyn Keyspace, registry: &str, namespace: &str) -> Result<Vec<Bytes>> {
     // The main keyspace cannot be dropped.
     if namespace.is_empty() {
         return Ok(Vec::new());
     }
-    let Some(catalog) = keyspace.find_namespace(CATALOG, Consistency::Linearizable).await? else {
+    let Some(catalog) = keyspace.find_namespace(registry, Consistency::Linearizable).await? else {
         return Ok(Vec::new());
     };
     // The scan reads the values too, so that a damaged value fails here, and not in the commit.

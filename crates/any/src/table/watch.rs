@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 use super::Table;
 use super::catalog::Catalog;
 use super::checks::{PendingCheck, check_present, passed};
+use super::feed::FeedChange;
 use super::layout::Layout;
 use crate::{AsyncStore, AsyncWatch, Store, Watch};
 
@@ -117,25 +118,26 @@ impl<K: TableKey, V: DeserializeOwned> Table<&Store, K, V> {
     }
 }
 
-/// A change, and the value that its row had before, if the watch or the feed has asked for that.
-type ChangeWithPrevious<K, V> = (TableChange<<K as TableKey>::Read, V>, Option<V>);
-
 /// Decodes the changes of one commit. Fails with `WrongType` if a row has other types than `layout`.
 ///
 /// A migration deletes keys of the old type. Such a key was never a row of the new table, so its delete is left
 /// out, and the result may be empty. That holds only for a delete without its previous value: a consumer that asks
 /// for previous values may have derived data from the old row, and gets the error.
-pub(crate) fn decode_changes<K: TableKey, V: DeserializeOwned>(
+pub(super) fn decode_changes<K: TableKey, V: DeserializeOwned>(
     layout: &Layout<K, V>,
     changes: Vec<Change>,
-) -> impl Iterator<Item = Result<ChangeWithPrevious<K, V>>> {
-    let decode = move |Change { key, value, previous, .. }| {
+) -> impl Iterator<Item = Result<FeedChange<K::Read, V>>> {
+    let decode = move |Change { key, value, previous, deadline }| {
         let typed_key = match layout.read_key(&key) {
             Err(_) if value.is_none() && previous.is_none() => return Ok(None),
             typed_key => typed_key?,
         };
-        let change = TableChange { key: typed_key, value: layout.read_optional(&key, value)? };
-        Ok(Some((change, layout.read_optional(&key, previous)?)))
+        Ok(Some(FeedChange {
+            key: typed_key,
+            value: layout.read_optional(&key, value)?,
+            previous: layout.read_optional(&key, previous)?,
+            deadline: deadline.into(),
+        }))
     };
     changes.into_iter().map(decode).filter_map(Result::transpose)
 }
@@ -211,7 +213,8 @@ impl<K: TableKey, V: DeserializeOwned> Decoder<K, V> {
                 return Err(Error::new(ErrorKind::Other, text));
             }
         };
-        let decoded = decode_changes(&self.layout, changes).map(|it| it.map(|(change, _previous)| change));
+        let decoded = decode_changes(&self.layout, changes)
+            .map(|it| it.map(|FeedChange { key, value, .. }| TableChange { key, value }));
         Ok(TableEvent { sequence, changes: decoded.collect::<Result<_>>()?, is_expiry })
     }
 }

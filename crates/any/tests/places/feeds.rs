@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use pentad_any::keyspace::wait;
 use pentad_any::{
-    AsyncStore, Batch, Bytes, ErrorKind, Feed, FeedBatch, LocalOptions, Options, Result, Retention, Store,
-    WatchFilter,
+    AsyncStore, Batch, Bytes, ErrorKind, Expiry, Feed, FeedBatch, FeedChange, LocalOptions, Options, Result,
+    Retention, Store, TableDefinition, WatchFilter,
 };
 use pentad_testkit::{PATIENCE, Random, skip};
 
@@ -214,6 +214,10 @@ fn only_one_of_two_consumers_acknowledges_a_change() {
         assert!(!store_of(&site).drop_feed("indexer").unwrap(), "each namespace has its own feeds");
         assert!(store.drop_feed("indexer").unwrap());
         assert_eq!(rivals[0].next().unwrap_err().kind(), ErrorKind::KeyNotFound);
+
+        drop(Indexer::open(&store, ""));
+        store_of(&site).drop_namespace("shop").unwrap();
+        assert_eq!(site.engine().unwrap().feeds().unwrap(), []);
     }
 }
 
@@ -351,6 +355,35 @@ fn an_open_watch_of_quiet_keys_outlives_the_prune_of_other_keys() {
         assert!(matches!(event, pentad_any::Event::Commit(commit) if commit.changes[0].key == "quiet"));
     }
     assert_eq!(busy.next().unwrap().unwrap_err().kind(), ErrorKind::NotRetained);
+}
+
+#[test]
+fn a_typed_feed_has_previous_values_and_deadlines_and_ends_at_a_migration() {
+    const OLD: TableDefinition<u32, String> = TableDefinition::new("names");
+    const NEW: TableDefinition<u64, String> = TableDefinition::new("names");
+    let store = Store::in_memory().unwrap();
+    let next = |feed: &mut pentad_any::TableFeed<Feed, u32, String>| {
+        let batch = feed.next_batch()?;
+        store.acknowledge(&batch)?;
+        let parts =
+            |it: FeedChange<u32, String>| (it.key, it.previous, it.value, it.deadline != Expiry::Never);
+        Result::Ok(Vec::from_iter(batch.changes.into_iter().map(parts)))
+    };
+    let name = |name: &str| Some(name.to_owned());
+    store.table(OLD).put_expiring(1, "Ada".to_owned(), Duration::from_secs(3600)).unwrap();
+    let mut feed = store.table(OLD).feed("names").unwrap();
+    assert_eq!(next(&mut feed).unwrap(), [(1, None, name("Ada"), true)]);
+    store.table(OLD).put_ref(1, "Bob").unwrap();
+    assert_eq!(next(&mut feed).unwrap(), [(1, name("Ada"), name("Bob"), false)]);
+
+    store.migrate_table("wider", OLD, NEW, |id, name, new| new.row(id.into(), name)).unwrap();
+    let errors =
+        [next(&mut feed).unwrap_err(), store.table(NEW).feed("names").unwrap().next_batch().unwrap_err()];
+    for error in errors {
+        assert!(error.kind() == ErrorKind::WrongType && error.to_string().contains("feed"), "{error}");
+    }
+    store.drop_feed("names").unwrap();
+    assert_eq!(store.table(NEW).feed("names").unwrap().next_batch().unwrap().changes[0].key, 1);
 }
 
 #[tokio::test]

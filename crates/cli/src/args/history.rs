@@ -98,3 +98,21 @@ With --json, one object:
 {{\"restored\",\"written_since\",\"expired\",\"leased\",\"retyped\"}}."
     )
 }
+
+/// Arguments of `feeds`.
+#[derive(Args, Debug)]
+pub(crate) struct FeedsArgs {
+    /// Drop this feed of the main keyspace or of --namespace
+    #[arg(long, value_name = "NAME")]
+    pub(crate) drop: Option<String>,
+}
+
+pub(super) const FEEDS: &str = "\
+Prints a line for each feed: its name, its lag, the bytes of the log from its
+position on, and its namespace. The lag counts commits, whichever keys they
+change. A feed whose next commit was pruned has `lost` in place of the bytes.
+Through a server, the list needs the scope admin, and comes from the first node.
+
+The store keeps no log for a dropped feed. Its next consumer begins anew.
+
+With --json, one object: {\"feeds\":[{\"name\",\"namespace\",\"lag\",\"held_bytes\"}]}.";

@@ -1,5 +1,6 @@
-//! The verbs that list, follow, undo and prune the commits of the batch log.
+//! The verbs that list, follow, undo and prune the commits of the batch log, and the one for its feeds.
 
+pub(crate) mod feeds;
 pub(crate) mod log;
 pub(crate) mod prune;
 pub(crate) mod undo;

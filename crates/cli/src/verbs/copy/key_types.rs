@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use pentad_any::{TableInfo, tables_in};
-use pentad_keyspace::tables::{CATALOG, catalog_key, split_catalog_key};
+use pentad_keyspace::tables::{CATALOG, MIGRATED, MIGRATING, catalog_key, split_catalog_key};
 use pentad_keyspace::{At, Batch, Blocking, Error, ErrorKind, KeyRange, Scan, View, wait};
 
 use crate::error::{Failure, Result};
@@ -182,8 +182,12 @@ fn deletes_of_unused_definitions(place: &Place) -> pentad_keyspace::Result<Batch
     let view = wait(place.view(At::NOW))?;
     let Some(catalog) = wait(view.namespace(CATALOG))? else { return Ok(batch) };
     batch.in_namespace(CATALOG);
-    for definition in Blocking(catalog.scan(Scan::keys(KeyRange::ALL))) {
-        let definition_key = definition?.key;
+    for definition in Blocking(catalog.scan(Scan::new(KeyRange::ALL))) {
+        let (definition_key, key_type) = definition?.into_pair();
+        // The marks of a migration count also while their tables are empty.
+        if key_type == MIGRATING || key_type == MIGRATED {
+            continue;
+        }
         let Some((namespace, key_prefix)) = split_catalog_key(&definition_key) else { continue };
         let scan = Scan { limit: 1, ..Scan::keys(KeyRange::prefix(key_prefix)) };
         let first_row = match wait(view.namespace(namespace))? {

@@ -1,0 +1,108 @@
+//! The feed of a typed table: a plain feed of the table's stored keys, whose batches are decoded.
+
+use std::time::Duration;
+
+use pentad_core::tables::TableKey;
+use pentad_keyspace::{Error, ErrorKind, Expiry, Result, wait};
+use serde::de::DeserializeOwned;
+
+use super::Table;
+use super::checks::{check_present, passed};
+use super::layout::Layout;
+use super::watch::decode_changes;
+use crate::{AsyncFeed, AsyncStore, Feed, FeedBatch, Store};
+
+/// A consumer of the feed of a table, over a [`Feed`] or an [`AsyncFeed`].
+///
+/// At a row of another type, as after a migration, its calls fail with [`ErrorKind::WrongType`]. Drop the feed then, and
+/// begin anew.
+#[derive(Debug)]
+pub struct TableFeed<F, K, V> {
+    plain: F,
+    decoder: Decoder<K, V>,
+}
+
+#[derive(Debug)]
+struct Decoder<K, V> {
+    store: AsyncStore,
+    layout: Layout<K, V>,
+}
+
+/// A change of one row in a feed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FeedChange<K, V> {
+    /// The key.
+    pub key: K,
+    /// The new value; `None` after a delete.
+    pub value: Option<V>,
+    /// The value before the change; `None` if the row was absent or had expired.
+    pub previous: Option<V>,
+    /// When the new value expires. Give its derived rows this deadline too.
+    pub deadline: Expiry,
+}
+
+type Batch<K, V> = FeedBatch<FeedChange<<K as TableKey>::Read, V>>;
+
+impl<K: TableKey, V: DeserializeOwned> Table<&AsyncStore, K, V> {
+    /// Opens the feed `name` of this table; see [`Store::feed`]. If you drop the future, the feed may still be created.
+    pub async fn feed(&self, name: &str) -> Result<TableFeed<AsyncFeed, K, V>> {
+        passed(self.place.check_read(&self.layout.table)).await?;
+        let plain = self.place.feed(name, self.layout.start()).await?;
+        Ok(TableFeed { plain, decoder: Decoder { store: self.place.clone(), layout: self.layout.clone() } })
+    }
+}
+
+impl<K: TableKey, V: DeserializeOwned> Table<&Store, K, V> {
+    /// Opens the feed `name` of this table; see [`Store::feed`].
+    pub fn feed(&self, name: &str) -> Result<TableFeed<Feed, K, V>> {
+        let TableFeed { plain, decoder } = wait(self.inner().feed(name))?;
+        Ok(TableFeed { plain: plain.into_blocking(), decoder })
+    }
+}
+
+impl<K: TableKey, V: DeserializeOwned> Decoder<K, V> {
+    async fn decode(&self, batch: FeedBatch) -> Result<Batch<K, V>> {
+        // Keys of another type may decode without an error, so the table must still have this type.
+        let check = check_present(&self.store.shared.catalog, self.store.keyspace(), &self.layout.table);
+        let checked = passed(check).await;
+        let decoded =
+            checked.and_then(|()| batch.decode(|changes| decode_changes(&self.layout, changes).collect()));
+        decoded.map_err(|error| match error.kind() {
+            ErrorKind::WrongType => {
+                let text = format!("{error}. If the table has new types, drop its feed and open it again");
+                Error::new(ErrorKind::WrongType, text)
+            }
+            _ => error,
+        })
+    }
+}
+
+impl<K: TableKey, V: DeserializeOwned> TableFeed<Feed, K, V> {
+    /// See [`Feed::next_batch`].
+    pub fn next_batch(&mut self) -> Result<Batch<K, V>> {
+        let batch = self.plain.next_batch()?;
+        wait(self.decoder.decode(batch))
+    }
+
+    /// See [`Feed::next_timeout`].
+    pub fn next_timeout(&mut self, time: Duration) -> Result<Option<Batch<K, V>>> {
+        let Some(batch) = self.plain.next_timeout(time)? else { return Ok(None) };
+        wait(self.decoder.decode(batch)).map(Some)
+    }
+}
+
+/// Dropping a future of these methods loses no change.
+impl<K: TableKey, V: DeserializeOwned> TableFeed<AsyncFeed, K, V> {
+    /// See [`Feed::next_batch`].
+    pub async fn next_batch(&mut self) -> Result<Batch<K, V>> {
+        let batch = self.plain.next_batch().await?;
+        self.decoder.decode(batch).await
+    }
+
+    /// See [`Feed::next_timeout`].
+    pub async fn next_timeout(&mut self, time: Duration) -> Result<Option<Batch<K, V>>> {
+        let Some(batch) = self.plain.next_timeout(time).await? else { return Ok(None) };
+        self.decoder.decode(batch).await.map(Some)
+    }
+}
