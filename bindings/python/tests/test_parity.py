@@ -21,6 +21,7 @@ EXCEPTIONS = {
     "Batch.put_content Batch.drop_namespace": "Python has them only as commits of their own",
     "Table* *.table *.table_named BatchTables.* PageRequest.*": "Rust's types define the bytes of a table's rows",
     "Store.migrate_table Store.rename_table MigrationTarget.*": "Python has no tables of Rust's types",
+    "*.feed Feed.* *.acknowledge Store.drop_feed Store.history_id": "Python has no feeds",
     "Database.* Store.traits Store.keyspace Store.new Watch.into_stream": "they convert to and from Rust's traits",
     "Cursor.* Range.cursor Transaction.read": "they serve Rust's borrows; Python seeks with a new range",
     "Options.index_memory_bytes Options.scrub Store.in_memory_with": "Python keeps their defaults",

@@ -9,7 +9,8 @@ use pentad_core::limits::KEY_BYTES_MAX;
 use pentad_keyspace::Consistency::Linearizable;
 use pentad_keyspace::feeds::history_id;
 use pentad_keyspace::{
-    Batch, Bytes, Error, ErrorKind, Expect, KeyRange, Keyspace, Lookup, Result, Scan, Transaction, escape_key,
+    Batch, Bytes, Error, ErrorKind, Expect, Expiry, KeyRange, Keyspace, Lookup, Result, Scan, Transaction,
+    escape_key,
 };
 
 /// The place of a feed's record.
@@ -136,7 +137,7 @@ impl Step {
         let stored = transaction.get(&self.key).await;
         let is_next = stored.as_ref().is_ok_and(|stored| stored.as_ref() == Some(&self.from));
         if is_next {
-            transaction.put(&self.key, &self.to);
+            transaction.put(&self.key, self.to.clone(), Expiry::Never);
         }
         transaction.in_namespace(&selected).await?;
         stored?;

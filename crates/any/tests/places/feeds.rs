@@ -390,7 +390,7 @@ fn a_typed_feed_has_previous_values_and_deadlines_and_ends_at_a_migration() {
 async fn an_asynchronous_feed_loses_nothing_when_its_futures_are_dropped() {
     use futures_util::FutureExt as _;
 
-    let store = AsyncStore::in_memory().unwrap();
+    let store = AsyncStore::in_memory().await.unwrap();
     let mut feed = store.feed("sum", "row/").await.unwrap();
     let consumer = tokio::spawn({
         let store = store.clone();

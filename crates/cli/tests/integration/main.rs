@@ -19,6 +19,7 @@ mod endpoints;
 mod endpoints_namespaces;
 mod entries;
 #[cfg(unix)]
+mod feeds;
 mod follow;
 #[cfg(unix)]
 mod golden;

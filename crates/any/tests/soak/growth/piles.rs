@@ -100,6 +100,7 @@ pub(super) const PILES: &[Pile] = &[
     Pile { percent: 50, places: ON_DISKS, ..pile("undos", undo_deletes, forget) },
     Pile { percent: 500, ..pile("deadlines", put_deadlines, expire) },
     pile("watches", watch, |site, _| site.watches.clear()),
+    Pile { percent: 15, places: ON_DISKS, ..pile("feeds", open_feeds, drop_feeds) },
     pile("snapshots", take_snapshots, |site, _| site.snapshots.clear()),
     Pile { percent: 3, ..pile("backups", back_up, remove_backups) },
     Pile { percent: 5, ..pile("short runs", run_briefly, delete_keys) },
@@ -137,11 +138,11 @@ pub(super) const LINEAR: &[Linear] = &[
         piles: Some(&["backups"]),
         writes: true,
     },
-    // An open reads one record for each namespace, also for a dropped one, and for each range tombstone.
+    // An open reads one record for each namespace, also for a dropped one, for each feed, and for each range tombstone.
     Linear {
         calls: &[Call::Open],
         places: ON_DISKS,
-        piles: Some(&["namespaces", "range tombstones", "tombstones in a batch"]),
+        piles: Some(&["namespaces", "feeds", "range tombstones", "tombstones in a batch"]),
         writes: false,
     },
     // Each range delete replaces the record of the undo. An open passes the old versions until the index merges them.
@@ -323,6 +324,18 @@ fn drop_migrated_rows(site: &mut Site, numbers: Range<u64>) {
         batch.table(PRICES).delete(!number);
     }
     assert_eq!(site.store().commit(batch).unwrap().deleted, numbers.end - numbers.start);
+}
+
+fn open_feeds(site: &mut Site, numbers: Range<u64>) {
+    for number in numbers {
+        site.store().feed(&name(number), "item:").unwrap();
+    }
+}
+
+fn drop_feeds(site: &mut Site, numbers: Range<u64>) {
+    for number in numbers {
+        assert!(site.store().drop_feed(&name(number)).unwrap());
+    }
 }
 
 fn grant_leases(site: &mut Site, numbers: Range<u64>) {
