@@ -82,45 +82,35 @@ impl Reader {
             let pause = PERIOD.saturating_sub(caught_up_at.elapsed());
             waiting.within(pause.min(time), pending::<()>()).await;
         }
+        let mut last_loss = None;
         loop {
             let stored = self.position.read().await?;
+            self.source.take_if(|source| source.position != stored);
             let patience = time.saturating_sub(began.elapsed()).min(CHECK_PERIOD);
-            match self.read_after(stored, patience, waiting).await {
-                Ok(None) if began.elapsed() < time => {}
+            let error = match self.read_source(&stored, patience, waiting).await {
+                Ok(None) if began.elapsed() < time => continue,
                 Ok(batch) => return Ok(batch),
-                Err(error) => {
-                    self.source = None;
-                    return Err(if error.kind() == ErrorKind::NotRetained {
-                        self.position.lost(error)
-                    } else {
-                        error
-                    });
-                }
+                Err(error) => error,
+            };
+            let failed = self.source.take();
+            if error.kind() != ErrorKind::NotRetained {
+                return Err(error);
+            }
+            // A rival may have moved the record, a server may have lost the view of a listing, or a slow watch may have
+            // missed expiries. So a feed is lost only if it fails twice at the same point.
+            let loss = Some((stored, failed.as_ref().map(Source::resume_at)));
+            if loss == last_loss {
+                return Err(self.position.lost(error));
+            }
+            last_loss = loss;
+            if let Some(failed) = failed {
+                // After an error, the next round opens a source at the stored position, and reports a lasting cause.
+                self.source = failed.reopen(&self.store).await.ok();
             }
         }
     }
 
     /// The batch after the record `stored`, if there is one within `time`.
-    async fn read_after(
-        &mut self,
-        stored: Record,
-        time: Duration,
-        waiting: Waiting,
-    ) -> Result<Option<FeedBatch>> {
-        self.source.take_if(|source| source.position != stored);
-        let is_new_source = self.source.is_none();
-        match self.read_source(&stored, time, waiting).await {
-            // A server may have lost the view of a listing, and a slow watch may have missed expiries. Neither ends a feed.
-            Err(error) if error.kind() == ErrorKind::NotRetained && !is_new_source => {
-                if let Some(source) = &mut self.source {
-                    source.reopen(&self.store).await?;
-                }
-                self.read_source(&stored, time, waiting).await
-            }
-            result => result,
-        }
-    }
-
     async fn read_source(
         &mut self,
         stored: &Record,

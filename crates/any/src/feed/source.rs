@@ -109,9 +109,9 @@ impl Source {
     }
 
     /// Replaces a watch that has failed by a new one at the same commit.
-    pub(super) async fn reopen(&mut self, store: &AsyncStore) -> Result<()> {
-        self.events = watch_from(store, &self.position, self.resume_at()).await?;
-        Ok(())
+    pub(super) async fn reopen(self, store: &AsyncStore) -> Result<Self> {
+        let events = watch_from(store, &self.position, self.resume_at()).await?;
+        Ok(Self { events, ..self })
     }
 
     /// Waits until there are changes to take. Dropping the future loses none.

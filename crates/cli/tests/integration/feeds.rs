@@ -46,7 +46,13 @@ fn a_feed_begins_anew_in_a_copy() {
     let history = store.history_id().unwrap();
     store.close().unwrap();
     let path = sandbox.path("copy");
-    let copied = sandbox.command().arg("copy").arg(sandbox.path("store")).arg(&path).output().unwrap();
+    let copied = sandbox
+        .program(env!("CARGO_BIN_EXE_pentad"))
+        .arg("copy")
+        .arg(sandbox.path("store"))
+        .arg(&path)
+        .output()
+        .unwrap();
     assert!(copied.status.success(), "{copied:?}");
 
     let copy = Store::open(path).unwrap();

@@ -8,7 +8,6 @@ use pentad_core::feeds::Phase;
 
 use super::tasks::Maintenance;
 use crate::error::Result;
-use crate::format::keyspace::Keyspace;
 use crate::state::feed_holds::Feed;
 use crate::state::watched_keys::WatchedKeys;
 
@@ -32,12 +31,8 @@ impl Maintenance {
 
     fn needs_older_versions(&self, feed: &Feed) -> Result<bool> {
         let state = &self.state;
-        let keyspace = match &feed.namespace[..] {
-            "" => Some(Keyspace::OWN),
-            name => state.namespaces.find(name)?,
-        };
-        let Some(keyspace) = keyspace else { return Ok(false) };
-        if matches!(feed.record.phase, Phase::Listing { .. }) {
+        let Some(keyspace) = state.keyspace_of(feed)? else { return Ok(false) };
+        if matches!(feed.record.phase, Phase::New | Phase::Listing { .. }) {
             return Ok(true);
         }
         let keys = WatchedKeys::new(keyspace, WatchFilter::Prefix(feed.record.prefix.clone()));

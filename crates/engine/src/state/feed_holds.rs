@@ -20,7 +20,7 @@ use super::log_holds::HELD_BYTES_MAX;
 use super::store_state::StoreState;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::Result;
-use crate::format::keyspace::Keyspace;
+use crate::format::keyspace::{Keyspace, prefix_bounds};
 use crate::index::{Direction, View};
 use crate::numbers::{LogOffset, Sequence};
 
@@ -83,7 +83,7 @@ impl StoreState {
             let begin = self.pins.history_begin();
             if self.replayed.first() < begin {
                 let earlier = reading.holders.iter().take_while(|feed| feed.position < begin);
-                feeds.extend(earlier.filter(|feed| feed.record.phase != Phase::New).cloned());
+                feeds.extend(earlier.cloned());
             }
         });
         feeds
@@ -100,13 +100,23 @@ impl StoreState {
     /// All feeds of the store, in the order of their namespaces and names.
     pub(crate) fn feed_statuses(&self) -> Result<Vec<FeedStatus>> {
         let (feeds, view) = self.read_feeds()?;
-        let status_of = |feed: Feed| {
+        let status_of = |feed: Result<Feed>| {
+            let feed = feed?;
             // The commit that has stored a position is no change for a consumer.
             let lag = view.sequence.0.saturating_sub(feed.record.next);
             let held_bytes = self.bytes_held_by(&feed, view)?;
             Ok(FeedStatus { namespace: feed.namespace, name: feed.name, lag, held_bytes })
         };
         feeds.into_iter().map(status_of).collect()
+    }
+
+    /// The keyspace that a feed follows; `None` if its namespace was dropped.
+    pub(crate) fn keyspace_of(&self, feed: &Feed) -> Result<Option<Keyspace>> {
+        if feed.namespace.is_empty() {
+            Ok(Some(Keyspace::OWN))
+        } else {
+            self.namespaces.find(&feed.namespace)
+        }
     }
 
     fn last_reading(&self) -> MutexGuard<'_, Option<Reading>> {
@@ -128,28 +138,28 @@ impl StoreState {
 
     #[cold]
     fn new_reading(&self) -> Reading {
-        let reading = self.read_holders();
-        let failure = reading.as_ref().map(drop).map_err(Clone::clone);
-        self.background_errors.record("reading the positions of the feeds", failure);
-        // Unreadable records must not keep the log forever.
-        reading.unwrap_or_else(|_| reading_at(self.view(), 0, Vec::new()))
-    }
-
-    fn read_holders(&self) -> Result<Reading> {
-        let (mut feeds, view) = self.read_feeds()?;
-        let count = feeds.len() as u64;
-        feeds.retain(|feed| feed.position >= self.batches.oldest_or_next());
-        feeds.sort_by_key(|feed| feed.position);
-        let bytes_max = self.feed_bytes_max();
-        let mut beyond_bound = 0;
-        for feed in &feeds {
-            if self.bytes_held_by(feed, view)?.is_some_and(|bytes| bytes <= bytes_max) {
-                break;
+        let (records, view) = self.read_feeds().unwrap_or_else(|error| (vec![Err(error)], self.view()));
+        let renewal = LogOffset(view.tail.0 + READING_BYTES + records.len() as u64 * BYTES_PER_FEED);
+        // A feed that cannot be read holds nothing, and the others keep their holds.
+        let mut failure = Ok(());
+        let mut is_true =
+            |answer: Result<bool>| answer.map_err(|error| failure = Err(error)).unwrap_or(false);
+        let mut holders = Vec::new();
+        for record in records {
+            let can_continue = record.as_ref().map_err(Clone::clone).and_then(|feed| {
+                Ok(feed.position >= self.batches.oldest_or_next() && self.keyspace_of(feed)?.is_some())
+            });
+            if is_true(can_continue) {
+                holders.extend(record);
             }
-            beyond_bound += 1;
         }
-        feeds.drain(..beyond_bound);
-        Ok(reading_at(view, count, feeds))
+        holders.sort_by_key(|feed| feed.position);
+        let bytes_max = self.feed_bytes_max();
+        let fits = |feed: &Feed| Ok(self.bytes_held_by(feed, view)?.is_some_and(|bytes| bytes <= bytes_max));
+        let first_within_bound = holders.iter().position(|feed| is_true(fits(feed)));
+        holders.drain(..first_within_bound.unwrap_or(holders.len()));
+        self.background_errors.record("reading the positions of the feeds", failure);
+        Reading { next: view.sequence.next(), renewal, holders }
     }
 
     /// The bound on the log that a feed holds.
@@ -179,7 +189,7 @@ impl StoreState {
     }
 
     /// The records of the present state, and the view of that state.
-    fn read_feeds(&self) -> Result<(Vec<Feed>, View)> {
+    fn read_feeds(&self) -> Result<(Vec<Result<Feed>>, View)> {
         let view = self.pins.pin(|| self.view());
         let feeds = match self.namespaces.find(FEEDS) {
             Ok(Some(keyspace)) => self.read_feeds_at(keyspace, view),
@@ -189,32 +199,25 @@ impl StoreState {
         Ok((feeds?, view))
     }
 
-    /// Passes over entries that are no records, because a user can write any bytes into the namespace.
-    fn read_feeds_at(&self, keyspace: Keyspace, view: View) -> Result<Vec<Feed>> {
+    fn read_feeds_at(&self, keyspace: Keyspace, view: View) -> Result<Vec<Result<Feed>>> {
         self.prepare_scan(keyspace)?;
-        let (lower, upper) = crate::format::keyspace::prefix_bounds(&keyspace.full(b""));
+        let (lower, upper) = prefix_bounds(&keyspace.full(b""));
         let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
         let mut keys = Vec::new();
         self.index.scan(keyspace.keys(), bounds, view, Direction::Forward, |_, entry| {
             keys.extend(entry.key.get(Keyspace::BYTES..).map(<[u8]>::to_vec));
             ControlFlow::Continue(())
         });
-        let mut feeds = Vec::new();
-        for key in keys {
-            let Some((namespace, name)) = split_record_key(&key) else { continue };
-            let Some((value, written)) = self.value_and_commit(keyspace, &key, view)? else { continue };
-            let Some(record) = Record::decode(&value) else { continue };
-            // A new feed lists a state after its record, however long the commit of that record has taken.
-            let position =
-                if record.phase == Phase::New { written } else { Sequence(record.oldest_needed()) };
-            feeds.push(Feed { namespace: namespace.to_owned(), name: name.to_owned(), record, position });
-        }
-        Ok(feeds)
+        Ok(keys.iter().filter_map(|key| self.read_feed(keyspace, key, view).transpose()).collect())
     }
-}
 
-/// The reading of the state `view`, which has `count` feeds.
-fn reading_at(view: View, count: u64, holders: Vec<Feed>) -> Reading {
-    let renewal = LogOffset(view.tail.0 + READING_BYTES + count * BYTES_PER_FEED);
-    Reading { next: view.sequence.next(), renewal, holders }
+    /// `None` for an entry that is no record, because a user can write any bytes into the namespace.
+    fn read_feed(&self, keyspace: Keyspace, key: &[u8], view: View) -> Result<Option<Feed>> {
+        let Some((namespace, name)) = split_record_key(key) else { return Ok(None) };
+        let Some((value, written)) = self.value_and_commit(keyspace, key, view)? else { return Ok(None) };
+        let Some(record) = Record::decode(&value) else { return Ok(None) };
+        // A new feed lists a state after its record, however long the commit of that record has taken.
+        let position = if record.phase == Phase::New { written } else { Sequence(record.oldest_needed()) };
+        Ok(Some(Feed { namespace: namespace.to_owned(), name: name.to_owned(), record, position }))
+    }
 }

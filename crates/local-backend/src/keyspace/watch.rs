@@ -29,6 +29,8 @@ pub(super) struct DirectoryWatch {
     began_late: bool,
     /// The replay that the next commit waits for.
     replay: Option<Handoff<engine::Result<()>>>,
+    /// The commit of the last replay. A second one would not help it.
+    replayed_for: Option<Sequence>,
 }
 
 impl DirectoryWatch {
@@ -55,7 +57,14 @@ impl DirectoryWatch {
         if previous {
             watch = watch.with_previous();
         }
-        Ok(Self { store: store.clone(), watch, skip_lost, began_late: first != requested, replay: None })
+        Ok(Self {
+            store: store.clone(),
+            watch,
+            skip_lost,
+            began_late: first != requested,
+            replay: None,
+            replayed_for: None,
+        })
     }
 
     /// Prepares the watch for a server: it reports only the keys in `range`, and a poll yields after a short
@@ -71,13 +80,17 @@ impl DirectoryWatch {
 
     /// Whether `error` is about previous values from before the open, which the store keeps for a feed.
     fn needs_replay(&self, error: &engine::Error) -> bool {
-        error.kind() == ErrorKind::NotRetained && self.store.needs_replay_for_feed(self.watch.resume_at())
+        let commit = self.watch.resume_at();
+        error.kind() == ErrorKind::NotRetained
+            && self.replayed_for != Some(commit)
+            && self.store.needs_replay_for_feed(commit)
     }
 
     /// A replay blocks, so another thread does it.
     fn begin_replay(&mut self) -> Result<()> {
         let store = self.store.own_keyspace();
         let commit = self.watch.resume_at();
+        self.replayed_for = Some(commit);
         self.replay = Some(on_thread("pentad-replay", move |_| store.replay_for_feed(commit))?);
         Ok(())
     }
