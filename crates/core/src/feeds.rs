@@ -27,7 +27,7 @@ pub struct Record {
     pub phase: Phase,
 }
 
-/// What a feed reports next.
+/// The stage of a feed, which decides its next batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Nothing is acknowledged, so a listing of any later state will do. `next` only tells the feed from earlier feeds of

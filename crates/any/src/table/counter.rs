@@ -33,7 +33,7 @@ use super::{Table, TableValue};
 use crate::blocking::with_blocking;
 use crate::{AsyncStore, AsyncTransaction, Store, Transaction};
 
-/// What the increments of a handle and its clones share.
+/// The shared state of the increments of a handle and its clones.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     groups: CounterGroups,

@@ -237,9 +237,10 @@ impl AsyncStore {
                 Err(stop) => Err(stop),
             };
             if let Err(stop) = outcome {
-                let Some(batch) = step.cancellation()?.filter(|_| !stop.is_interruption()) else {
+                let Some(batch) = step.cancellation()? else { return Err(stop) };
+                if stop.is_interruption() {
                     return Err(stop);
-                };
+                }
                 // If a rival has got further meanwhile, this call follows it.
                 if self.commit_as_it_is(batch).await?.applied {
                     cancelled_by = Some(stop);

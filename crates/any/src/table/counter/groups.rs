@@ -26,7 +26,7 @@ pub(super) struct Increment {
     pub(super) expiry: Expiry,
 }
 
-/// What the members of a group have in common.
+/// The properties that all members of a group share.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct RowId {
     /// The address of the handle's keyspace. Its name would not tell a dropped namespace from its successor.

@@ -171,7 +171,8 @@ impl Step<'_> {
         if !self.plan.keeps_name() {
             self.spare_target_rows(&mut batch, &interval, &mut new_rows).await?;
         }
-        let (source_start, target_start) = (source.start(), target.start());
+        let source_start = source.start();
+        let target_start = target.start();
         for key in old_keys.iter().filter(|key| !(self.plan.keeps_name() && new_rows.contains_key(*key))) {
             batch.delete(stored_key(&source_start, key));
         }

@@ -95,7 +95,7 @@ impl Snapshot {
         Ok(counted.keys)
     }
 
-    /// The estimated size of `bounds`. Whatever that size is, the call reads the headers of up to 4,096 entries, and
+    /// The estimated size of `bounds`. For a range of any size, the call reads the headers of up to 4,096 entries, and
     /// looks up the streams of the store.
     ///
     /// # Errors
