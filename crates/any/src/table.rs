@@ -29,6 +29,7 @@ mod definitions;
 mod feed;
 mod key_types;
 mod keys;
+mod late_deletes;
 mod layout;
 mod listing;
 mod migration;

@@ -410,7 +410,7 @@ impl AsyncTransaction {
     async fn commit_run(&mut self) -> Result<Outcome> {
         self.wait_for_own_lock(CallStyle::Async).await?;
         #[cfg(feature = "tables")]
-        if self.has_unchecked_tables() {
+        if self.has_table_writes() {
             return futures_util::FutureExt::boxed(self.commit_to_tables(CallStyle::Async)).await;
         }
         self.core.commit().await
@@ -514,7 +514,7 @@ impl Transaction {
             wait(inner.wait_for_own_lock(CallStyle::Blocking))?;
         }
         #[cfg(feature = "tables")]
-        if inner.has_unchecked_tables() {
+        if inner.has_table_writes() {
             return wait(inner.commit_to_tables(CallStyle::Blocking));
         }
         inner.core.commit_blocking()

@@ -59,6 +59,11 @@ impl Moment {
     pub(super) fn is_recent(self) -> bool {
         coarse_uptime_ns() < self.0 + TRUSTED_NS
     }
+
+    /// Whether a migration still waits for a write that has passed its check since this moment.
+    pub(super) fn is_very_recent(self) -> bool {
+        coarse_uptime_ns() < self.0 + TRUSTED_NS / 2
+    }
 }
 
 /// The cached answers of a store's handle and its clones.
@@ -349,7 +354,7 @@ impl Catalog {
         let verdict = match judge(access, view, old_key).await {
             Ok(verdict) => verdict,
             Err(error) => match error.kind() {
-                // No check is possible: the token cannot read the whole table.
+                // No check is possible: the token cannot read the definition, or all rows.
                 ErrorKind::PermissionDenied => Verdict::Cache { covers_puts: true, since: 0 },
                 // A damaged definition must not block an intact table. `verify` reports it.
                 ErrorKind::Damaged => Verdict::PassOnce,

@@ -47,6 +47,7 @@ use pentad_keyspace::{
 use super::catalog::{Access, Catalog, Moment, wrong_type};
 use super::definitions::NewDefinitions;
 use super::key_types::agree;
+use super::late_deletes::Deletes;
 use crate::snapshot::ViewAge;
 use crate::store::Shared;
 use crate::{AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader, Transaction};
@@ -276,6 +277,16 @@ impl AsyncStore {
         batch: Batch,
         writes: BTreeSet<TableWrite>,
     ) -> Result<Outcome> {
+        let keyspace = &**self.keyspace();
+        let deletes = Deletes::among(&writes, keyspace);
+        let outcome = self.check_and_commit(batch, writes).await?;
+        if let Some(deletes) = deletes.filter(Deletes::are_late) {
+            deletes.confirm(keyspace, keyspace.name(), &outcome).boxed().await?;
+        }
+        Ok(outcome)
+    }
+
+    async fn check_and_commit(&self, batch: Batch, writes: BTreeSet<TableWrite>) -> Result<Outcome> {
         let keyspace = self.keyspace();
         let unchecked = unchecked_writes(&self.shared, keyspace.name(), &writes)?;
         if unchecked.is_empty() {
@@ -403,23 +414,44 @@ impl AsyncTransaction {
         Some(check.map_ok(remember).boxed())
     }
 
-    /// Whether the commit must go through `commit_to_tables`. If not, this forgets the used tables.
+    /// Whether the transaction changes a table, so that its commit must go through `commit_to_tables`.
     #[inline]
-    pub(crate) fn has_unchecked_tables(&mut self) -> bool {
+    pub(crate) fn has_table_writes(&mut self) -> bool {
+        if self.tables.writes.is_empty() {
+            self.tables = UsedTables::default();
+            return false;
+        }
+        true
+    }
+
+    /// Commits a transaction that changes tables. A blocking commit runs on the calling thread.
+    pub(crate) async fn commit_to_tables(&mut self, style: CallStyle) -> Result<Outcome> {
+        let deletes = Deletes::among(&self.tables.writes, &**self.core.keyspace());
+        let outcome = if self.has_unchecked_tables() {
+            self.check_and_commit(style).boxed().await?
+        } else {
+            commit_core(&mut self.core, style).await?
+        };
+        if let Some(deletes) = deletes.filter(Deletes::are_late) {
+            deletes.confirm(&**self.core.keyspace(), MAIN_KEYSPACE, &outcome).boxed().await?;
+        }
+        Ok(outcome)
+    }
+
+    /// Whether the commit needs `check_and_commit`. If not, this forgets the used tables.
+    fn has_unchecked_tables(&mut self) -> bool {
         let writes = &self.tables.writes;
-        // An error counts as unchecked, so that `commit_to_tables` reports it.
-        let is_covered = writes.is_empty()
-            || unchecked_writes(&self.shared, MAIN_KEYSPACE, writes)
-                .is_ok_and(|unchecked| unchecked.is_empty());
+        // An error counts as unchecked, so that `check_and_commit` reports it.
+        let is_covered =
+            unchecked_writes(&self.shared, MAIN_KEYSPACE, writes).is_ok_and(|unchecked| unchecked.is_empty());
         if is_covered {
             self.tables = UsedTables::default();
         }
         !is_covered
     }
 
-    /// Checks the tables that the transaction changes, and commits it with their new definitions. A blocking commit
-    /// runs on the calling thread.
-    pub(crate) async fn commit_to_tables(&mut self, style: CallStyle) -> Result<Outcome> {
+    /// Checks the tables that the transaction changes, and commits it with their new definitions.
+    async fn check_and_commit(&mut self, style: CallStyle) -> Result<Outcome> {
         let UsedTables { writes, began, .. } = std::mem::take(&mut self.tables);
         let unchecked = unchecked_writes(&self.shared, MAIN_KEYSPACE, &writes)?;
         let core = &mut self.core;
@@ -444,10 +476,7 @@ impl AsyncTransaction {
         }
         loop {
             core.set_catalog_steps(definitions.steps(has_conditions));
-            let outcome = match style {
-                CallStyle::Blocking => core.commit_blocking(),
-                CallStyle::Async => core.commit().await,
-            };
+            let outcome = commit_core(core, style).await;
             let is_conflict = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict);
             if has_conditions && is_conflict {
                 // If another commit has written a definition first, the transaction commits again without that
@@ -465,6 +494,13 @@ impl AsyncTransaction {
             }
             return outcome;
         }
+    }
+}
+
+async fn commit_core(core: &mut pentad_keyspace::Transaction, style: CallStyle) -> Result<Outcome> {
+    match style {
+        CallStyle::Blocking => core.commit_blocking(),
+        CallStyle::Async => core.commit().await,
     }
 }
 

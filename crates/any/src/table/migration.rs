@@ -126,10 +126,10 @@ impl Store {
     /// Stop them. The store does not record the type of the values, so it refuses such a program afterwards only if
     /// the table has kept its name and changed its key type.
     ///
-    /// Some writers notice a migration late or never: versions before 0.2.0, `pentad-engine`, a token for a part of
-    /// the table, and a write that is delayed for seconds. Their puts are not lost: a put is converted, or it stays
-    /// as it was written if the migration has passed its key. But a row that they delete may come back. Such
-    /// programs may also read half a table, and so may a lagging reader of a bucket, for a second.
+    /// A put that is delayed for seconds is not lost: it is converted, or it stays as it was written if the migration has
+    /// passed its key. Such a delete fails with an unknown outcome. Versions before 0.2.0 and `pentad-engine` do not
+    /// notice a migration, so they may read half a table, and a row that they delete may come back. A lagging reader of a
+    /// bucket notices it up to a second late.
     ///
     /// # Errors
     ///

@@ -12,6 +12,8 @@ use std::thread;
 use pentad_any::{Batch, BatchTables as _, Error, ErrorKind, Result, Store, TableDefinition};
 
 use crate::applications::probe::{Counters, Probe};
+use crate::combinations::command;
+use crate::setup::Setup;
 use crate::site::{Place, Site};
 use crate::state::DEADLINE;
 
@@ -31,6 +33,7 @@ const CASES: &[Case] = &[
     a_rename_needs_a_free_name,
     neighbours::other_handles_lose_no_write_and_see_no_half,
     neighbours::unchecked_puts_are_kept,
+    neighbours::an_overtaken_delete_reports_no_success,
     neighbours::a_watch_ends_by_name_and_a_new_one_goes_on,
     neighbours::a_watch_passes_a_change_of_type_in_one_commit,
 ];
@@ -58,6 +61,50 @@ fn tables_migrate_in_a_served_directory() {
 #[test]
 fn tables_migrate_in_a_cluster() {
     check(Place::ClientOfThree);
+}
+
+#[test]
+fn a_restore_takes_a_migration_back() {
+    let directory = tempfile::tempdir().unwrap();
+    let backups = directory.path().join("backups");
+    let store = Store::open(directory.path().join("store")).unwrap();
+    fill(&store, 10);
+    let before = old_rows(&store);
+    store.backup(&backups).unwrap();
+    reverse(&store).unwrap();
+
+    let restored = Store::restore(&backups, directory.path().join("restored")).unwrap();
+    assert_eq!(old_rows(&restored), before);
+    reverse(&restored).unwrap();
+    assert_eq!(restored.table(NEW).get(new_key(3)).unwrap(), Some(4));
+}
+
+/// Such a token could not read the mark, and so read a table with old and new rows.
+#[test]
+fn f24_a_token_for_a_part_of_a_table_notices_a_migration() {
+    if !command::path().exists() {
+        let name = "f24_a_token_for_a_part_of_a_table_notices_a_migration";
+        return pentad_testkit::skip(name, "needs the command; run `cargo xtask test --all`");
+    }
+    const ORDERS: TableDefinition<(&str, u32), u64> = TableDefinition::new("orders");
+    let directory = tempfile::tempdir().unwrap();
+    let setup = Setup { certs: Some(command::make_certs(directory.path())), ..Setup::default() };
+    let site = Site::with_setup(Place::ServedDirectory, setup);
+    let store = site.database().into_store();
+    store.table(ORDERS).put(("ada", 1), 3).unwrap();
+    let ada = command::open_limited(&site, "orders\0ada").into_store();
+    let to_cents = |store: &Store| {
+        store.migrate_table("cents", ORDERS, ORDERS, |(name, id), euros, new| {
+            new.row((&name, id), euros * 100)
+        })
+    };
+    assert!(to_cents(&losing_answers(&store).0).unwrap_err().is_outcome_unknown());
+    assert_migrating(ada.table(ORDERS).get(("ada", 1)));
+
+    to_cents(&store).unwrap();
+    assert_eq!(ada.table(ORDERS).get(("ada", 1)).unwrap(), Some(300));
+    ada.table(ORDERS).put(("ada", 2), 5).unwrap();
+    assert_eq!(ada.drop_table("orders").unwrap_err().kind(), ErrorKind::PermissionDenied);
 }
 
 /// A handle with a cache of its own, as in another process.

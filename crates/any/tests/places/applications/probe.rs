@@ -26,6 +26,10 @@ pub(crate) struct Counters {
     /// The most operations in one commit, and the most bytes of values.
     pub(crate) most_operations: AtomicU64,
     pub(crate) most_bytes: AtomicU64,
+    /// A commit waits for this lock before it is sent.
+    pub(crate) gate: futures_util::lock::Mutex<()>,
+    /// The commits that have reached the gate.
+    pub(crate) commits: AtomicU64,
     calls: AtomicU64,
 }
 
@@ -65,6 +69,8 @@ probe!(Keyspace {
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
         self.1.examine(0)?;
+        self.1.commits.fetch_add(1, Relaxed);
+        drop(self.1.gate.lock().await);
         let bytes_of = |step: &Step| if let Step::Put { value, .. } = step { value.length() } else { 0 };
         self.1.most_operations.fetch_max(batch.len() as u64, Relaxed);
         self.1.most_bytes.fetch_max(batch.steps.iter().map(bytes_of).sum(), Relaxed);

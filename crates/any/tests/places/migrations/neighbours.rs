@@ -1,11 +1,13 @@
 //! Readers, writers and watches of a table that is being migrated.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
 
 use futures_util::StreamExt as _;
 use pentad_any::keyspace::wait;
 use pentad_any::{ErrorKind, Result, Store, TableDefinition};
-use pentad_testkit::PATIENCE;
+use pentad_testkit::{PATIENCE, until};
 
 use super::{
     NEW, OLD, ROWS, assert_migrating, assert_refused, commit_by_commit, fill, losing_answers, new_key,
@@ -104,4 +106,28 @@ pub(super) fn a_watch_passes_a_change_of_type_in_one_commit(store: &Store) {
 
     let changes = store.table(WIDE).watch(first).unwrap().next().unwrap().unwrap().changes;
     assert_eq!(Vec::from_iter(changes.iter().map(|change| (change.key, change.value))), [(7, Some(70))]);
+}
+
+/// The delete had passed its check, and arrived after the migration. It reported success, and its row stayed.
+pub(super) fn an_overtaken_delete_reports_no_success(store: &Store) {
+    fill(store, 10);
+    let (slow, counters) = losing_answers(store);
+    counters.loses_answers.store(false, Relaxed);
+    let gate = wait(counters.gate.lock());
+    thread::scope(|scope| {
+        let alone = scope.spawn(|| slow.table(OLD).delete(1).map(drop));
+        let in_transaction = scope.spawn(|| {
+            let mut transaction = slow.transaction()?;
+            transaction.table(OLD).delete(2);
+            transaction.commit().map(drop)
+        });
+        until("both deletes are on their way", || counters.commits.load(Relaxed) == 2);
+        reverse(store).unwrap();
+        drop(gate);
+        for delete in [alone, in_transaction] {
+            let error = delete.join().unwrap().unwrap_err();
+            assert!(error.is_outcome_unknown() && error.to_string().contains("migration"), "{error}");
+        }
+    });
+    assert_eq!(store.table(NEW).count(..).unwrap(), 10);
 }
