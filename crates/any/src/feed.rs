@@ -37,6 +37,17 @@ pub struct FeedBatch<C = Change> {
     step: Step,
 }
 
+impl<C> FeedBatch<C> {
+    /// For Python: [`Transaction::acknowledge`] in a transaction of the keyspace.
+    #[doc(hidden)]
+    pub fn acknowledge_in<'a>(
+        &'a self,
+        transaction: &'a mut pentad_keyspace::Transaction,
+    ) -> impl Future<Output = Result<()>> + Send + use<'a, C> {
+        self.step.add_to(transaction)
+    }
+}
+
 #[cfg(feature = "tables")]
 impl FeedBatch {
     /// The same batch with the changes that `decode` makes of these.
@@ -78,7 +89,8 @@ impl AsyncFeed {
         self.0.next_within(time, Waiting::Timer).await
     }
 
-    pub(crate) fn into_blocking(self) -> Feed {
+    #[doc(hidden)]
+    pub fn into_blocking(self) -> Feed {
         Feed(self.0)
     }
 }
@@ -169,7 +181,7 @@ with_blocking!(
         /// [`ConditionFailed`](crate::ErrorKind::ConditionFailed) if the feed no longer stands before the batch, because
         /// another consumer was faster. Commit nothing then, and ask the feed for its next batch.
         pub async fn acknowledge<C: Sized>(&mut self, batch: &FeedBatch<C>) -> Result<()> {
-            batch.step.add_to(&mut self.core).await
+            batch.acknowledge_in(&mut self.core).await
         }
     }
 );

@@ -19,6 +19,7 @@ pub(crate) mod command;
 mod copies;
 mod data;
 mod events;
+mod feed;
 mod migration;
 mod plain_ranges;
 mod processes;

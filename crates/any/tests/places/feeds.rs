@@ -1,6 +1,7 @@
 //! Named feeds: a consumer keeps an index exact through restarts and rivals, or its feed fails by name.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_any::keyspace::wait;
@@ -8,7 +9,11 @@ use pentad_any::{
     AsyncStore, Batch, Bytes, ErrorKind, Expiry, Feed, FeedBatch, FeedChange, LocalOptions, Options, Result,
     Retention, Store, TableDefinition, WatchFilter,
 };
-use pentad_testkit::{PATIENCE, Random, skip};
+use pentad_cluster_backend::NodeBuilder;
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::SimDisk;
+use pentad_testkit::{PATIENCE, Random, free_address, skip};
+use pentad_testkit_nodes::Member;
 
 use crate::combinations::command;
 use crate::setup::Setup;
@@ -161,6 +166,55 @@ fn a_feed_keeps_an_index_exact_in_a_node() {
 #[test]
 fn a_feed_keeps_an_index_exact_in_a_client_of_three_nodes() {
     check_model(Place::ClientOfThree, 4);
+}
+
+#[test]
+fn a_new_member_has_the_log_of_a_stopped_consumer() {
+    let options: fn(NodeBuilder) -> NodeBuilder =
+        |builder| builder.retention(Retention::Commits(0)).log_entries_kept(0).log_bytes_kept(0);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let first =
+        runtime.block_on(Member::start(&|builder| options(builder).listen(free_address()).new_cluster()));
+    let store = Store::open(format!("pentad://{}", first.address().unwrap())).unwrap();
+    let mut random = Random::new(4);
+    (0..20).for_each(|_| write(&store, "", &mut random));
+    Indexer::open(&store, "").catch_up().unwrap();
+    (0..40).for_each(|_| write(&store, "", &mut random));
+    // The node then takes a snapshot, and drops its Raft log.
+    store.compact().unwrap();
+
+    let [joined, _third] = runtime.block_on(Member::join_two(&first, options));
+    assert!(joined.status().snapshots_installed > 0);
+    Indexer::open(&Store::new(joined.keyspace()), "").catch_up().unwrap();
+}
+
+#[test]
+fn a_stopped_feed_makes_no_write_fail_on_a_small_disk() {
+    const DISK_BYTES: u64 = 8 << 20;
+    let disk = SimDisk::new(1);
+    disk.set_capacity(Some(DISK_BYTES));
+    let environment = Environment { disk: Arc::new(disk), background: false, ..Environment::real() };
+    let local =
+        LocalOptions::new().map_engine(|engine| engine.environment(environment).segment_bytes(256 << 10));
+    let store = Store::open_with("/store", &Options::new().directory(local).retention(Retention::Commits(0)))
+        .unwrap();
+    let engine = store.to_async().as_engine().unwrap().clone();
+    Indexer::open(&store, "").catch_up().unwrap();
+    let mut most_held_bytes = 0;
+    for _ in 0..3 * DISK_BYTES / 50_000 {
+        store.put("row/long", vec![7; 50_000]).unwrap();
+        engine.maintain().unwrap();
+        most_held_bytes = most_held_bytes.max(engine.feeds().unwrap()[0].held_bytes.unwrap_or(0));
+    }
+    assert!((DISK_BYTES / 8..DISK_BYTES / 2).contains(&most_held_bytes), "{most_held_bytes}");
+    let mut metrics = BTreeMap::new();
+    store
+        .keyspace()
+        .files()
+        .unwrap()
+        .metrics(&mut |name, _, value| drop(metrics.insert(name, value.to_string())));
+    assert_eq!([&metrics["pentad_feeds_lost"], &metrics["pentad_feed_lag_commits"]], ["1", "0"]);
+    assert_lost(&store, "pruned");
 }
 
 #[test]
@@ -318,7 +372,13 @@ fn a_waiting_feed_of_quiet_keys_releases_the_log() {
         store.put("other", number.to_string()).unwrap();
     }
     let engine = store.to_async().as_engine().unwrap().clone();
-    assert_eq!(engine.feeds().unwrap()[0].lag, 1_500);
+    let mut metrics = BTreeMap::new();
+    store
+        .keyspace()
+        .files()
+        .unwrap()
+        .metrics(&mut |name, _, value| drop(metrics.insert(name, value.to_string())));
+    assert_eq!(metrics["pentad_feed_lag_commits"], "1500");
     assert!(indexer.feed.next_timeout(Duration::ZERO).unwrap().is_none());
     assert_eq!(engine.feeds().unwrap()[0].lag, 0);
 

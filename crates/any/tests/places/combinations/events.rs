@@ -66,11 +66,16 @@ pub(super) static EVENTS: &[Event] = &[
         happen: Run::change_key,
     },
     Event { name: "migration", suits: |_| true, happen: Run::migrate },
+    Event {
+        name: "feed",
+        suits: |plan| plan.has_engine() && !plan.setup.has("history_bytes"),
+        happen: Run::follow_feed,
+    },
 ];
 
 impl Run {
     /// The background work of an idle store begins after two seconds. No verdict depends on that.
-    fn idle(&mut self) {
+    pub(super) fn idle(&mut self) {
         thread::sleep(Duration::from_secs(3));
     }
 
@@ -82,7 +87,7 @@ impl Run {
         self.site.lead(self.random.index(3));
     }
 
-    fn compact(&mut self) {
+    pub(super) fn compact(&mut self) {
         self.administrator().compact().unwrap();
         self.end_promises_of_undo();
     }

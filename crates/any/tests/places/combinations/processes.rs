@@ -58,10 +58,15 @@ impl Run {
     }
 
     pub(super) fn kill(&mut self) {
+        let compacts = self.random.percent(50);
+        self.kill_job(compacts);
+    }
+
+    /// Kills a node, or else a process that writes. With `compacts`, that process also prunes and compacts.
+    pub(super) fn kill_job(&mut self, compacts: bool) {
         if self.plan.is_embedded_node() || self.plan.has_three_nodes() {
             return self.site.crash(self.random.index(3));
         }
-        let compacts = self.random.percent(50);
         self.while_stopped(|run| {
             let mut process = run.start_job(compacts);
             thread::sleep(Duration::from_millis(run.random.pick(&[0, 5, 20, 80, 300])));
