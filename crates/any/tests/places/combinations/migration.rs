@@ -59,7 +59,7 @@ impl Run {
         let keeps_history = !self.plan.setup.has("retention") && !self.plan.setup.has("size_bound");
         if self.plan.has_engine() && keeps_history && !self.plan.limits_history() {
             let path = self.new_path();
-            self.command(&["copy", &self.site.address(), &path, "--at", &before]);
+            self.command(&["copy", &self.site.address(), &path, "--at", &before, "--no-namespaces"]);
             assert_eq!(orders(&Store::open(path).unwrap()), old_orders);
         }
     }
