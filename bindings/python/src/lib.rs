@@ -21,6 +21,7 @@ mod chunk;
 mod encoding;
 mod encryption;
 mod errors;
+mod feed;
 mod handle;
 mod info;
 mod module;

@@ -19,6 +19,8 @@ mod _pentad {
     #[pymodule_export]
     use crate::encryption::{change_encryption_key, new_encryption_key};
     #[pymodule_export]
+    use crate::feed::{Feed, FeedBatch};
+    #[pymodule_export]
     use crate::info::{BackupInfo, EntryInfo};
     #[pymodule_export]
     use crate::open::{_before_open, _unpickle, connect, in_memory, open};

@@ -22,6 +22,7 @@ use crate::backup::files::describe;
 use crate::backup::options::{Seconds, options_of, subject_of};
 use crate::batch::Batch;
 use crate::errors::{of_engine, of_keyspace};
+use crate::feed::{Feed, FeedBatch};
 use crate::handle::{Handle, Place};
 use crate::info::BackupInfo;
 use crate::process::interrupt::{run_long, run_observed, wait, wait_on_thread};
@@ -340,6 +341,30 @@ impl Store {
         py.detach(|| {
             Watch::begin(&self.handle, WatchRequest { filter, from: start, previous, skip_lost: true })
         })
+    }
+
+    /// Opens the feed `name` of the keys that begin with `prefix`, and creates it if it does not exist. A new feed reports
+    /// the present rows, and then each change with its previous value.
+    #[pyo3(signature = (name, prefix, /))]
+    fn feed(&self, py: Python<'_>, name: &str, prefix: Key) -> PyResult<Feed> {
+        py.detach(|| Feed::open(&self.handle, name, prefix.as_ref()))
+    }
+
+    /// Stores the position after `batch` in a commit of its own. Raises ConditionError if another consumer was faster.
+    #[pyo3(signature = (batch, /))]
+    fn acknowledge(&self, py: Python<'_>, batch: &FeedBatch) -> PyResult<()> {
+        py.detach(|| wait(self.handle.store()?.acknowledge(&batch.receipt)))
+    }
+
+    /// Drops a feed, so that the store keeps no log for it. Returns whether it existed.
+    #[pyo3(signature = (name, /))]
+    fn drop_feed(&self, py: Python<'_>, name: &str) -> PyResult<bool> {
+        py.detach(|| wait(self.handle.store()?.drop_feed(name)))
+    }
+
+    /// The id of the history in which the sequences count. It changes with a copy, a restore, a repair and a recovery.
+    fn history_id(&self, py: Python<'_>) -> PyResult<u128> {
+        py.detach(|| wait(self.handle.store()?.history_id()))
     }
 
     /// A separate keyspace in the same store, created if it does not exist. It is a Store too, and stays open

@@ -12,6 +12,7 @@ use pyo3::types::{PyBytes, PyList, PySlice, PyType};
 
 use crate::arguments::{Key, TimeToLive, Value, durability_of, expiry_of, range_of, range_of_slice};
 use crate::errors::{ClosedError, ConflictError, of_keyspace};
+use crate::feed::FeedBatch;
 use crate::handle::Handle;
 use crate::process::fork::OfProcess;
 use crate::process::interrupt::wait;
@@ -130,6 +131,14 @@ fn ended() -> PyErr {
 
 #[pymethods]
 impl Transaction {
+    /// Stores the position of a feed after `batch` together with the writes. Raises ConditionError if another consumer
+    /// was faster.
+    #[pyo3(signature = (batch, /))]
+    fn acknowledge(&mut self, py: Python<'_>, batch: &FeedBatch) -> PyResult<()> {
+        let running = self.running()?;
+        py.detach(|| wait(batch.receipt.acknowledge_in(running)))
+    }
+
     fn __getitem__<'py>(&mut self, key: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
         let py = key.py();
         if let Ok(slice) = key.cast::<PySlice>() {

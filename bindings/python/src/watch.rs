@@ -183,19 +183,28 @@ pub(crate) struct WatchEvent {
 impl WatchEvent {
     /// `absence` is the kind of a change without a value.
     fn of(py: Python<'_>, commit: Commit, absence: &'static str) -> PyResult<Self> {
-        let hold = |value: Option<Bytes>| value.map(|value| ChangedValue::new(py, value)).transpose();
-        let changes = commit.changes.into_iter().map(|change| {
-            Ok(Change {
-                kind: if change.value.is_some() { "put" } else { absence },
-                key: PyBytes::new(py, &change.key).unbind(),
-                value: hold(change.value)?,
-                previous: hold(change.previous)?,
-                deadline: change.deadline.map(time_of),
-            })
-        });
-        let changes = PyTuple::new(py, changes.collect::<PyResult<Vec<_>>>()?)?.unbind();
+        let changes = tuple_of_changes(py, commit.changes, absence)?;
         Ok(Self { sequence: commit.sequence, time: time_of(commit.time), changes })
     }
+}
+
+/// A tuple of `Change`. `absence` is the kind of a change without a value.
+pub(crate) fn tuple_of_changes(
+    py: Python<'_>,
+    changes: Vec<pentad_keyspace::Change>,
+    absence: &'static str,
+) -> PyResult<Py<PyTuple>> {
+    let hold = |value: Option<Bytes>| value.map(|value| ChangedValue::new(py, value)).transpose();
+    let changes = changes.into_iter().map(|change| {
+        Ok(Change {
+            kind: if change.value.is_some() { "put" } else { absence },
+            key: PyBytes::new(py, &change.key).unbind(),
+            value: hold(change.value)?,
+            previous: hold(change.previous)?,
+            deadline: change.deadline.map(time_of),
+        })
+    });
+    Ok(PyTuple::new(py, changes.collect::<PyResult<Vec<_>>>()?)?.unbind())
 }
 
 #[pymethods]

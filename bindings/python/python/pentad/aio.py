@@ -29,6 +29,7 @@ from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, overload
 
 import pentad
+from pentad._async_feed import Feed
 from pentad._async_lanes import lanes
 from pentad._async_open import open_on_thread
 from pentad._async_watch import Watch
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "ContinuousBackup",
+    "Feed",
     "Range",
     "Reader",
     "Snapshot",
@@ -310,6 +312,7 @@ class Transaction(_Lookups[pentad.Transaction]):
     delete_prefix = _awaitable(pentad.Transaction.delete_prefix)
     in_namespace = _awaitable(pentad.Transaction.in_namespace)
     discard = _awaitable(pentad.Transaction.discard)
+    acknowledge = _awaitable(pentad.Transaction.acknowledge)
 
     def __init__(self, blocking: pentad.Transaction) -> None:
         super().__init__(blocking)
@@ -559,6 +562,14 @@ class Store(Reader[pentad.Store]):
         """Like ``namespace``, but returns None if it does not exist."""
         found = await self._run(lambda: self.blocking.find_namespace(name))
         return None if found is None else Store(found)
+
+    async def feed(self, name: str, prefix: _Key, /) -> Feed:
+        """Opens a named feed; see ``pentad.Store.feed``."""
+        return Feed(await self._run(lambda: self.blocking.feed(name, prefix)))
+
+    acknowledge = _awaitable(pentad.Store.acknowledge)
+    drop_feed = _awaitable(pentad.Store.drop_feed)
+    history_id = _awaitable(pentad.Store.history_id)
 
     async def watch(
         self, prefix: _Key | None = None, *, key: _Key | None = None, start: int | None = None, previous: bool = False
