@@ -16,6 +16,7 @@ use crate::log::checkpoint::reader::Checkpoint;
 
 /// The number of bytes that are written at a time.
 const STEP_BYTES: usize = 32 << 10;
+const STEP_WORDS: usize = STEP_BYTES / 8;
 
 impl Run {
     /// Whether mapping a new checkpoint would free much memory, or an older checkpoint. Runs beyond the
@@ -36,10 +37,17 @@ impl Run {
 
     /// Passes the bytes of the run to `out`, in pieces.
     pub(crate) fn write<E>(&self, mut out: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        let pointers = (0..self.len()).map(|record| self.pointer(record).0);
-        let mut words = pointers.chain(self.keys.starts.iter().copied()).map(u64::to_le_bytes).peekable();
-        while words.peek().is_some() {
-            out(Vec::from_iter(words.by_ref().take(STEP_BYTES / 8)).as_flattened())?;
+        let mut words = Vec::with_capacity(STEP_WORDS);
+        for first in (0..self.len()).step_by(STEP_WORDS) {
+            let records = first..self.len().min(first + STEP_WORDS);
+            words.clear();
+            words.extend(records.map(|record| self.pointer(record).0.to_le_bytes()));
+            out(words.as_flattened())?;
+        }
+        for starts in self.keys.starts.chunks(STEP_WORDS) {
+            words.clear();
+            words.extend(starts.iter().map(|start| start.to_le_bytes()));
+            out(words.as_flattened())?;
         }
         self.keys.bytes().chunks(STEP_BYTES).try_for_each(out)
     }
