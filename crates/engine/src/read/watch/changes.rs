@@ -67,6 +67,8 @@ struct UnreadChange {
     /// The offset of the entry in its segment; `None` for a delete.
     entry_offset: Option<u64>,
     deadline: Option<Timestamp>,
+    /// Whether the entry says that its key was absent.
+    creates_key: bool,
 }
 
 /// The result of one pass over the frame of a commit.
@@ -86,11 +88,19 @@ struct FrameScan {
 /// that they have left absent.
 type EarlierValues = HashMap<Bytes, Option<Value>>;
 
+/// The previous values that the frame of a commit tells by itself, and that need no lookup.
+#[derive(Default)]
+struct KnownPrevious {
+    earlier_values: EarlierValues,
+    /// For each change, whether its key was absent.
+    creates_key: Vec<bool>,
+}
+
 /// The next event of a commit, without previous values.
 struct NextEvent {
     commit: WatchedCommit,
     /// Empty unless the watch asks for previous values.
-    earlier_values: EarlierValues,
+    known: KnownPrevious,
     /// Whether further changes of the commit are left.
     has_more: bool,
 }
@@ -115,9 +125,13 @@ impl ChangeReader<'_> {
     fn next_event(&self, reported: usize, options: EventOptions) -> Result<NextEvent> {
         let window = if options.in_parts { next_window(reported) } else { 0..usize::MAX };
         let (unread, change_count) = self.select(|number, _| window.contains(&number))?;
-        let needs_earlier_values = options.with_previous && reported > 0;
-        let earlier_values =
-            if needs_earlier_values { self.earlier_values(reported, &unread)? } else { HashMap::new() };
+        let mut known = KnownPrevious::default();
+        if options.with_previous {
+            known.creates_key.extend(unread.iter().map(|change| change.creates_key));
+            if reported > 0 {
+                known.earlier_values = self.earlier_values(reported, &unread)?;
+            }
+        }
         let mut changes = Vec::with_capacity(unread.len());
         for change in unread {
             let value = self.value_of(&change)?;
@@ -125,7 +139,7 @@ impl ChangeReader<'_> {
         }
         let header = &self.location.header;
         let commit = WatchedCommit { sequence: header.sequence, time: header.time, changes };
-        Ok(NextEvent { commit, earlier_values, has_more: change_count > window.end })
+        Ok(NextEvent { commit, known, has_more: change_count > window.end })
     }
 
     /// Returns the changes whose number and key `is_kept` accepts, and the count of all changes.
@@ -147,9 +161,12 @@ impl ChangeReader<'_> {
                 MergedChange::Deleted(key) if !self.keys.contains(key) => return,
                 MergedChange::Deleted(key) if is_kept(change_count, key) => {
                     let key = Bytes::copy_from_slice(key);
-                    kept.push(UnreadChange { key, entry_offset: None, deadline: None });
+                    kept.push(UnreadChange { key, entry_offset: None, deadline: None, creates_key: false });
                 }
-                MergedChange::Ordinary(change) if is_kept(change_count, &change.key) => kept.push(change),
+                MergedChange::Ordinary(change) if is_kept(change_count, &change.key) => {
+                    // A put within a range tombstone of its own commit stores no key revision, even if it comes first.
+                    kept.push(UnreadChange { creates_key: false, ..change });
+                }
                 MergedChange::Deleted(_) | MergedChange::Ordinary(_) => {}
             }
             change_count += 1;
@@ -174,7 +191,16 @@ impl ChangeReader<'_> {
             if is_kept(scan.watched_entries, key) {
                 let key = Bytes::copy_from_slice(key);
                 let entry_offset = (!entry_header.is_tombstone()).then_some(layout.start);
-                scan.changes.push(UnreadChange { key, entry_offset, deadline: entry_header.deadline });
+                // A first version stores no key revision.
+                let creates_key = location.header.records_revisions
+                    && entry_offset.is_some()
+                    && entry_header.revision.is_none();
+                scan.changes.push(UnreadChange {
+                    key,
+                    entry_offset,
+                    deadline: entry_header.deadline,
+                    creates_key,
+                });
                 scan.entry_numbers.push(entry_number);
             }
             scan.watched_entries += 1;
@@ -222,7 +248,7 @@ impl StoreState {
         crate::env::sim::steps::count();
         let Some(segment) = self.log.segments.get(location.segment) else { return Ok(CommitLookup::Pruned) };
         let reader = ChangeReader { state: self, segment: &segment, location, keys };
-        let NextEvent { mut commit, earlier_values, has_more } = match reader.next_event(reported, options) {
+        let NextEvent { mut commit, known, has_more } = match reader.next_event(reported, options) {
             Ok(event) => event,
             // Holding `segment` does not keep the separate files of its streamed values. Compaction removes
             // such a file together with the last segment that refers to it, so the error is not damage.
@@ -230,7 +256,7 @@ impl StoreState {
             Err(error) => return Err(error),
         };
         if options.with_previous && !commit.changes.is_empty() {
-            let are_retained = self.add_previous(keys.keyspace, &mut commit, earlier_values, location)?;
+            let are_retained = self.add_previous(keys.keyspace, &mut commit, known, location)?;
             if !are_retained {
                 return Ok(CommitLookup::PreviousNotRetained);
             }
@@ -248,7 +274,7 @@ impl StoreState {
         &self,
         keyspace: Keyspace,
         commit: &mut WatchedCommit,
-        earlier_values: EarlierValues,
+        known: KnownPrevious,
         location: &CommitLocation,
     ) -> Result<bool> {
         // The state right before the commit, with the deadlines judged at the time of the commit.
@@ -264,9 +290,9 @@ impl StoreState {
             let Some(replayed) = is_replayed.then(|| self.replayed.cached(commit.sequence)).flatten() else {
                 return Ok(false);
             };
-            return replayed.add_previous(keyspace, commit, earlier_values, location);
+            return replayed.add_previous(keyspace, commit, known, location);
         }
-        let added = self.add_previous_at(keyspace, commit, earlier_values, view);
+        let added = self.add_previous_at(keyspace, commit, known, view);
         self.pins.unpin(view);
         added.map(|()| true)
     }
@@ -276,7 +302,7 @@ impl StoreState {
         &self,
         keyspace: Keyspace,
         commit: &mut WatchedCommit,
-        mut earlier_values: EarlierValues,
+        mut known: KnownPrevious,
         view: View,
     ) -> Result<()> {
         // Maps each key to its latest change so far. If a commit changes a key twice, the first change made
@@ -284,14 +310,19 @@ impl StoreState {
         let mut last_change: HashMap<Bytes, usize> = HashMap::new();
         for position in 0..commit.changes.len() {
             let key = commit.changes[position].key.clone();
-            let previous = if let Some(earlier_position) = last_change.insert(key.clone(), position) {
+            let look_up = || Ok(self.look_up(keyspace, Target::Key(&key), view));
+            let earlier_position =
+                if commit.changes.len() > 1 { last_change.insert(key.clone(), position) } else { None };
+            let previous = if let Some(earlier_position) = earlier_position {
                 let earlier = &commit.changes[earlier_position];
                 let is_live = earlier.deadline.is_none_or(|deadline| deadline > commit.time);
                 if is_live { earlier.value.clone() } else { None }
-            } else if let Some(earlier_value) = earlier_values.remove(&key) {
+            } else if let Some(earlier_value) = known.earlier_values.remove(&key) {
                 earlier_value
+            } else if known.creates_key[position] {
+                debug_assert!(matches!(look_up(), Ok(None)), "a first version has no previous one");
+                None
             } else {
-                let look_up = || Ok(self.look_up(keyspace, Target::Key(&key), view));
                 self.read_with_retry(look_up, |hit| self.value_of(hit))?
             };
             commit.changes[position].previous = previous;
