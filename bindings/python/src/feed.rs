@@ -69,10 +69,11 @@ impl Feed {
         self.wait(py, Instant::now().checked_add(seconds_of(timeout)?))
     }
 
-    /// Whether the store is closed, for `pentad.aio`.
+    /// Whether the store is closed, for `pentad.aio`. Raises ForkedError in a forked child.
     #[getter]
-    fn _is_over(&self) -> bool {
-        self.handle.is_closed()
+    fn _is_over(&self) -> PyResult<bool> {
+        self.consumer.get()?;
+        Ok(self.handle.is_closed())
     }
 }
 

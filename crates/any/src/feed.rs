@@ -34,6 +34,9 @@ pub struct FeedBatch<C = Change> {
     pub changes: Vec<C>,
     /// Whether the feed begins with this batch. Delete all derived data first: it may stem from a lost feed or a copy.
     pub is_first: bool,
+    /// The commit whose state the batch lists or continues.
+    #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables have migrations"))]
+    pub(crate) since: u64,
     step: Step,
 }
 
@@ -55,7 +58,12 @@ impl FeedBatch {
         self,
         decode: impl FnOnce(Vec<Change>) -> Result<Vec<C>>,
     ) -> Result<FeedBatch<C>> {
-        Ok(FeedBatch { changes: decode(self.changes)?, is_first: self.is_first, step: self.step })
+        Ok(FeedBatch {
+            changes: decode(self.changes)?,
+            is_first: self.is_first,
+            since: self.since,
+            step: self.step,
+        })
     }
 }
 

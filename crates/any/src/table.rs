@@ -35,6 +35,7 @@ mod listing;
 mod migration;
 mod page;
 mod reads;
+mod stream_check;
 mod watch;
 mod writes;
 

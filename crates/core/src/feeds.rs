@@ -64,9 +64,10 @@ pub fn split_record_key(key: &[u8]) -> Option<(&str, &str)> {
     (1..=NAME_BYTES_MAX).contains(&name.len()).then_some((namespace, name))
 }
 
-/// Whether an entry has the form of a record.
-pub fn is_record(key: &[u8], value: &[u8]) -> bool {
-    split_record_key(key).is_some() && Record::decode(value).is_some()
+/// Whether an entry is the record of a feed whose keys all begin with `prefix`.
+pub fn is_record_within(key: &[u8], value: &[u8], prefix: &[u8]) -> bool {
+    split_record_key(key).is_some()
+        && Record::decode(value).is_some_and(|record| record.prefix.starts_with(prefix))
 }
 
 impl Record {
@@ -117,7 +118,7 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
-    use super::{Phase, Record, is_record, record_key};
+    use super::{Phase, Record, is_record_within, record_key};
 
     #[test]
     fn the_stored_form_never_changes() {
@@ -132,9 +133,10 @@ mod tests {
             let stored = [&[code], &head[..], rest].concat();
             assert_eq!(record.encode(), stored);
             assert_eq!(Record::decode(&stored), Some(record));
-            assert!(is_record(b"shop\xffindex", &stored));
-            assert!(!is_record(b"shop\xff", &stored));
-            assert!(!is_record(b"shop\xffindex", &stored[..36]));
+            assert!(is_record_within(b"shop\xffindex", &stored, b"u"));
+            assert!(!is_record_within(b"shop\xffindex", &stored, b"u:1"));
+            assert!(!is_record_within(b"shop\xff", &stored, b""));
+            assert!(!is_record_within(b"shop\xffindex", &stored[..36], b""));
         }
         assert_eq!(record_key("shop", "index"), b"shop\xffindex");
     }

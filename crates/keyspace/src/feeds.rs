@@ -1,6 +1,6 @@
 //! The facts about named feeds that servers and front ends need. `pentad-any` has the feeds themselves.
 
-pub use pentad_core::feeds::{FEEDS, FeedStatus, Record, is_record, record_key, split_record_key};
+pub use pentad_core::feeds::{FEEDS, FeedStatus, Record, is_record_within, record_key, split_record_key};
 
 use crate::{Consistency, Error, ErrorKind, Keyspace, Result};
 

@@ -37,8 +37,10 @@ class Feed:
         loop = asyncio.get_running_loop()
         end = loop.time() + timeout
         left = timeout
-        while True:
+        # A forked child lacks the thread, and raises here.
+        while not self.blocking._is_over:
             batch = await loop.run_in_executor(self._thread, self.blocking.poll, min(left, _SLICE))
             left = end - loop.time()
-            if batch is not None or left <= 0 or self.blocking._is_over:
+            if batch is not None or left <= 0:
                 return batch
+        return None

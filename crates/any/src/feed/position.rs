@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use pentad_core::feeds::{FEEDS, NAME_BYTES_MAX, Phase, Record, record_key};
 use pentad_core::limits::KEY_BYTES_MAX;
 use pentad_keyspace::Consistency::Linearizable;
@@ -115,6 +116,22 @@ impl Position {
     }
 }
 
+/// Selects the caller's namespace again when it is dropped, so that no later write goes to [`FEEDS`].
+struct Selection<'t> {
+    namespace: String,
+    transaction: &'t mut Transaction,
+}
+
+impl Drop for Selection<'_> {
+    fn drop(&mut self) {
+        let selected = self.transaction.in_namespace(&self.namespace).now_or_never();
+        assert!(
+            matches!(selected, Some(Ok(_))),
+            "a transaction selects a namespace that it has used at once"
+        );
+    }
+}
+
 impl Step {
     /// Moves the record in a commit of its own, through any keyspace of the store.
     pub(super) async fn commit(&self, keyspace: &dyn Keyspace) -> Result<()> {
@@ -126,7 +143,8 @@ impl Step {
 
     /// Moves the record in a transaction, whose selected namespace stays.
     pub(super) async fn add_to(&self, transaction: &mut Transaction) -> Result<()> {
-        let selected = transaction.namespace().to_owned();
+        let selection = Selection { namespace: transaction.namespace().to_owned(), transaction };
+        let transaction = &mut *selection.transaction;
         transaction.in_namespace(FEEDS).await.map_err(|error| match error.kind() {
             ErrorKind::InvalidInput => Error::new(
                 error.kind(),
@@ -134,14 +152,11 @@ impl Step {
             ),
             _ => error,
         })?;
-        let stored = transaction.get(&self.key).await;
-        let is_next = stored.as_ref().is_ok_and(|stored| stored.as_ref() == Some(&self.from));
-        if is_next {
-            transaction.put(&self.key, self.to.clone(), Expiry::Never);
+        if transaction.get(&self.key).await?.as_ref() != Some(&self.from) {
+            return Err(self.overtaken());
         }
-        transaction.in_namespace(&selected).await?;
-        stored?;
-        if is_next { Ok(()) } else { Err(self.overtaken()) }
+        transaction.put(&self.key, self.to.clone(), Expiry::Never);
+        Ok(())
     }
 
     fn overtaken(&self) -> Error {

@@ -56,12 +56,15 @@ pub(super) struct Reader {
     source: Option<Source>,
     /// The time of the last batch, if that had all changes.
     caught_up_at: Option<Instant>,
+    /// The record and the commit at which the source has last failed with `NotRetained`. A server may report the second
+    /// failure only to a later call.
+    last_loss: Option<(Record, Option<u64>)>,
 }
 
 impl Reader {
     pub(super) async fn open(store: &AsyncStore, name: &str, prefix: &[u8]) -> Result<Self> {
         let position = Position::open(&**store.keyspace(), name, prefix).await?;
-        Ok(Self { store: store.clone(), position, source: None, caught_up_at: None })
+        Ok(Self { store: store.clone(), position, source: None, caught_up_at: None, last_loss: None })
     }
 
     pub(super) async fn next_batch(&mut self, waiting: Waiting) -> Result<FeedBatch> {
@@ -82,7 +85,6 @@ impl Reader {
             let pause = PERIOD.saturating_sub(caught_up_at.elapsed());
             waiting.within(pause.min(time), pending::<()>()).await;
         }
-        let mut last_loss = None;
         loop {
             let stored = self.position.read().await?;
             self.source.take_if(|source| source.position != stored);
@@ -99,10 +101,10 @@ impl Reader {
             // A rival may have moved the record, a server may have lost the view of a listing, or a slow watch may have
             // missed expiries. So a feed is lost only if it fails twice at the same point.
             let loss = Some((stored, failed.as_ref().map(Source::resume_at)));
-            if loss == last_loss {
+            if self.last_loss.take() == loss {
                 return Err(self.position.lost(error));
             }
-            last_loss = loss;
+            self.last_loss = loss;
             if let Some(failed) = failed {
                 // After an error, the next round opens a source at the stored position, and reports a lasting cause.
                 self.source = failed.reopen(&self.store).await.ok();
@@ -130,9 +132,12 @@ impl Reader {
         let Some(mut source) = self.source.take() else { return Ok(None) };
         let changes = source.take().await?;
         let step = self.position.step(stored, &source.position);
+        let is_first = stored.phase == Phase::New;
+        let next = if is_first { source.position.next } else { stored.next };
+        self.last_loss = None;
         self.source = Some(source);
         self.caught_up_at = (!changes.has_more).then(Instant::now);
-        Ok(Some(FeedBatch { changes: changes.list, is_first: stored.phase == Phase::New, step }))
+        Ok(Some(FeedBatch { changes: changes.list, is_first, since: next.saturating_sub(1), step }))
     }
 
     /// Moves the record past the commits of other keys, so that a feed of quiet keys holds little of the log.

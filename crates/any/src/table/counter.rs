@@ -164,6 +164,8 @@ impl<K: TableKey, V: TableCounter> Layout<K, V> {
 
         let mut batch = Batch::new();
         batch.note_table_write(&self.table, WriteKind::Put);
+        // Unlike a put, an increment depends on the old row, so it must notice a migration that overtakes it.
+        batch.note_table_write(&self.table, WriteKind::NoPut);
         batch.increment_expiring(key, delta, expiry);
         let outcome = match store.commit(batch).await {
             Ok(outcome) => outcome,

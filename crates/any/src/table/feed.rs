@@ -7,14 +7,15 @@ use pentad_keyspace::{Error, ErrorKind, Expiry, Result, wait};
 use serde::de::DeserializeOwned;
 
 use super::Table;
-use super::checks::{check_present, passed};
+use super::checks::passed;
 use super::layout::Layout;
+use super::stream_check::StreamCheck;
 use super::watch::decode_changes;
 use crate::{AsyncFeed, AsyncStore, Feed, FeedBatch, Store};
 
 /// A consumer of the feed of a table, over a [`Feed`] or an [`AsyncFeed`].
 ///
-/// At a row of another type, as after a migration, its calls fail with [`ErrorKind::WrongType`]. Drop the feed then, and
+/// After a migration, or at a row of another type, its calls fail with [`ErrorKind::WrongType`]. Drop the feed then, and
 /// begin anew.
 #[derive(Debug)]
 pub struct TableFeed<F, K, V> {
@@ -26,6 +27,7 @@ pub struct TableFeed<F, K, V> {
 struct Decoder<K, V> {
     store: AsyncStore,
     layout: Layout<K, V>,
+    stream_check: StreamCheck,
 }
 
 /// A change of one row in a feed.
@@ -49,7 +51,9 @@ impl<K: TableKey, V: DeserializeOwned> Table<&AsyncStore, K, V> {
     pub async fn feed(&self, name: &str) -> Result<TableFeed<AsyncFeed, K, V>> {
         passed(self.place.check_read(&self.layout.table)).await?;
         let plain = self.place.feed(name, self.layout.start()).await?;
-        Ok(TableFeed { plain, decoder: Decoder { store: self.place.clone(), layout: self.layout.clone() } })
+        let stream_check = StreamCheck::new(&self.place.shared.catalog, &self.layout.table);
+        let decoder = Decoder { store: self.place.clone(), layout: self.layout.clone(), stream_check };
+        Ok(TableFeed { plain, decoder })
     }
 }
 
@@ -62,10 +66,9 @@ impl<K: TableKey, V: DeserializeOwned> Table<&Store, K, V> {
 }
 
 impl<K: TableKey, V: DeserializeOwned> Decoder<K, V> {
-    async fn decode(&self, batch: FeedBatch) -> Result<Batch<K, V>> {
-        // Keys of another type may decode without an error, so the table must still have this type.
-        let check = check_present(&self.store.shared.catalog, self.store.keyspace(), &self.layout.table);
-        let checked = passed(check).await;
+    async fn decode(&mut self, batch: FeedBatch) -> Result<Batch<K, V>> {
+        let check = self.stream_check.begin(self.store.keyspace(), batch.since);
+        let checked = passed(check).await.inspect(|()| self.stream_check.note_pass());
         let decoded =
             checked.and_then(|()| batch.decode(|changes| decode_changes(&self.layout, changes).collect()));
         decoded.map_err(|error| match error.kind() {

@@ -12,8 +12,9 @@ use pentad_keyspace::tables::{CATALOG, MIGRATING, TableWrite, catalog_key};
 use pentad_keyspace::{At, Error, ErrorKind, Keyspace, Lookup, Outcome, Result};
 
 use super::catalog::Moment;
+use super::stream_check::replaces_after;
 
-/// The deletes and the new deadlines of a commit that is about to be checked and sent.
+/// The deletes, increments and new deadlines of a commit that is about to be checked and sent.
 pub(crate) struct Deletes {
     writes: Vec<TableWrite>,
     began: Moment,
@@ -66,12 +67,10 @@ impl Deletes {
         for TableWrite { namespace, table, .. } in &self.writes {
             let key = catalog_key(namespace.as_deref().unwrap_or(own_namespace), &table.start());
             let Some((key_type, info)) = catalog.entry(Lookup::Key(&key)).await? else { continue };
-            // A migration ends by replacing its mark. A table's first definition replaces nothing.
-            let is_replaced = info.sequence > self.seen && info.created != Some(info.sequence);
             let is_own = outcome.sequence == Some(info.sequence);
-            if key_type == MIGRATING || (is_replaced && !is_own) {
+            if key_type == MIGRATING || (replaces_after(&info, self.seen) && !is_own) {
                 let text = format!(
-                    "a migration of the table {:?} has begun during this commit, so its deletes and new deadlines may be \
+                    "a migration of the table {:?} has begun during this commit, so its deletes, increments and new deadlines may be \
                      lost; repeat them on the new table",
                     table.name
                 );

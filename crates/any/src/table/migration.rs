@@ -30,6 +30,7 @@ use pentad_keyspace::{At, Batch, Bytes, Error, ErrorKind, Result, wait};
 use serde::Serialize;
 
 use self::phases::Step;
+pub(super) use self::tables::start_of_records;
 use self::tables::{Phase, Plan, Position};
 use super::TableValue;
 use super::catalog::TRUSTED;
@@ -127,9 +128,12 @@ impl Store {
     /// the table has kept its name and changed its key type.
     ///
     /// A put that is delayed for seconds is not lost: it is converted, or it stays as it was written if the migration has
-    /// passed its key. Such a delete fails with an unknown outcome. Versions before 0.2.0 and `pentad-engine` do not
-    /// notice a migration, so they may read half a table, and a row that they delete may come back. A lagging reader of a
-    /// bucket notices it up to a second late.
+    /// passed its key. If it changes the new key of its row, the row may appear under both. Such a delete or increment
+    /// fails with an unknown outcome.
+    ///
+    /// Versions before 0.2.0, `pentad-engine` and a token without the scope `read` do not notice a migration. They may
+    /// read half a table, and a row that they delete may come back. A lagging reader of a bucket notices it up to a
+    /// second late.
     ///
     /// # Errors
     ///

@@ -18,10 +18,10 @@ use pentad_keyspace::{Change, Error, ErrorKind, Event, Keyspace, Result, WatchFi
 use serde::de::DeserializeOwned;
 
 use super::Table;
-use super::catalog::Catalog;
-use super::checks::{PendingCheck, check_present, passed};
+use super::checks::{PendingCheck, passed};
 use super::feed::FeedChange;
 use super::layout::Layout;
+use super::stream_check::StreamCheck;
 use crate::{AsyncStore, AsyncWatch, Store, Watch};
 
 /// The changes of a table: an [`Iterator`] over a [`Watch`], and a [`Stream`] over an [`AsyncWatch`].
@@ -88,7 +88,8 @@ impl<K: TableKey, V: DeserializeOwned> Table<&AsyncStore, K, V> {
         let watch = self.place.watch(WatchFilter::prefix(prefix), from).await?;
         let decoder = Decoder {
             layout: self.layout.clone(),
-            catalog: Arc::clone(&self.place.shared.catalog),
+            stream_check: StreamCheck::new(&self.place.shared.catalog, &self.layout.table),
+            opened_after: self.place.keyspace().sequence_seen(),
             keyspace: Arc::downgrade(self.place.keyspace()),
             held: None,
             check: None,
@@ -146,7 +147,9 @@ pub(super) fn decode_changes<K: TableKey, V: DeserializeOwned>(
 #[derive(Debug)]
 struct Decoder<K, V> {
     layout: Layout<K, V>,
-    catalog: Arc<Catalog>,
+    stream_check: StreamCheck,
+    /// A migration after this commit ends the watch.
+    opened_after: u64,
     /// Weak, because a watch must not keep its store open.
     keyspace: Weak<dyn Keyspace>,
     /// An event that the user has not got yet.
@@ -172,10 +175,13 @@ impl<K, V> Decoder<K, V> {
     fn poll_check(&mut self, context: &mut Context<'_>) -> Poll<Result<()>> {
         let check = self.check.get_or_insert_with(|| {
             let keyspace = self.keyspace.upgrade();
-            PendingCheck::new(keyspace.and_then(|it| check_present(&self.catalog, &it, &self.layout.table)))
+            PendingCheck::new(keyspace.and_then(|it| self.stream_check.begin(&it, self.opened_after)))
         });
         let verdict = ready!(check.poll_verdict(context));
         self.check = None;
+        if verdict.is_ok() {
+            self.stream_check.note_pass();
+        }
         Poll::Ready(match verdict {
             // The store or the namespace is gone. The plain watch says so after its last commits.
             Err(error) if matches!(error.kind(), ErrorKind::Closed | ErrorKind::KeyNotFound) => Ok(()),

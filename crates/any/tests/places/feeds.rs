@@ -245,6 +245,21 @@ fn a_long_listing_and_a_large_commit_continue_after_restarts() {
     Indexer::open(&store_of(&site), "").catch_up().unwrap();
 }
 
+/// The entry of such a put looks like that of a new key.
+#[test]
+fn a_put_before_a_range_tombstone_of_its_commit_has_its_previous_value() {
+    let local = LocalOptions::new().map_engine(|engine| engine.range_tombstone_keys(1));
+    let store = Store::in_memory_with(&Options::new().directory(local)).unwrap();
+    store.put("row/1", "old").unwrap();
+    store.put("row/2", "old").unwrap();
+    let mut indexer = Indexer::open(&store, "");
+    indexer.catch_up().unwrap();
+    let mut batch = Batch::new();
+    batch.put("row/1", "new").delete_prefix("row/").put("row/2", "new");
+    store.commit(batch).unwrap();
+    indexer.catch_up().unwrap();
+}
+
 #[test]
 fn only_one_of_two_consumers_acknowledges_a_change() {
     for place in [Place::Directory, Place::Client] {

@@ -35,6 +35,7 @@ const CASES: &[Case] = &[
     neighbours::unchecked_puts_are_kept,
     neighbours::an_overtaken_delete_reports_no_success,
     neighbours::a_watch_ends_by_name_and_a_new_one_goes_on,
+    neighbours::a_watch_and_a_feed_end_at_a_migration_of_values,
     neighbours::a_watch_passes_a_change_of_type_in_one_commit,
 ];
 

@@ -58,6 +58,28 @@ fn tables_are_listed_and_read_by_the_parts_of_their_keys() {
     }
 }
 
+/// The drop of the work table lost the converted rows, and left the table refused for ever.
+#[test]
+fn the_tables_of_an_unfinished_migration_cannot_be_dropped() {
+    let sandbox = Sandbox::new();
+    let store = fill(sandbox.path("store"));
+    let asynchronous = store.to_async();
+    let mut renaming = Box::pin(asynchronous.rename_table("orders", "sales"));
+    let before = store.sequence().unwrap();
+    // The first commit marks the tables. Without further polls, the migration stays there.
+    pentad_testkit::until("the migration begins", || {
+        let has_begun = store.sequence().unwrap() > before;
+        assert!(has_begun || futures_util::FutureExt::now_or_never(&mut renaming).is_none());
+        has_begun
+    });
+    drop(renaming);
+    store.close().unwrap();
+    for table in ["orders", "orders (migration)"] {
+        let ran = sandbox.run(&["tables", "--drop", table]);
+        assert!(ran.code != 0 && ran.errors.contains("being migrated"), "{ran:?}");
+    }
+}
+
 /// -0.0 and 0.0 were two rows, and a put took NaN.
 #[test]
 fn f47_equal_floats_are_one_key_and_old_rows_stay_reachable() {

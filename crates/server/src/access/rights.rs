@@ -27,7 +27,7 @@ use std::borrow::Cow;
 use std::ops::Bound;
 
 use pentad_keyspace::effects::{Action, Effect, Effects, Target};
-use pentad_keyspace::feeds::{FEEDS, is_record};
+use pentad_keyspace::feeds::{FEEDS, is_record_within};
 use pentad_keyspace::tables::{CATALOG, catalog_key, is_definition, split_catalog_key};
 use pentad_keyspace::{KeyRange, escape_key, is_registry};
 use pentad_protocol::security::{Scope, TOKENS, TokenRecord};
@@ -176,8 +176,8 @@ impl Rights {
         match (effect.namespace, effect.target) {
             (CATALOG, Target::Key(key)) if is_definition(key, effect.value) => Ok(()),
             (CATALOG, _) => Err(format!("may put only the key types of tables into {CATALOG:?}").into()),
-            (FEEDS, Target::Key(key)) if is_record(key, effect.value) => Ok(()),
-            (FEEDS, _) => Err(format!("may put only the positions of feeds into {FEEDS:?}").into()),
+            (FEEDS, Target::Key(key)) if is_record_within(key, effect.value, &self.record.prefix) => Ok(()),
+            (FEEDS, _) => Err(format!("may put only the positions of its own feeds into {FEEDS:?}").into()),
             (LEASES, _) => Err("may write leases only through the protocol of etcd".into()),
             _ => Ok(()),
         }

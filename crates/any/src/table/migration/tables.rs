@@ -44,7 +44,7 @@ impl Plan {
         }
         let work = table_named(&format!("{} (migration)", source.name))?;
         let record =
-            name.map(|name| table_named(&format!("{} (migrated: {name})", source.name))).transpose()?;
+            name.map(|name| table_named(&format!("{}{name})", start_of_records(&source)))).transpose()?;
         Ok(Self { name: name.map(str::to_owned), source, target, work, record })
     }
 
@@ -176,4 +176,9 @@ impl Position {
         };
         Ok(batch)
     }
+}
+
+/// The beginning of the names of the tables that record the finished migrations of `table`.
+pub(in crate::table) fn start_of_records(table: &TableId) -> String {
+    format!("{} (migrated: ", table.name)
 }

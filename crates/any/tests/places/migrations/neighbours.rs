@@ -121,13 +121,36 @@ pub(super) fn an_overtaken_delete_reports_no_success(store: &Store) {
             transaction.table(OLD).delete(2);
             transaction.commit().map(drop)
         });
-        until("both deletes are on their way", || counters.commits.load(Relaxed) == 2);
+        let increment = scope.spawn(|| slow.table(OLD).increment(3, 1).map(drop));
+        until("the writes are on their way", || counters.commits.load(Relaxed) == 3);
         reverse(store).unwrap();
         drop(gate);
-        for delete in [alone, in_transaction] {
+        for delete in [alone, in_transaction, increment] {
             let error = delete.join().unwrap().unwrap_err();
             assert!(error.is_outcome_unknown() && error.to_string().contains("migration"), "{error}");
         }
     });
-    assert_eq!(store.table(NEW).count(..).unwrap(), 10);
+    // None of them has reached its converted row.
+    assert_eq!([1, 2, 3].map(|key| store.table(NEW).get(new_key(key)).unwrap()), [2, 3, 4].map(Some));
+}
+
+/// The key type stays, so they used to go on, and reported cents as euros.
+pub(super) fn a_watch_and_a_feed_end_at_a_migration_of_values(store: &Store) {
+    fill(store, 3);
+    let mut watch = store.table(OLD).watch(None).unwrap();
+    let has_feeds = store.history_id().is_ok();
+    if has_feeds {
+        store.acknowledge(&store.table(OLD).feed("sum").unwrap().next_batch().unwrap()).unwrap();
+    }
+    to_cents(store).unwrap();
+    assert_refused(watch.next().unwrap(), ErrorKind::WrongType, "was migrated");
+    if has_feeds {
+        assert_refused(
+            store.table(OLD).feed("sum").unwrap().next_batch(),
+            ErrorKind::WrongType,
+            "was migrated",
+        );
+        store.drop_feed("sum").unwrap();
+        assert_eq!(store.table(OLD).feed("sum").unwrap().next_batch().unwrap().changes[2].value, Some(200));
+    }
 }

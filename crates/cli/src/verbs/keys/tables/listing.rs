@@ -1,7 +1,7 @@
 //! `tables`: lists the typed tables of a namespace, or drops one.
 
-use pentad_any::{TableInfo, tables_in};
-use pentad_keyspace::{Batch, KeyRange, escape_key, wait};
+use pentad_any::{TableInfo, recorded_key_type, tables_in};
+use pentad_keyspace::{At, Batch, ErrorKind, KeyRange, escape_key, wait};
 use serde_json::json;
 
 use super::key_prefix_of;
@@ -47,6 +47,14 @@ fn list(global: &Global) -> Result<()> {
 fn drop(global: &Global, name: &str) -> Result<()> {
     let range = KeyRange::prefix(key_prefix_of(name));
     let (done, undo) = session::open(global, Access::Write, |place| {
+        // This refuses the tables of an unfinished migration, one of which may have the only copy of some rows.
+        let key_type =
+            wait(place.view(At::NOW)).and_then(|view| wait(recorded_key_type(&*view, place.name(), name)));
+        if let Err(error) = key_type
+            && !matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Damaged)
+        {
+            return Err(error.into());
+        }
         let mut batch = Batch::new();
         batch.delete_range(range.clone());
         let done = place.commit_blocking(batch)?;
