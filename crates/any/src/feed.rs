@@ -79,7 +79,8 @@ impl Feed {
         wait(self.0.next_batch(Waiting::Thread))
     }
 
-    /// Like [`Feed::next_batch`], but returns `None` once it has waited for `time`.
+    /// Like [`Feed::next_batch`], but returns `None` if no change comes within `time`. The changes from before the first
+    /// call always come, however long it takes to find them. Through a server, ruling them out can take two seconds.
     pub fn next_timeout(&mut self, time: Duration) -> Result<Option<FeedBatch>> {
         wait(self.0.next_within(time, Waiting::Thread))
     }

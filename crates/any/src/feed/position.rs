@@ -103,6 +103,11 @@ impl Position {
         Ok(record)
     }
 
+    /// The last commit of the store.
+    pub(super) async fn newest_commit(&self) -> Result<u64> {
+        Ok(self.records.status(Linearizable).await?.sequence)
+    }
+
     /// The error of a feed that cannot continue.
     pub(super) fn lost(&self, reason: impl std::fmt::Display) -> Error {
         let text =

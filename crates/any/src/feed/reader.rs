@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures_timer::Delay;
 use futures_util::future::{Either, select};
 use pentad_core::feeds::{Phase, Record};
-use pentad_keyspace::{Consistency, ErrorKind, Result, wait_for};
+use pentad_keyspace::{Consistency, Error, ErrorKind, Result, wait_for};
 
 use super::FeedBatch;
 use super::position::Position;
@@ -20,6 +20,8 @@ use crate::AsyncStore;
 /// A consumer that has caught up gets a batch at most this often. Otherwise each commit would cost a wakeup and a second
 /// commit.
 const PERIOD: Duration = Duration::from_millis(20);
+/// A consumer with a backlog checks this often whether it has passed it.
+const BACKLOG_PERIOD: Duration = Duration::from_millis(50);
 /// A waiting consumer checks this often whether it should store its progress.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// It does so after this many commits of other keys. Those of other feeds count too, so fewer would keep a store busy.
@@ -46,6 +48,12 @@ impl Waiting {
             },
         }
     }
+}
+
+/// The cause in the message of a watch, whose advice on where to resume does not suit a feed.
+fn without_advice(error: &Error) -> String {
+    let text = error.to_string();
+    text.split("; resume at").next().unwrap_or(&text).to_owned()
 }
 
 #[derive(Debug)]
@@ -91,6 +99,8 @@ impl Reader {
             let patience = time.saturating_sub(began.elapsed()).min(CHECK_PERIOD);
             let error = match self.read_source(&stored, patience, waiting).await {
                 Ok(None) if began.elapsed() < time => continue,
+                // Otherwise a short job would stop before the replay of the log has ended, and never catch up.
+                Ok(None) if self.source.as_ref().is_some_and(Source::has_backlog) => continue,
                 Ok(batch) => return Ok(batch),
                 Err(error) => error,
             };
@@ -102,7 +112,7 @@ impl Reader {
             // missed expiries. So a feed is lost only if it fails twice at the same point.
             let loss = Some((stored, failed.as_ref().map(Source::resume_at)));
             if self.last_loss.take() == loss {
-                return Err(self.position.lost(error));
+                return Err(self.position.lost(without_advice(&error)));
             }
             self.last_loss = loss;
             if let Some(failed) = failed {
@@ -121,8 +131,12 @@ impl Reader {
     ) -> Result<Option<FeedBatch>> {
         let source = match &mut self.source {
             Some(source) => source,
-            empty => empty.insert(Source::open(&self.store, stored.clone()).await?),
+            empty => {
+                let newest = self.position.newest_commit().await?;
+                empty.insert(Source::open(&self.store, stored.clone(), newest).await?)
+            }
         };
+        let time = if source.has_backlog() { time.max(BACKLOG_PERIOD) } else { time };
         let Some(waited) = waiting.within(time, source.wait()).await else {
             self.store_progress().await?;
             return Ok(None);

@@ -67,6 +67,8 @@ pub(super) struct Source {
     rest: Option<Rest>,
     /// The error that has ended the watch, after the changes before it.
     failure: Option<Error>,
+    /// The commit after the *backlog*, the commits that were there at the open and may have changes.
+    backlog_end: u64,
 }
 
 impl fmt::Debug for Source {
@@ -82,7 +84,8 @@ async fn watch_from(store: &AsyncStore, position: &Record, from: u64) -> Result<
 }
 
 impl Source {
-    pub(super) async fn open(store: &AsyncStore, position: Record) -> Result<Self> {
+    /// `newest` is the last commit of the store.
+    pub(super) async fn open(store: &AsyncStore, position: Record, newest: u64) -> Result<Self> {
         let mut range = KeyRange::prefix(&position.prefix);
         let listed = match &position.phase {
             Phase::New => Some(At::NOW),
@@ -100,7 +103,14 @@ impl Source {
         }
         let from = listing.as_ref().map_or(position.next, |(sequence, _)| sequence + 1);
         let events = watch_from(store, &position, from).await?;
-        Ok(Self { position, listing, events, rest: None, failure: None })
+        // A record is younger than its position. So if nothing follows, the commit there has only stored it.
+        let backlog_end = if newest > from { newest + 1 } else { from };
+        Ok(Self { position, listing, events, rest: None, failure: None, backlog_end })
+    }
+
+    /// Whether the watch has yet to pass the commits from before the open.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.resume_at() < self.backlog_end
     }
 
     /// The first commit that may have a change that no batch has had.

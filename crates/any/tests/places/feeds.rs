@@ -229,7 +229,8 @@ fn a_long_listing_and_a_large_commit_continue_after_restarts() {
     for round in 0..6 {
         let store = store_of(&site);
         let mut indexer = Indexer::open(&store, "");
-        let batch = indexer.next().unwrap();
+        // No timeout ends the replay of the log.
+        let batch = indexer.feed.next_timeout(Duration::ZERO).unwrap().unwrap();
         assert_eq!(batch.is_first, round == 0);
         indexer.apply(&batch).unwrap();
         lengths.push(batch.changes.len());

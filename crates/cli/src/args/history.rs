@@ -110,7 +110,7 @@ pub(crate) struct FeedsArgs {
 pub(super) const FEEDS: &str = "\
 Prints a line for each feed: its name, its lag, the bytes of the log from its
 position on, and its namespace. The lag counts commits, whichever keys they
-change. A feed whose next commit was pruned has `lost` in place of the bytes.
+change. After a prune or a restore, a feed has `lost` in place of the bytes.
 Through a server, the list needs the scope admin, and comes from the first node.
 
 The store keeps no log for a dropped feed. Its next consumer begins anew.

@@ -60,3 +60,11 @@ fn a_feed_begins_anew_in_a_copy() {
     let batch = copy.feed("index", "row/").unwrap().next_batch().unwrap();
     assert!(batch.is_first && batch.changes.len() == 3, "{batch:?}");
 }
+
+#[test]
+fn a_feed_is_listed_as_lost_after_a_restore() {
+    let sandbox = crate::support::Sandbox::new();
+    fill(sandbox.path("original")).backup(sandbox.path("backups")).unwrap();
+    Store::restore(sandbox.path("backups"), sandbox.path("store")).unwrap().close().unwrap();
+    assert_eq!(sandbox.done(&["feeds"]).text(), "index\t2\tlost\n");
+}

@@ -1,15 +1,17 @@
 //! The verb `feeds`: lists the named feeds of a store, or drops one.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pentad_any::Database;
 use pentad_client::wire;
-use pentad_keyspace::escape_key;
-use pentad_keyspace::feeds::FeedStatus;
+use pentad_keyspace::feeds::{FEEDS, FeedStatus, Record, history_id, record_key};
+use pentad_keyspace::{Blocking, Bytes, KeyRange, Scan, escape_key, wait};
 use serde_json::json;
 
 use crate::args::{FeedsArgs, Global};
 use crate::error::{Failure, Result};
+use crate::place::node_directory::is_node;
 use crate::place::nodes::Nodes;
 use crate::place::session::{self, Access};
 use crate::terminal::output::Output;
@@ -38,8 +40,35 @@ fn read(global: &Global) -> Result<Vec<FeedStatus>> {
     })
 }
 
+/// The keys of the records whose positions count in another history, as after a restore.
+fn keys_of_other_histories(global: &Global) -> Result<BTreeSet<Bytes>> {
+    // The store of a node does not know the id of its cluster.
+    if global.endpoints().is_none() && is_node(global.store()?)? {
+        return Ok(BTreeSet::new());
+    }
+    session::open(global, Access::Read, |place| {
+        let history = wait(history_id(&**place))?;
+        let mut keys = BTreeSet::new();
+        let Some(records) = wait(place.find_namespace(FEEDS, place.consistency()))? else { return Ok(keys) };
+        let (_, rows) = wait(records.scan(Scan::new(KeyRange::ALL), place.consistency()))?;
+        for row in Blocking(rows) {
+            let (key, value) = row?.into_pair();
+            if Record::decode(&value).is_some_and(|record| record.history != history) {
+                keys.insert(key);
+            }
+        }
+        Ok(keys)
+    })
+}
+
 fn list(global: &Global) -> Result<()> {
     let mut feeds = read(global)?;
+    let lost = keys_of_other_histories(global)?;
+    for feed in &mut feeds {
+        if lost.contains(&record_key(&feed.namespace, &feed.name)[..]) {
+            feed.held_bytes = None;
+        }
+    }
     feeds.retain(|feed| global.namespace().is_none_or(|namespace| namespace == feed.namespace));
     let mut output = Output::new();
     if global.json {
