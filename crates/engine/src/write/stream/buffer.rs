@@ -95,6 +95,8 @@ impl Buffer {
     fn spool_memory(&mut self) -> Result<()> {
         let bytes = std::mem::take(&mut self.bytes);
         self.spool(&bytes)?;
+        // Another stream may allocate as soon as the budget has room, so the memory goes first.
+        drop(bytes);
         self.reservation.release();
         Ok(())
     }
