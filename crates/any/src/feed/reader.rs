@@ -116,6 +116,10 @@ impl Reader {
             }
             self.last_loss = loss;
             if let Some(failed) = failed {
+                // Without a commit to miss, the watch has lost only expiries, and may do so again before the next commit.
+                if failed.resume_at() > self.position.newest_commit().await? {
+                    self.last_loss = None;
+                }
                 // After an error, the next round opens a source at the stored position, and reports a lasting cause.
                 self.source = failed.reopen(&self.store).await.ok();
             }

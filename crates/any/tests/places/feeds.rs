@@ -11,7 +11,7 @@ use pentad_any::{
 };
 use pentad_cluster_backend::NodeBuilder;
 use pentad_engine::env::Environment;
-use pentad_engine::env::sim::SimDisk;
+use pentad_engine::env::sim::{SimClock, SimDisk};
 use pentad_testkit::{PATIENCE, Random, free_address, skip};
 use pentad_testkit_nodes::Member;
 
@@ -114,6 +114,13 @@ fn store_of(site: &Site) -> Store {
     site.database().into_store()
 }
 
+fn metrics_of(store: &Store) -> BTreeMap<&'static str, String> {
+    let mut metrics = BTreeMap::new();
+    let files = store.keyspace().files().unwrap();
+    files.metrics(&mut |name, _, value| drop(metrics.insert(name, value.to_string())));
+    metrics
+}
+
 /// The consumer stops at any point, and so do the writer, the store and its leader.
 fn check_model(place: Place, rounds: u64) {
     let mut site = Site::with_setup(place, forgetful_setup());
@@ -207,12 +214,7 @@ fn a_stopped_feed_makes_no_write_fail_on_a_small_disk() {
         most_held_bytes = most_held_bytes.max(engine.feeds().unwrap()[0].held_bytes.unwrap_or(0));
     }
     assert!((DISK_BYTES / 8..DISK_BYTES / 2).contains(&most_held_bytes), "{most_held_bytes}");
-    let mut metrics = BTreeMap::new();
-    store
-        .keyspace()
-        .files()
-        .unwrap()
-        .metrics(&mut |name, _, value| drop(metrics.insert(name, value.to_string())));
+    let metrics = metrics_of(&store);
     assert_eq!([&metrics["pentad_feeds_lost"], &metrics["pentad_feed_lag_commits"]], ["1", "0"]);
     assert_lost(&store, "pruned");
 }
@@ -322,6 +324,34 @@ fn a_feed_is_lost_by_name_after_a_prune_or_a_restore() {
     }
 }
 
+/// Its watch failed twice at the same commit, which looked like a pruned log.
+#[test]
+fn a_feed_that_misses_expiries_twice_is_not_lost() {
+    let clock = Arc::new(SimClock::new(1_800_000_000_000_000_000));
+    let environment =
+        Environment { clock: Arc::clone(&clock) as _, background: false, ..Environment::real() };
+    let local = LocalOptions::new().map_engine(|engine| engine.environment(environment));
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open_with(directory.path(), &Options::new().directory(local)).unwrap();
+    let mut expiring = Batch::new();
+    for number in 0..80_000 {
+        expiring.put_expiring(format!("other/{number}"), "", Duration::from_secs(30 + number / 20_000 * 60));
+    }
+    store.commit(expiring).unwrap();
+    let mut indexer = Indexer::open(&store, "");
+    indexer.catch_up().unwrap();
+    for _ in 0..2 {
+        let mut watch = store.watch(WatchFilter::prefix("row/"), None).unwrap();
+        for _ in 0..2 {
+            clock.advance(60_000_000_000);
+            store.to_async().as_engine().unwrap().maintain().unwrap();
+        }
+        assert!(watch.next_timeout(Duration::ZERO).unwrap_err().to_string().contains("too slow"));
+        assert!(indexer.feed.next_timeout(Duration::ZERO).unwrap().is_none());
+    }
+    indexer.catch_up().unwrap();
+}
+
 #[test]
 fn a_directory_has_one_history_with_and_without_its_server() {
     let site = Site::start(Place::ServedDirectory);
@@ -388,12 +418,7 @@ fn a_waiting_feed_of_quiet_keys_releases_the_log() {
         store.put("other", number.to_string()).unwrap();
     }
     let engine = store.to_async().as_engine().unwrap().clone();
-    let mut metrics = BTreeMap::new();
-    store
-        .keyspace()
-        .files()
-        .unwrap()
-        .metrics(&mut |name, _, value| drop(metrics.insert(name, value.to_string())));
+    let metrics = metrics_of(&store);
     assert_eq!(metrics["pentad_feed_lag_commits"], "1500");
     assert!(indexer.feed.next_timeout(Duration::ZERO).unwrap().is_none());
     assert_eq!(engine.feeds().unwrap()[0].lag, 0);
