@@ -77,22 +77,28 @@ impl Rights {
 
     #[inline]
     fn check_effect(&self, effect: Effect<'_>) -> Verdict {
+        if self.reads_own_definition(effect) {
+            return Ok(());
+        }
         self.check_action(effect.action)?;
-        if !self.reads_own_attachments(effect) && !self.reads_own_definition(effect) {
+        if !self.reads_own_attachments(effect) {
             self.check_target(effect)?;
         }
         self.check_internal_data(effect)
     }
 
-    /// Whether an effect reads the definition of the table that the token covers in part. The definition shows a migration,
-    /// during which no client may use the rows.
+    /// Whether an effect reads the definition of a table whose rows the token may read or write, perhaps only some. The
+    /// definition shows a migration, during which no client may use the rows.
     #[inline]
     fn reads_own_definition(&self, Effect { namespace, target, action, .. }: Effect<'_>) -> bool {
         let (CATALOG, Target::Key(key), Action::Inspect | Action::Read) = (namespace, target, action) else {
             return false;
         };
         let Some((of_table, start @ [.., 0])) = split_catalog_key(key) else { return false };
-        self.reaches(of_table) && self.record.prefix.starts_with(start)
+        let prefix = &self.record.prefix[..];
+        (self.record.has(Scope::Read) || self.record.has(Scope::Write))
+            && self.reaches(of_table)
+            && (prefix.starts_with(start) || start.starts_with(prefix))
     }
 
     /// Whether an effect only learns which of the token's own keys have a lease. A copy must leave those keys out. The

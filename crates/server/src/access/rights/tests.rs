@@ -325,6 +325,7 @@ fn a_turn_needs_the_right_to_write_all_its_keys() {
 /// The catalog has a record for each typed table. The keys of a table begin with its name and a NUL.
 #[test]
 fn a_token_reaches_the_key_types_of_the_tables_that_it_covers() {
+    let writer = token(&[Scope::Write], Some("shop"), "order");
     let token = token(&[Scope::Read, Scope::Write], Some("shop"), "order");
     for (namespace, table, expected) in
         [("shop", "orders\0", true), ("shop", "users\0", false), ("", "orders\0", false)]
@@ -332,6 +333,7 @@ fn a_token_reaches_the_key_types_of_the_tables_that_it_covers() {
         let key = catalog_key(namespace, table.as_bytes());
         let put = write(|batch| batch.in_namespace(CATALOG).put(&key, "u8"));
         let read = within(CATALOG, Read::Get(GetRequest { key: key.into(), ..GetRequest::default() }));
+        assert_eq!(check(&writer, &read).is_ok(), expected, "{namespace} {table}");
         assert_eq!(
             [put, read].map(|call| check(&token, &call).is_ok()),
             [expected; 2],
