@@ -55,7 +55,7 @@ const SCALED_BYTES_MIN: u64 = 1 << 20;
 ///
 /// # Tokens, leases and table types
 ///
-/// The namespaces `pentad-tokens`, `etcd-leases` and `pentad-tables` count towards the size, and are never
+/// The namespaces `pentad-tokens`, `etcd-leases`, `pentad-tables` and `pentad-feeds` count towards the size, and are never
 /// evicted. Once they take three quarters of the bound, an evicting store refuses new leases, puts with a
 /// lease, and new tables. The last quarter stays open for other puts. Each key with a lease takes twice its
 /// length there, and about 40 bytes.
