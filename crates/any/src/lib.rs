@@ -98,7 +98,7 @@ pub use table::{
 };
 #[cfg(feature = "tables")]
 #[doc(hidden)]
-pub use table::{OwnedValueSuchAsString, recorded_key_type, tables_in};
+pub use table::{OwnedValueSuchAsString, migration_records, recorded_key_type, table_of_record, tables_in};
 pub use transaction::{AsyncTransaction, AsyncTransactionReader, Transaction, TransactionReader};
 #[doc(hidden)]
 pub use transaction::{Holders, Holding};

@@ -3,18 +3,20 @@
 //! `pentad_keyspace::tables` has the form of the keys in the table catalog.
 //!
 //! A definition stays after its table has lost all rows. So a listing walks through the definitions in order, and
-//! reports a table only if a seek finds a row with that start. A table under migration is always reported, because
-//! its rows may be elsewhere, and a copy must take the mark along.
+//! reports a table only if a seek finds a row with that start. A table under migration and the record of a
+//! finished one are always reported, because their definitions count without rows, and a copy must take those along.
 
 use std::ops::{Bound, RangeBounds as _};
 
 use futures_util::TryStreamExt as _;
+use pentad_keyspace::Consistency::Linearizable;
 use pentad_keyspace::tables::{CATALOG, MIGRATED, MIGRATING, catalog_key};
-use pentad_keyspace::{At, Bytes, KeyRange, Result, Scan, View};
+use pentad_keyspace::{At, Batch, Bytes, Expect, KeyRange, Result, Scan, View};
 
 use super::catalog::{read_definition, wrong_type};
 use super::checks::passed;
 use super::layout::table_named;
+use super::migration::{start_of_records, table_of_record};
 use crate::blocking::with_blocking;
 use crate::{AsyncStore, Store};
 
@@ -57,7 +59,17 @@ with_blocking!(
             let keyspace = self.keyspace();
             let definition_key = catalog_key(keyspace.name(), &table_start);
             self.shared.catalog.forget(&definition_key, keyspace.sequence_seen());
-            deleted
+            let deleted = deleted?;
+            // The definition alone would keep the record of a migration in force.
+            if table_of_record(name).is_some()
+                && keyspace.find_namespace(CATALOG, Linearizable).await?.is_some()
+            {
+                let mut batch = Batch::new();
+                batch.in_namespace(CATALOG).when(&definition_key, Expect::Value(MIGRATED.into()));
+                batch.delete(&definition_key);
+                self.commit_as_it_is(batch).await?;
+            }
+            Ok(deleted)
         }
     }
 );
@@ -87,8 +99,8 @@ pub async fn tables_in(view: &dyn View, namespace: &str, range: &KeyRange) -> Re
             found_key = first_key_from(view, range, &table_start).await?;
         }
         let has_rows = found_key.as_ref().is_some_and(|key| key.starts_with(&table_start));
-        let is_migrating = key_type == MIGRATING && range.holds(&table_start);
-        if (has_rows || is_migrating)
+        let is_mark = (key_type == MIGRATING || key_type == MIGRATED) && range.holds(&table_start);
+        if (has_rows || is_mark)
             && let Some(name) = table_start.strip_suffix(&[0])
         {
             tables.push(TableInfo {
@@ -98,6 +110,15 @@ pub async fn tables_in(view: &dyn View, namespace: &str, range: &KeyRange) -> Re
         }
     }
     Ok(tables)
+}
+
+/// The records of the finished migrations of the table `name`.
+#[doc(hidden)]
+pub async fn migration_records(view: &dyn View, namespace: &str, name: &str) -> Result<Vec<TableInfo>> {
+    let Some(view) = view.namespace(namespace).await? else { return Ok(Vec::new()) };
+    let mut records = tables_in(&*view, namespace, &KeyRange::prefix(start_of_records(name))).await?;
+    records.retain(|record| record.key_type == MIGRATED);
+    Ok(records)
 }
 
 /// The first stored key in `range` that is not less than `from`.

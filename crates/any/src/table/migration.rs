@@ -31,6 +31,7 @@ use serde::Serialize;
 
 use self::phases::Step;
 pub(super) use self::tables::start_of_records;
+pub use self::tables::table_of_record;
 use self::tables::{Phase, Plan, Position};
 use super::TableValue;
 use super::catalog::TRUSTED;
@@ -131,9 +132,8 @@ impl Store {
     /// passed its key. If it changes the new key of its row, the row may appear under both. Such a delete or increment
     /// fails with an unknown outcome.
     ///
-    /// Versions before 0.2.0, `pentad-engine` and a token without the scope `read` do not notice a migration. They may
-    /// read half a table, and a row that they delete may come back. A lagging reader of a bucket notices it up to a
-    /// second late.
+    /// Versions before 0.2.0 and `pentad-engine` do not notice a migration. They may read half a table, and a row that they
+    /// delete may come back. A lagging reader of a bucket notices it up to a second late.
     ///
     /// # Errors
     ///
@@ -156,6 +156,7 @@ impl Store {
     }
 
     /// Moves all rows of the table `from` to the table `to`, as [`Store::migrate_table`] does, with their key type.
+    /// The migrations of `from` then count as done under both names.
     ///
     /// It does nothing if `from` has no rows, so you can call it at each start. The store records no rename: remove
     /// the call before you use the old name for another table.

@@ -71,7 +71,7 @@ async fn check_not_migrated(keyspace: &dyn Keyspace, table: &TableId, since: u64
         return Ok(());
     }
     // An import, an undo or a cancelled migration replaces a definition too, but records no migration.
-    let records = KeyRange::prefix(catalog_key(keyspace.name(), start_of_records(table).as_bytes()));
+    let records = KeyRange::prefix(catalog_key(keyspace.name(), start_of_records(&table.name).as_bytes()));
     match has_key_after(&*catalog, records, since).await {
         Ok(false) => Ok(()),
         Err(error) if error.kind() != ErrorKind::PermissionDenied => Err(error),

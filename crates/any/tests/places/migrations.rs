@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 
 use pentad_any::{Batch, BatchTables as _, Error, ErrorKind, Result, Store, TableDefinition};
+use pentad_client::security::Scope;
 
 use crate::applications::probe::{Counters, Probe};
 use crate::combinations::command;
@@ -31,6 +32,8 @@ const CASES: &[Case] = &[
     rivals_convert_each_value_once,
     an_error_leaves_the_old_table,
     a_rename_needs_a_free_name,
+    a_rename_keeps_the_migrations_of_its_table,
+    neighbours::a_feed_ends_at_the_migration_of_an_emptied_table,
     neighbours::other_handles_lose_no_write_and_see_no_half,
     neighbours::unchecked_puts_are_kept,
     neighbours::an_overtaken_delete_reports_no_success,
@@ -80,11 +83,11 @@ fn a_restore_takes_a_migration_back() {
     assert_eq!(restored.table(NEW).get(new_key(3)).unwrap(), Some(4));
 }
 
-/// Such a token could not read the mark, and so read a table with old and new rows.
+/// These tokens could not read the mark. One read old and new rows together, and the deletes of the other came back.
 #[test]
-fn f24_a_token_for_a_part_of_a_table_notices_a_migration() {
+fn f24_tokens_for_a_part_of_a_table_or_only_for_writes_notice_a_migration() {
     if !command::path().exists() {
-        let name = "f24_a_token_for_a_part_of_a_table_notices_a_migration";
+        let name = "f24_tokens_for_a_part_of_a_table_or_only_for_writes_notice_a_migration";
         return pentad_testkit::skip(name, "needs the command; run `cargo xtask test --all`");
     }
     const ORDERS: TableDefinition<(&str, u32), u64> = TableDefinition::new("orders");
@@ -94,6 +97,7 @@ fn f24_a_token_for_a_part_of_a_table_notices_a_migration() {
     let store = site.database().into_store();
     store.table(ORDERS).put(("ada", 1), 3).unwrap();
     let ada = command::open_limited(&site, "orders\0ada").into_store();
+    let writer = command::open_with_scopes(&site, "orders", vec![Scope::Write]).into_store();
     let to_cents = |store: &Store| {
         store.migrate_table("cents", ORDERS, ORDERS, |(name, id), euros, new| {
             new.row((&name, id), euros * 100)
@@ -101,10 +105,14 @@ fn f24_a_token_for_a_part_of_a_table_notices_a_migration() {
     };
     assert!(to_cents(&losing_answers(&store).0).unwrap_err().is_outcome_unknown());
     assert_migrating(ada.table(ORDERS).get(("ada", 1)));
+    assert_migrating(writer.table(ORDERS).delete(("ada", 1)));
+    assert_migrating(writer.table(ORDERS).put(("ada", 1), 4));
 
     to_cents(&store).unwrap();
     assert_eq!(ada.table(ORDERS).get(("ada", 1)).unwrap(), Some(300));
     ada.table(ORDERS).put(("ada", 2), 5).unwrap();
+    writer.table(ORDERS).put(("bob", 1), 500).unwrap();
+    assert_eq!(writer.table(ORDERS).get(("bob", 1)).unwrap_err().kind(), ErrorKind::PermissionDenied);
     assert_eq!(ada.drop_table("orders").unwrap_err().kind(), ErrorKind::PermissionDenied);
 }
 
@@ -265,6 +273,21 @@ fn an_error_leaves_the_old_table(store: &Store) {
     let unreachable = |_, _, _: &_| Err(Error::new(ErrorKind::Other, "a row was converted"));
     assert_refused(store.migrate_table("back", NEW, OLD, unreachable), ErrorKind::WrongType, "(u32)");
     check();
+}
+
+/// The migration ran again under the new name, and a dropped record stayed in force.
+fn a_rename_keeps_the_migrations_of_its_table(store: &Store) {
+    const RENAMED: TableDefinition<u32, u64> = TableDefinition::new("renamed");
+    let price_after_start = || {
+        store.migrate_table("cents", RENAMED, RENAMED, |key, euros, new| new.row(key, euros * 100)).unwrap();
+        store.table(RENAMED).get(1).unwrap()
+    };
+    store.table(OLD).put(1, 3).unwrap();
+    to_cents(store).unwrap();
+    store.rename_table(&table_names(store)[0], "renamed").unwrap();
+    assert_eq!(price_after_start(), Some(300));
+    assert_eq!(store.drop_table("renamed (migrated: cents)").unwrap(), 1);
+    assert_eq!(price_after_start(), Some(30_000));
 }
 
 fn a_rename_needs_a_free_name(store: &Store) {

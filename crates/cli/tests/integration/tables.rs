@@ -60,7 +60,7 @@ fn tables_are_listed_and_read_by_the_parts_of_their_keys() {
 
 /// The drop of the work table lost the converted rows, and left the table refused for ever.
 #[test]
-fn the_tables_of_an_unfinished_migration_cannot_be_dropped() {
+fn the_tables_of_an_unfinished_migration_cannot_be_dropped_or_separated() {
     let sandbox = Sandbox::new();
     let store = fill(sandbox.path("store"));
     let asynchronous = store.to_async();
@@ -78,6 +78,79 @@ fn the_tables_of_an_unfinished_migration_cannot_be_dropped() {
         let ran = sandbox.run(&["tables", "--drop", table]);
         assert!(ran.code != 0 && ran.errors.contains("being migrated"), "{ran:?}");
     }
+    // Its import would have the mark without the work, and so a table that no call can use.
+    let ran = sandbox.run(&["export", "orders.jsonl", "--prefix", r"orders\x00", "--with-tables"]);
+    assert!(ran.code == 2 && ran.errors.contains("being migrated"), "{ran:?}");
+}
+
+const PRICES: TableDefinition<u8, u64> = TableDefinition::new("prices");
+
+/// Starts a program that keeps cents, and returns its prices.
+fn cents_in(path: std::path::PathBuf) -> Vec<(u8, u64)> {
+    let store = Store::open(path).unwrap();
+    store.migrate_table("cents", PRICES, PRICES, |item, euros, new| new.row(item, euros * 100)).unwrap();
+    let prices = store.table(PRICES).iter().map(Result::unwrap).collect();
+    store.close().unwrap();
+    prices
+}
+
+/// Rows travelled without the records of their migrations. A program then took euros for cents, or converted them twice.
+#[test]
+fn rows_travel_with_their_migrations() {
+    let sandbox = Sandbox::new();
+    let run = |line: &str| -> Ran {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_pentad"));
+        command.current_dir(sandbox.path("")).args(line.split('|')).output().unwrap().into()
+    };
+    let expect = |line: &str, code: i32, message: &str| {
+        let ran = run(line);
+        assert!(ran.code == code && ran.errors.contains(message), "{line}: {ran:?}");
+    };
+    let store = Store::open(sandbox.path("store")).unwrap();
+    store.table(PRICES).put(2, 5).unwrap();
+    let delete = store.delete_prefix("prices\0").and_then(|_| store.sequence()).unwrap();
+    let before = store.table(PRICES).put(1, 3).unwrap().sequence.unwrap();
+    store.close().unwrap();
+    expect("copy|store|euros", 0, "");
+    expect("--store|store|export|euros.jsonl", 0, "");
+    assert_eq!(cents_in(sandbox.path("store")), [(1, 300)]);
+
+    run(&format!("--store|store|undo|{delete}"));
+    assert_eq!(cents_in(sandbox.path("store")), [(1, 300)], "an undo restores no euros");
+
+    // A part of the store takes the record along, and so does a whole copy of that part.
+    expect(r"copy|store|part|--prefix|prices\x00|--with-tables", 0, "");
+    expect("copy|part|whole", 0, "");
+    expect(r"--store|store|export|cents.jsonl|--prefix|prices\x00|--with-tables", 0, "");
+    expect("--store|imported|import|cents.jsonl", 0, "");
+    for copy in ["part", "whole", "imported"] {
+        assert_eq!(cents_in(sandbox.path(copy)), [(1, 300)], "{copy}");
+    }
+
+    let undo = format!("copy|store|store|--at|{before}|--force");
+    for line in [&undo, "copy|euros|store|--force", "--store|store|import|euros.jsonl"] {
+        expect(line, 2, "prices (migrated: cents)");
+    }
+    let piped = sandbox.run_with(&["import", "-", "--format", "jsonl"], &sandbox.read("euros.jsonl"));
+    assert!(piped.code == 2 && piped.errors.contains("prices (migrated: cents)"), "{piped:?}");
+    assert_eq!(cents_in(sandbox.path("new")), []);
+    for line in ["copy|store|euros|--force", "copy|new|euros|--force", "--store|euros|import|cents.jsonl"] {
+        expect(line, 2, "run that migration there first");
+    }
+    assert_eq!(cents_in(sandbox.path("euros")), [(1, 300)]);
+
+    let dropped = run("--store|store|--json|tables|--drop|prices (migrated: cents)").json().remove(0);
+    expect(&format!("--store|store|undo|{}", dropped["sequence"]), 0, "");
+    assert_eq!(cents_in(sandbox.path("store")), [(1, 300)]);
+
+    // This is the remedy that the refusal names.
+    expect("--store|store|tables|--drop|prices", 0, "");
+    expect("--store|store|tables|--drop|prices (migrated: cents)", 0, "");
+    expect(&undo, 0, "");
+    assert_eq!(sandbox.done(&["scan", "--table", "prices"]).text(), "1\t3\n");
+    assert_eq!(cents_in(sandbox.path("store")), [(1, 300)]);
+    expect("--store|part|tables|--drop|prices (migrated: cents)", 0, "");
+    assert_eq!(without_bytes(&run("--store|part|tables")), ["prices\tu8\t1"]);
 }
 
 /// -0.0 and 0.0 were two rows, and a put took NaN.

@@ -23,6 +23,8 @@ use crate::snapshot::lookups;
 use crate::table::catalog::{read_definition, wrong_type};
 use crate::table::checks::keys_of;
 use crate::table::key_types::agree;
+use crate::table::layout::table_named;
+use crate::table::listing::{TableInfo, migration_records};
 
 /// A recorded key type, and the commit that has written it.
 type Definition = Option<(String, u64)>;
@@ -77,7 +79,8 @@ impl Step<'_> {
         Ok(Some(batch))
     }
 
-    /// Marks the tables. A source without rows only gets its record.
+    /// Marks the tables. A source without rows only gets its record, unless it keeps its name and has had rows: its
+    /// watches and feeds may have yet to report those, and must end.
     async fn begin(&self) -> Result<Option<Batch>> {
         let Plan { source, target, work, record, .. } = self.plan;
         if self.is_recorded().await? {
@@ -85,8 +88,10 @@ impl Step<'_> {
         }
         let of_source = self.unmarked_definition(source).await?;
         let mut batch;
-        if self.has_rows(source).await? {
+        let has_rows = self.has_rows(source).await?;
+        if has_rows || (self.plan.keeps_name() && of_source.is_some()) {
             if let Some((recorded, _)) = &of_source
+                && has_rows
                 && !agree(recorded, source.key_type)
             {
                 return Err(wrong_type(source, recorded));
@@ -107,7 +112,7 @@ impl Step<'_> {
         } else if record.is_some() {
             batch = self.position.advance(None)?;
             self.require_empty(&mut batch, source).await?;
-            self.put_record(&mut batch);
+            self.put_records(&mut batch, record);
         } else {
             return Ok(None);
         }
@@ -180,7 +185,7 @@ impl Step<'_> {
             batch.put_content(stored_key(&target_start, &key), value, deadline);
         }
         if interval.end.is_none() {
-            self.finish(&mut batch, state);
+            self.finish(&mut batch, state).await?;
         }
         Ok(batch)
     }
@@ -204,10 +209,13 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Adds the record, and replaces the marks of the source and the target by key types.
-    fn finish(&self, batch: &mut Batch, state: &State) {
+    /// Adds the records, and replaces the marks of the source and the target by key types.
+    async fn finish(&self, batch: &mut Batch, state: &State) -> Result<()> {
         let Plan { source, target, record, .. } = self.plan;
-        self.put_record(batch);
+        match record {
+            Some(record) => self.put_records(batch, [record]),
+            None => self.put_records(batch, &self.renamed_records().await?),
+        }
         // Both keep a definition, because a cached check without one would also serve snapshots of the swap.
         let [of_source, _] = &state.old_types;
         let old_type = of_source.as_deref().unwrap_or(source.key_type);
@@ -216,6 +224,15 @@ impl Step<'_> {
             batch.put(self.definition_key(source), old_type);
         }
         batch.put(self.definition_key(target), new_type);
+        Ok(())
+    }
+
+    /// The records of the source under the name of the target, so that no migration runs again after a rename.
+    async fn renamed_records(&self) -> Result<Vec<TableId>> {
+        let Plan { source, target, .. } = self.plan;
+        let records = migration_records(&*self.view, self.keyspace.name(), &source.name).await?;
+        let renamed = |record: &TableInfo| table_named(&record.name.replacen(&*source.name, &target.name, 1));
+        records.iter().map(renamed).collect()
     }
 
     async fn clean(&self, state: &State) -> Result<Batch> {
@@ -305,15 +322,15 @@ impl Step<'_> {
             || self.view.info(Lookup::Key(&record.start())).await?.is_some())
     }
 
-    /// Adds the record, unless this is a rename. It leaves the catalog selected.
-    fn put_record(&self, batch: &mut Batch) {
-        match &self.plan.record {
-            Some(record) => batch
-                .put(record.start(), "true")
-                .in_namespace(CATALOG)
-                .put(self.definition_key(record), MIGRATED),
-            None => batch.in_namespace(CATALOG),
-        };
+    /// Adds both halves of each record. It leaves the catalog selected.
+    fn put_records<'r>(&self, batch: &mut Batch, records: impl IntoIterator<Item = &'r TableId> + Copy) {
+        for record in records {
+            batch.put(record.start(), "true");
+        }
+        batch.in_namespace(CATALOG);
+        for record in records {
+            batch.put(self.definition_key(record), MIGRATED);
+        }
     }
 
     async fn has_rows(&self, table: &TableId) -> Result<bool> {

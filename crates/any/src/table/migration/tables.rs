@@ -22,6 +22,8 @@ use crate::table::layout::table_named;
 const STAGED: u8 = 0;
 /// The key of the state. It follows the staged rows, so that an interrupted copy has no state without them.
 const STATE: u8 = 1;
+/// Stands between the names of the table and of the migration, in the name of a record.
+const BEFORE_NAME: &str = " (migrated: ";
 
 /// What a call migrates.
 pub(super) struct Plan {
@@ -43,8 +45,9 @@ impl Plan {
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         let work = table_named(&format!("{} (migration)", source.name))?;
-        let record =
-            name.map(|name| table_named(&format!("{}{name})", start_of_records(&source)))).transpose()?;
+        let record = name
+            .map(|name| table_named(&format!("{}{name})", start_of_records(&source.name))))
+            .transpose()?;
         Ok(Self { name: name.map(str::to_owned), source, target, work, record })
     }
 
@@ -179,6 +182,12 @@ impl Position {
 }
 
 /// The beginning of the names of the tables that record the finished migrations of `table`.
-pub(in crate::table) fn start_of_records(table: &TableId) -> String {
-    format!("{} (migrated: ", table.name)
+pub(in crate::table) fn start_of_records(table: &str) -> String {
+    format!("{table}{BEFORE_NAME}")
+}
+
+/// The table whose migration a table of the name `record` would record.
+#[doc(hidden)]
+pub fn table_of_record(record: &str) -> Option<&str> {
+    record.split_once(BEFORE_NAME).map(|(table, _)| table)
 }

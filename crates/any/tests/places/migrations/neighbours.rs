@@ -154,3 +154,17 @@ pub(super) fn a_watch_and_a_feed_end_at_a_migration_of_values(store: &Store) {
         assert_eq!(store.table(OLD).feed("sum").unwrap().next_batch().unwrap().changes[2].value, Some(200));
     }
 }
+
+/// It reported the euros from before the migration and the cents after it in one batch.
+pub(super) fn a_feed_ends_at_the_migration_of_an_emptied_table(store: &Store) {
+    if store.history_id().is_err() {
+        return;
+    }
+    let next_batch = || store.table(OLD).feed("sum")?.next_batch();
+    store.acknowledge(&next_batch().unwrap()).unwrap();
+    store.table(OLD).put(1, 3).unwrap();
+    store.table(OLD).delete(1).unwrap();
+    to_cents(store).unwrap();
+    store.table(OLD).put(2, 500).unwrap();
+    assert_refused(next_batch(), ErrorKind::WrongType, "was migrated");
+}

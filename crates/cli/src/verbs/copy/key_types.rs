@@ -4,7 +4,7 @@
 //! of its key type. A copy does not take the catalog as a whole. Instead, [`copy_key_types`]:
 //!
 //! 1. prepares a definition for each table of the source that has rows to copy, and refuses the copy if the
-//!    target has rows of another key type in that table,
+//!    target has rows of another key type in that table, or other migrations of it,
 //! 2. deletes the target's definitions of tables without rows, and
 //! 3. commits the prepared definitions.
 //!
@@ -20,6 +20,7 @@ use pentad_any::{TableInfo, tables_in};
 use pentad_keyspace::tables::{CATALOG, MIGRATED, MIGRATING, catalog_key, split_catalog_key};
 use pentad_keyspace::{At, Batch, Blocking, Error, ErrorKind, KeyRange, Scan, View, wait};
 
+use super::migrations::{add_records, check_migrations, records_of};
 use crate::error::{Failure, Result};
 use crate::place::{Place, TablesInRange};
 use crate::terminal::output::warn;
@@ -67,20 +68,23 @@ pub(crate) fn tables_of(view: &dyn View, namespace: &str, range: &KeyRange) -> R
     or_warn(list_tables(view, namespace, range), WITHOUT_TYPES)
 }
 
-/// The tables of `namespace` that a copy or an export of `from` takes.
+/// The tables of `namespace` that a copy or an export of `from` takes, with the records of their migrations, by name.
 pub(crate) fn selected_tables(from: &Place, namespace: &str) -> Result<Vec<TableInfo>> {
     if from.tables_in_range == TablesInRange::Skip {
         return Ok(Vec::new());
     }
-    let tables = tables_of(from.held()?, namespace, &from.range)?;
-    match tables.first() {
-        Some(TableInfo { name, .. }) if from.tables_in_range == TablesInRange::Refuse => {
-            Err(Failure::Refused(format!(
-                "the range also covers typed tables, such as {name:?}; add --with-tables or --skip-tables"
-            )))
-        }
-        _ => Ok(tables),
+    let mut tables = tables_of(from.held()?, namespace, &from.range)?;
+    if let Some(TableInfo { name, .. }) = tables.first()
+        && from.tables_in_range == TablesInRange::Refuse
+    {
+        return Err(Failure::Refused(format!(
+            "the range also covers typed tables, such as {name:?}; add --with-tables or --skip-tables"
+        )));
     }
+    if from.range != KeyRange::ALL {
+        add_records(from.held()?, namespace, &mut tables)?;
+    }
+    Ok(tables)
 }
 
 fn list_tables(
@@ -94,18 +98,23 @@ fn list_tables(
 
 /// A batch that defines in `into` the tables of `from` and of its namespaces `names`. The caller commits it.
 pub(super) fn definitions(from: &Place, into: &Place, names: &[String]) -> Result<Batch> {
-    let mut batch = Batch::new();
-    let mut add_tables = |source_namespace: &str, target_namespace: &str| -> Result<()> {
-        for table in selected_tables(from, source_namespace)? {
-            add_definition(&mut batch, into, &Definition::of(target_namespace, &table))?;
-        }
-        Ok(())
-    };
     // The namespaces keep their names. Only `from` itself may have another name in the target.
-    for name in names {
-        add_tables(name, name)?;
+    let renamed = names.iter().map(|name| (&name[..], &name[..])).chain([(from.name(), into.name())]);
+    let mut tables = Vec::new();
+    for (source_namespace, target_namespace) in renamed {
+        let selected = selected_tables(from, source_namespace)?;
+        tables.extend(selected.iter().map(|table| Definition::of(target_namespace, table)));
     }
-    add_tables(from.name(), into.name())?;
+    batch_of(into, &tables)
+}
+
+/// A batch with the definitions of `tables`, which include the records of their migrations.
+fn batch_of(into: &Place, tables: &[Definition]) -> Result<Batch> {
+    let mut batch = Batch::new();
+    for table in tables {
+        add_definition(&mut batch, into, table)?;
+    }
+    check_migrations(into, tables)?;
     Ok(batch)
 }
 
@@ -137,19 +146,26 @@ fn add_definition(batch: &mut Batch, into: &Place, table: &Definition) -> Result
     Ok(())
 }
 
-/// Gives `into` the key type of one table. Returns `false` if the table has rows of another type there.
-pub(crate) fn record_table(into: &Place, table: &TableInfo) -> Result<bool> {
-    match record_definition(into, &Definition::of(into.name(), table)) {
+/// Gives `into` the definition that one of its tables had in the view `before`. Returns `false` if the table has rows of
+/// another type now, or was migrated since.
+pub(crate) fn record_table(into: &Place, before: &dyn View, table: &TableInfo) -> Result<bool> {
+    // A record that was dropped returns to the rows that it belongs to.
+    if table.key_type == MIGRATED {
+        let mut batch = Batch::new();
+        add_definition(&mut batch, into, &Definition::of(into.name(), table))?;
+        return commit(into, batch).map(|()| true);
+    }
+    let records = records_of(before, into.name(), &table.name)?;
+    let tables = records.iter().chain([table]).map(|table| Definition::of(into.name(), table));
+    match record_definitions(into, &Vec::from_iter(tables)) {
         Err(Failure::Refused(_)) => Ok(false),
         recorded => recorded.map(|()| true),
     }
 }
 
-/// Like [`record_table`], but refuses a table that has rows of another type.
-pub(crate) fn record_definition(into: &Place, table: &Definition) -> Result<()> {
-    let mut batch = Batch::new();
-    add_definition(&mut batch, into, table)?;
-    commit(into, batch)
+/// Gives `into` the definitions of `tables`, which include the records of their migrations.
+pub(crate) fn record_definitions(into: &Place, tables: &[Definition]) -> Result<()> {
+    commit(into, batch_of(into, tables)?)
 }
 
 /// Gives `into` the key types of `from` and of its namespaces `names`.

@@ -141,7 +141,7 @@ fn report(global: &Global, commit: u64, counts: Counts) -> Result<()> {
         (written_since, "written since"),
         (expired, "expired since"),
         (leased, "with a lease of etcd"),
-        (retyped, "of tables that have another key type now"),
+        (retyped, "of tables that have another key type now, or were migrated"),
     ] {
         if keys > 0 {
             warn(&format!("left out {} {reason}", counted(keys, "key", "keys")));

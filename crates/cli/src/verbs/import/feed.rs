@@ -73,6 +73,7 @@ pub(super) fn feed_rows(
             Ok(())
         }
     })?;
+    internal.record_pending()?;
     internal.finish();
     warn_of_leased_keys(&leased);
     Ok(())

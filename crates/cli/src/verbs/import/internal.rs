@@ -1,6 +1,6 @@
 //! Handles the rows of an export that do not simply become entries: the definitions of tables, tokens, and expired rows.
 //!
-//! Invariants: a table that has rows keeps its key type. A store that is in use gains no token unasked.
+//! Invariants: a table that has rows keeps its key type and its migrations. A store that is in use gains no token unasked.
 //! An expired row deletes no live entry.
 
 use std::collections::HashSet;
@@ -16,7 +16,7 @@ use crate::formats::Row;
 use crate::place::Place;
 use crate::terminal::output::warn;
 use crate::text::human::counted;
-use crate::verbs::copy::{Definition, record_definition};
+use crate::verbs::copy::{Definition, record_definitions};
 
 /// The table that `row` defines; `None` for a row outside the catalog.
 pub(super) fn definition_in(row: &Row) -> Result<Option<Definition>, String> {
@@ -38,6 +38,8 @@ pub(super) struct Internal<'i> {
     now: u64,
     expired: u64,
     recorded: HashSet<Definition>,
+    /// Definitions that wait for the next row, because a table is checked together with the records of its migrations.
+    pending: Vec<Definition>,
 }
 
 impl<'i> Internal<'i> {
@@ -52,17 +54,31 @@ impl<'i> Internal<'i> {
             state => state?,
         };
         let takes_tokens = arguments.tokens || is_unused;
-        Ok(Self { into, takes_tokens, tokens_left_out: 0, now, expired: 0, recorded: HashSet::new() })
+        Ok(Self {
+            into,
+            takes_tokens,
+            tokens_left_out: 0,
+            now,
+            expired: 0,
+            recorded: HashSet::new(),
+            pending: Vec::new(),
+        })
     }
 
-    /// Records the key type of a table. Fails if the store has rows of another type in that table.
-    pub(super) fn define(&mut self, mut table: Definition) -> Result<()> {
+    /// Records the key type of a table before the next row. That fails if the store has other rows in that table.
+    pub(super) fn define(&mut self, mut table: Definition) {
         if table.namespace.is_empty() {
             table.namespace = self.into.name().to_owned();
         }
         if !self.recorded.contains(&table) {
-            record_definition(self.into, &table)?;
-            self.recorded.insert(table);
+            self.pending.push(table);
+        }
+    }
+
+    pub(super) fn record_pending(&mut self) -> Result<()> {
+        if !self.pending.is_empty() {
+            record_definitions(self.into, &self.pending)?;
+            self.recorded.extend(self.pending.drain(..));
         }
         Ok(())
     }
@@ -71,9 +87,10 @@ impl<'i> Internal<'i> {
     pub(super) fn admits(&mut self, row: &Row) -> Result<bool> {
         // The checker has refused a bad definition.
         if let Ok(Some(table)) = definition_in(row) {
-            self.define(table)?;
+            self.define(table);
             return Ok(false);
         }
+        self.record_pending()?;
         if matches!(row.expiry, Expiry::At(deadline) if deadline <= self.now) {
             self.expired += 1;
             return Ok(false);

@@ -206,7 +206,8 @@ impl<'i> Import<'i> {
                 let mut internal = Internal::new(place, self.arguments)?;
                 let mut input = Input::start(origin, gzip, progress.clone())?;
                 let (checker, plan) = if let Some(CheckedRows { plan, tables }) = checked {
-                    tables.into_iter().try_for_each(|table| internal.define(table))?;
+                    tables.into_iter().for_each(|table| internal.define(table));
+                    internal.record_pending()?;
                     (Checker::new(&name, self.global.namespace(), table, Repeats::Ignore), plan)
                 } else {
                     let ahead = input.look_ahead(START_BYTES, LOOK_AHEAD_MAX);

@@ -4,7 +4,7 @@
 //!
 //! 1. It leaves out the keys that a later commit has written.
 //! 2. It reads the entries of the other keys from the view before the delete. It leaves out an entry that has
-//!    expired, that had a lease of etcd, or whose typed table has another key type now.
+//!    expired, that had a lease of etcd, or whose typed table has other types now.
 //! 3. It commits the remaining entries, without a sync.
 //!
 //! Invariant: each put of a key has the condition that the key is absent, so it never replaces a concurrent
@@ -41,7 +41,7 @@ pub(super) struct Counts {
     pub(super) expired: u64,
     /// The keys that had a lease of etcd.
     pub(super) leased: u64,
-    /// The rows of tables that have another key type now.
+    /// The rows of tables that have another key type now, or were migrated.
     pub(super) retyped: u64,
     /// The namespaces that the commit has dropped. With this count, the undo of an empty namespace does not
     /// look like an undo that has found nothing.
@@ -145,13 +145,13 @@ impl<'a> Restorer<'a> {
     /// Records the old key type of the table that `key` belongs to, because the store may forget the type of
     /// a table without rows.
     ///
-    /// Returns whether `key` may be restored: `false` only if its table has rows of another type now.
+    /// Returns whether `key` may be restored: `false` only if its table has rows of another type now, or was migrated.
     fn restore_key_type(&mut self, key: &[u8]) -> Result<bool> {
         let Some(table_index) = self.table_index_of(key) else { return Ok(true) };
         if let Some(has_old_type) = self.has_old_type.get(&table_index) {
             return Ok(*has_old_type);
         }
-        let has_old_type = record_table(self.place, &self.tables[table_index])?;
+        let has_old_type = record_table(self.place, self.before, &self.tables[table_index])?;
         self.has_old_type.insert(table_index, has_old_type);
         Ok(has_old_type)
     }

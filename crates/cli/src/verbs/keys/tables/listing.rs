@@ -1,6 +1,7 @@
 //! `tables`: lists the typed tables of a namespace, or drops one.
 
 use pentad_any::{TableInfo, recorded_key_type, tables_in};
+use pentad_keyspace::tables::{CATALOG, MIGRATED, catalog_key};
 use pentad_keyspace::{At, Batch, ErrorKind, KeyRange, escape_key, wait};
 use serde_json::json;
 
@@ -43,23 +44,30 @@ fn list(global: &Global) -> Result<()> {
     })
 }
 
-/// Deletes the rows. The definition stays, as after `Store::drop_table`, so an undo restores the whole table.
+/// Deletes the rows. The definition stays, as after `Store::drop_table`, so an undo restores the whole table. Only
+/// the record of a migration loses its definition, which would keep it in force.
 fn drop(global: &Global, name: &str) -> Result<()> {
     let range = KeyRange::prefix(key_prefix_of(name));
     let (done, undo) = session::open(global, Access::Write, |place| {
         // This refuses the tables of an unfinished migration, one of which may have the only copy of some rows.
         let key_type =
             wait(place.view(At::NOW)).and_then(|view| wait(recorded_key_type(&*view, place.name(), name)));
-        if let Err(error) = key_type
-            && !matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Damaged)
-        {
-            return Err(error.into());
-        }
+        let is_record = match key_type {
+            Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Damaged) => false,
+            key_type => key_type?.is_some_and(|key_type| key_type == MIGRATED),
+        };
         let mut batch = Batch::new();
         batch.delete_range(range.clone());
-        let done = place.commit_blocking(batch)?;
+        if is_record {
+            batch.in_namespace(CATALOG).delete(catalog_key(place.name(), key_prefix_of(name).as_ref()));
+        }
+        let mut done = place.commit_blocking(batch)?;
+        if done.deleted == 0 {
+            return Err(place.not_found("table", name.as_bytes()));
+        }
+        done.deleted -= u64::from(is_record);
         let undo = Undo::of(place, &done, &[range]);
-        if done.deleted > 0 { Ok((done, undo)) } else { Err(place.not_found("table", name.as_bytes())) }
+        Ok((done, undo))
     })?;
     let mut output = Output::new();
     if global.json {
