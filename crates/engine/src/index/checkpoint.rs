@@ -240,12 +240,11 @@ impl<E: Entries> Index<E> {
     /// add those that `FrozenIndex::ranges` has named.
     pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts, helpers: Helpers) -> Option<Self> {
         let IndexParts { slots, pages, sizes, counts, deadlines, buckets, .. } = parts;
-        let mut index = Self::new(secret, entries);
+        let mut index = Self::with_slots(SlotTable::of_checkpoint(secret, slots, pages, helpers)?, entries);
 
-        // The live keys and the hash index.
+        // The live keys.
         *index.live_keys() = LiveKeys::restore(&counts, deadlines, index.entries.scratch())?;
         index.live_keys().sizes = sizes;
-        index.slots = SlotTable::of_checkpoint(secret, slots, pages, helpers)?;
 
         // The ordered indexes. All but the system space load their runs at their first use.
         index.system = OrderedIndex::of_runs(parts.system);

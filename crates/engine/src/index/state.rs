@@ -104,11 +104,16 @@ impl<E: Entries> Index<E> {
     /// An empty index; a store gets its index from [`Index::rebuild`]. `secret` is a random number private to
     /// the store. An attacker who knows it can make lookups slow.
     pub(crate) fn new(secret: u64, entries: E) -> Self {
+        Self::with_slots(SlotTable::new(secret), entries)
+    }
+
+    /// An index that has nothing but these slots.
+    pub(super) fn with_slots(slots: SlotTable, entries: E) -> Self {
         Self {
             writer: Mutex::new(GarbageQueue::new(entries.scratch())),
             live_keys: Mutex::new(LiveKeys::new(entries.scratch())),
             entries,
-            slots: SlotTable::new(secret),
+            slots,
             buckets: CollisionBuckets::default(),
             keys: OrderedIndex::default(),
             hashes: OrderedIndex::default(),
@@ -432,6 +437,11 @@ impl<E: Entries> Index<E> {
 
     pub(super) fn writer(&self) -> MutexGuard<'_, GarbageQueue> {
         self.writer.lock().expect(POISONED)
+    }
+
+    /// [`Self::writer`], unless another thread holds the lock.
+    pub(super) fn try_writer(&self) -> Option<MutexGuard<'_, GarbageQueue>> {
+        self.writer.try_lock().ok()
     }
 
     pub(super) fn live_keys(&self) -> MutexGuard<'_, LiveKeys> {
