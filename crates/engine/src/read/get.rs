@@ -5,7 +5,7 @@
 //!
 //! | step | answers |
 //! | --- | --- |
-//! | the [`short`] path | nearly all reads |
+//! | the [`short`] path | nearly all reads; in a reader process at its second attempt |
 //! | `decode_candidate` | compressed values, rival candidates, range tombstones, unverified keys, and reads from a disk |
 //! | `lookup.rs` | older versions, expired keys, long values, several entries with one hash, and damage |
 //!
@@ -186,13 +186,16 @@ impl<'a> PointReader<'a> {
             move |answer| match answer {
                 Answer::Live(_) => Ok(true),
                 Answer::Absent => Ok(false),
-                Answer::Unsure => self.cold_call(target, Self::contains_by_general_path),
+                Answer::Unsure => self.cold_call(target, Self::contains_by_later_steps),
             },
         )
     }
 
-    /// Whether a target exists, by the general path.
-    fn contains_by_general_path(self, target: Target<'_>) -> Result<bool> {
+    /// Whether a target exists, after the first attempt of the short path has failed.
+    fn contains_by_later_steps(self, target: Target<'_>) -> Result<bool> {
+        if let Some(found) = self.shared_short_path(target, Need::Header, |_| ()) {
+            return Ok(found.is_some());
+        }
         if let Some(found) = self.decode_candidate(target, Need::Header, |_| Some(())) {
             return self.state.lifecycle.check_open().map(|()| found.is_some());
         }
@@ -217,9 +220,14 @@ impl<'a> PointReader<'a> {
         }
     }
 
-    /// A value, by the general path alone. `get` gives the same result, and tries the short path first.
+    /// A value for which the first attempt of the short path has failed.
     #[inline(never)]
     fn value(self, target: Target<'_>) -> Result<Option<Value>> {
+        let hold =
+            |found: Found<'_>| Value::held(found.map, found.start, found.length).with_key_hash(target.hash());
+        if let Some(value) = self.shared_short_path(target, Need::Value, hold) {
+            return Ok(value);
+        }
         self.state.lifecycle.check_open()?;
         let read = |entry: &Entry<'_>| Some(self.verified(entry, target.hash())?.into_value());
         match self.decode_candidate(target, Need::Value, read) {
@@ -285,11 +293,7 @@ impl<'a> PointReader<'a> {
     /// A part of the header of a target, by the short path.
     #[cfg_attr(optimized, inline(always))]
     fn short_header<T>(self, target: Target<'_>, part: impl FnOnce(Found<'_>) -> T) -> FastAnswer<T> {
-        self.short_path(target, target.hash(), Need::Header, |answer| match answer {
-            Answer::Live(found) => Some(Some(part(found))),
-            Answer::Absent => Some(None),
-            Answer::Unsure => None,
-        })
+        self.short_path(target, target.hash(), Need::Header, |answer| answer.map(part))
     }
 
     /// Makes a call of the general path. The reader is built again inside it, so that the short path need not keep

@@ -11,7 +11,7 @@
 //!
 //! Invariant: whenever it answers, the general path would give the same answer.
 
-use super::PointReader;
+use super::{FastAnswer, PointReader};
 use crate::env::{StoreMap, ignores_hint, will_read_value};
 use crate::format::address::Address;
 use crate::format::bytes::{u32_at, u64_at};
@@ -42,11 +42,31 @@ pub(super) enum Need {
     SharedValue,
 }
 
+/// The pages of the hash index in which the path looks for a candidate.
+#[derive(Clone, Copy)]
+enum Pages {
+    /// These need no call, which would make every read longer.
+    InMemory,
+    /// Also those that are only in the checkpoint.
+    All,
+}
+
 pub(super) enum Answer<'a> {
     Live(Found<'a>),
     Absent,
     /// The general path must decide.
     Unsure,
+}
+
+impl<'a> Answer<'a> {
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn map<T>(self, part: impl FnOnce(Found<'a>) -> T) -> FastAnswer<T> {
+        match self {
+            Self::Live(found) => Some(Some(part(found))),
+            Self::Absent => Some(None),
+            Self::Unsure => None,
+        }
+    }
 }
 
 /// A live entry.
@@ -70,12 +90,38 @@ impl PointReader<'_> {
         need: Need,
         finish: impl FnOnce(Answer<'_>) -> R,
     ) -> R {
+        self.short_path_in(Pages::InMemory, target, key_hash, need, finish)
+    }
+
+    /// The second attempt of a reader process, which leaves the hash index in the checkpoint to share it with others.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn shared_short_path<T>(
+        self,
+        target: Target<'_>,
+        need: Need,
+        part: impl FnOnce(Found<'_>) -> T,
+    ) -> FastAnswer<T> {
+        if !self.state.lifecycle.is_read_only() {
+            return None;
+        }
+        self.short_path_in(Pages::All, target, target.hash(), need, |answer| answer.map(part))
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn short_path_in<R>(
+        self,
+        pages: Pages,
+        target: Target<'_>,
+        key_hash: u64,
+        need: Need,
+        finish: impl FnOnce(Answer<'_>) -> R,
+    ) -> R {
         let sequence_before = matches!(target, Target::Hash(_)).then(|| self.guard_sequence(target));
         let is_undisturbed = || sequence_before.is_none_or(|before| before == self.guard_sequence(target));
         'unsure: {
             // During the probe, a close may release the index, and the store's first hash-only entry may arrive.
             let is_reliable = || self.state.lifecycle.is_open() & !self.may_be_shadowed(target);
-            match self.probe(target, key_hash) {
+            match self.probe(pages, target, key_hash) {
                 // A thread that reads from a disk has to request its pages, which the general path does.
                 Probe::At(address) if is_reliable() && ignores_hint() => {
                     let Some(table) = self.state.log.segments.lend() else { break 'unsure };
@@ -97,16 +143,17 @@ impl PointReader<'_> {
 
     /// The candidate of a target.
     #[cfg_attr(optimized, inline(always))]
-    fn probe(self, target: Target<'_>, key_hash: u64) -> Probe {
+    fn probe(self, pages: Pages, target: Target<'_>, key_hash: u64) -> Probe {
         let index = &self.state.index;
         if index.has_range_tombstones() {
             std::hint::cold_path();
             return Probe::Unsure;
         }
         let hash = self.keyspace.mixed(key_hash);
-        match target {
-            Target::Hash(_) => index.only_candidate(hash),
-            _ => index.first_candidate_in_memory(hash),
+        match (target, pages) {
+            (Target::Hash(_), _) => index.only_candidate(hash),
+            (_, Pages::InMemory) => index.first_candidate_in_memory(hash),
+            (_, Pages::All) => index.first_candidate(hash),
         }
     }
 
