@@ -56,6 +56,7 @@
 //!   *empty spans*, the cached ranges without a live key. It skips each lock if that part is empty.
 
 mod apply;
+mod binary_search;
 mod checkpoint;
 mod collect_garbage;
 mod entries;
@@ -70,6 +71,7 @@ mod memory;
 mod ordered;
 mod rebuild;
 mod relocate;
+mod replaced;
 mod resolve;
 mod scan;
 mod sort;
@@ -97,6 +99,7 @@ pub(crate) use lookup_fast_path::{Newest, PendingLookup, UserKey, are_equal};
 pub(crate) use ordered::{Direction, LONG_KEY_BYTES, Run, Runs, sort_positions};
 pub(crate) use rebuild::{ScannedEntries, ScannedEntry};
 pub(crate) use relocate::Move;
+pub(crate) use replaced::ReplacedVersions;
 pub(crate) use resolve::{PreviousVersion, Repeats, Revisions};
 pub(crate) use scan::NewestVersions;
 pub(crate) use sort::{Item, Sorter};

@@ -15,6 +15,7 @@
 use std::collections::VecDeque;
 
 use crate::env::{Scratch, SpillVec};
+use crate::index::binary_search::partition;
 use crate::index::memory::bytes_of;
 
 /// The number of items in a chunk. Tests use a small number, so that a few items make several chunks.
@@ -116,6 +117,12 @@ impl<const N: usize> ChunkedQueue<N> {
         }
         let (items, _) = self.chunks[index / CHUNK_ITEMS].as_chunks::<N>();
         items.get(index % CHUNK_ITEMS)
+    }
+
+    /// The position of the first item for which `is_before` is false. It must be true for all earlier items.
+    pub(super) fn partition_point(&self, is_before: impl Fn(&[u64; N]) -> bool) -> u64 {
+        let is_before = |after_start| self.at(self.start + after_start as u64).is_some_and(&is_before);
+        self.start + partition(0..self.len(), is_before) as u64
     }
 
     /// The first items, as far as they lie side by side. Empty only if the queue is.

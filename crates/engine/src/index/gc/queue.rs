@@ -216,6 +216,15 @@ impl GarbageQueue {
         }
     }
 
+    /// The addresses of the versions that `commit` has replaced; none if there are more than `limit`.
+    pub(crate) fn replaced_by(&self, commit: Sequence, limit: usize) -> impl Iterator<Item = Address> {
+        let first = self.older.partition_point(|words| words[DUE] < commit.0);
+        let of_commit = move |position| self.older.at(position).filter(|words| words[DUE] == commit.0);
+        let beyond_limit = first + limit as u64;
+        let end = if of_commit(beyond_limit).is_some() { first } else { beyond_limit };
+        (first..end).map_while(of_commit).map(|words| extent(words).address)
+    }
+
     /// Summarizes the queue for a checkpoint, in linear time. Returns the queued bytes of each segment, by
     /// segment slot. Also returns the hashes and addresses of all queued tombstones, which the hash index may
     /// still hold.

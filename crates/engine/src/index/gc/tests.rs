@@ -36,6 +36,24 @@ fn take_older(garbage: &mut GarbageQueue, sequence: u64, limit: usize) -> Vec<Ex
 }
 
 #[test]
+fn the_versions_that_a_commit_has_replaced_are_found_until_they_are_taken() {
+    let mut garbage = GarbageQueue::default();
+    // The commits 10, 20 and 30 each replace seven versions, which fill several chunks.
+    for address in 7..28 {
+        garbage.push_older(Sequence(address / 7 * 10), extent(address, 1));
+    }
+    take_older(&mut garbage, 10, ALL);
+    garbage.relocate(Address::new(15), extent(99, 1));
+    let replaced =
+        |commit, limit| Vec::from_iter(garbage.replaced_by(Sequence(commit), limit).map(Address::get));
+    assert_eq!(replaced(20, 7), [14, 99, 16, 17, 18, 19, 20]);
+    assert_eq!(replaced(30, ALL), Vec::from_iter(21..28));
+    for (commit, limit) in [(10, ALL), (20, 6), (25, ALL), (40, ALL)] {
+        assert!(replaced(commit, limit).is_empty(), "{commit}");
+    }
+}
+
+#[test]
 fn garbage_is_taken_in_slices_up_to_the_oldest_snapshot() {
     let mut garbage = GarbageQueue::default();
     // Ten versions wait for the commits 10, 20, and so on up to 100.

@@ -31,7 +31,6 @@ pub(crate) use front_coding::{KEY_BYTES_MAX as LONG_KEY_BYTES, KeyDecoder, is_lo
 pub(crate) use long_keys::{Keys, Missing, SpaceKeys};
 pub(crate) use pointer::KeyChange;
 pub(crate) use seek::{Approach, Bounds, Target};
-pub(crate) use separators::partition;
 pub(crate) use sort::sort_positions;
 pub(crate) use sorted_run::Run;
 pub(crate) use sources::{List, Source, Sources};

@@ -11,8 +11,9 @@
 use std::ops::{Bound, Range};
 
 use super::list::RunList;
-use super::run::{Keys, Run, Source, is_long, partition};
+use super::run::{Keys, Run, Source, is_long};
 use crate::format::address::Address;
+use crate::index::binary_search::partition;
 
 impl RunList {
     /// Finds the newest version of a key that is not too new, with a binary search in each source. If all

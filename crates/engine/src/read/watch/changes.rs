@@ -11,6 +11,7 @@
 //!
 //! Invariant: the events of a commit contain exactly the changes to watched keys that its frame contains.
 
+use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use bytes::Bytes;
 use super::event::{WatchedChange, WatchedCommit};
 use crate::error::{Error, Result};
 use crate::format::keyspace::Keyspace;
-use crate::index::View;
+use crate::index::{ReplacedVersions, View};
 use crate::log::commit_search::CommitLocation;
 use crate::log::frame_reader::FrameReader;
 use crate::log::segment::Segment;
@@ -35,6 +36,9 @@ use crate::value::Value;
 const PART_CHANGES_MIN: usize = 4_096;
 /// The most changes in a later part.
 const PART_CHANGES_MAX: usize = 1 << 20;
+
+/// A seek in the ordered index costs as much as reading about this many of the versions that a commit has replaced.
+const REPLACED_PER_SEEK: usize = 8;
 
 /// The segment and the offset at which to look for the frame of a commit first: the end of the previous
 /// commit.
@@ -280,12 +284,17 @@ impl StoreState {
         // The state right before the commit, with the deadlines judged at the time of the commit.
         let view =
             View { sequence: Sequence(commit.sequence.0 - 1), tail: location.log_offset, time: commit.time };
-        if self.pins.history().is_none() {
-            // The group leader begins the history only after it has published the commit, so this watch may
-            // come first. A trim to sequence 0 requests no move, and begins the history.
-            self.trim_history(Sequence(0))?;
+        let pin = || self.pins.pin_in_history(view, self.time.now());
+        let mut is_pinned = pin();
+        if !is_pinned {
+            if self.pins.history().is_none() {
+                // The group leader begins the history only after it has published the commit, so this watch may
+                // come first. A trim to sequence 0 requests no move, and begins the history.
+                self.trim_history(Sequence(0))?;
+            }
+            is_pinned = pin();
         }
-        if !self.pins.pin_in_history(view, self.time.now()) {
+        if !is_pinned {
             let is_replayed = self.replays_for_feed(commit.sequence);
             let Some(replayed) = is_replayed.then(|| self.replayed.cached(commit.sequence)).flatten() else {
                 return Ok(false);
@@ -307,26 +316,56 @@ impl StoreState {
     ) -> Result<()> {
         // Maps each key to its latest change so far. If a commit changes a key twice, the first change made
         // the previous value of the second.
-        let mut last_change: HashMap<Bytes, usize> = HashMap::new();
-        for position in 0..commit.changes.len() {
-            let key = commit.changes[position].key.clone();
-            let look_up = || Ok(self.look_up(keyspace, Target::Key(&key), view));
-            let earlier_position =
-                if commit.changes.len() > 1 { last_change.insert(key.clone(), position) } else { None };
-            let previous = if let Some(earlier_position) = earlier_position {
-                let earlier = &commit.changes[earlier_position];
-                let is_live = earlier.deadline.is_none_or(|deadline| deadline > commit.time);
-                if is_live { earlier.value.clone() } else { None }
-            } else if let Some(earlier_value) = known.earlier_values.remove(&key) {
+        let mut last_change = HashMap::new();
+        let has_several = commit.changes.len() > 1;
+        let lookups = known.creates_key.iter().filter(|creates_key| !**creates_key).count();
+        let replaced = match lookups {
+            0 => ReplacedVersions::default(),
+            _ => self.index.replaced_after(view, REPLACED_PER_SEEK * lookups),
+        };
+        for (change, creates_key) in commit.changes.iter_mut().zip(known.creates_key) {
+            let WatchedChange { key, value, deadline, previous } = change;
+            let earlier = if has_several { last_change.insert(&key[..], (&*value, *deadline)) } else { None };
+            *previous = if let Some((earlier_value, earlier_deadline)) = earlier {
+                let is_live = earlier_deadline.is_none_or(|deadline| deadline > commit.time);
+                if is_live { earlier_value.clone() } else { None }
+            } else if let Some(earlier_value) = known.earlier_values.remove(&key[..]) {
                 earlier_value
-            } else if known.creates_key[position] {
-                debug_assert!(matches!(look_up(), Ok(None)), "a first version has no previous one");
+            } else if creates_key {
+                debug_assert!(
+                    self.look_up(keyspace, Target::Key(key), view).is_none(),
+                    "a first version has no previous one"
+                );
                 None
             } else {
-                self.read_with_retry(look_up, |hit| self.value_of(hit))?
+                self.previous_value(keyspace, key, view, &replaced)?
             };
-            commit.changes[position].previous = previous;
         }
         Ok(())
+    }
+
+    /// The value of `key` in the pinned `view`. `replaced` belongs to the commit after that view.
+    fn previous_value(
+        &self,
+        keyspace: Keyspace,
+        key: &[u8],
+        view: View,
+        replaced: &ReplacedVersions,
+    ) -> Result<Option<Value>> {
+        let seek = || self.look_up(keyspace, Target::Key(key), view);
+        let found = self.look_up_replaced(keyspace, key, replaced);
+        #[cfg(debug_assertions)]
+        if let Some(found) = &found
+            && let Some(sought) = seek()
+            && let (Ok(found), Ok(sought)) = (self.value_of(found), self.value_of(&sought))
+        {
+            assert!(
+                found[..] == sought[..],
+                "the garbage queue and the ordered index have the same previous version"
+            );
+        }
+        // Only the first attempt may use it. A second one means that compaction has moved the entry.
+        let found = Cell::new(found);
+        self.read_with_retry(|| Ok(found.take().or_else(seek)), |hit| self.value_of(hit))
     }
 }

@@ -12,8 +12,9 @@
 
 use super::{Cursor, Row, Stale};
 use crate::format::address::Address;
+use crate::index::binary_search::partition;
 use crate::index::ordered::list::RunList;
-use crate::index::ordered::run::{KeyDecoder, Keys, is_long, partition};
+use crate::index::ordered::run::{KeyDecoder, Keys, is_long};
 
 /// A key with fewer versions than this is not worth a binary search.
 const SEARCHED_VERSIONS_MIN: usize = 4;

@@ -19,6 +19,7 @@ use std::ops::Range;
 
 use super::front_coding::{CodedKeys, KeyDecoder, key_word, shared};
 use crate::env::prefetch_all;
+use crate::index::binary_search::partition;
 
 /// The number of children of a node.
 const FAN_OUT: usize = 16;
@@ -173,19 +174,6 @@ fn words_below(words: &[u64; FAN_OUT - 1], word: u64) -> usize {
 fn equal_words(words: &[u64], range: Range<usize>, word: u64) -> Range<usize> {
     let start = range.start;
     start..start + words[range].iter().take_while(|other| **other == word).count()
-}
-
-/// The first index in `range` for which `is_before` is false. It must be true for all earlier indices.
-pub(crate) fn partition(mut range: Range<usize>, mut is_before: impl FnMut(usize) -> bool) -> usize {
-    while !range.is_empty() {
-        let middle = range.start.midpoint(range.end);
-        if is_before(middle) {
-            range.start = middle + 1;
-        } else {
-            range.end = middle;
-        }
-    }
-    range.start
 }
 
 #[cfg(all(test, not(loom)))]

@@ -15,11 +15,12 @@ use super::builder::RunBuilder;
 use super::front_coding::{BLOCK, KeyDecoder};
 use super::pointer::KeyChange;
 use super::seek::{Approach, Target};
-use super::separators::{Descent, partition};
+use super::separators::Descent;
 use super::sorted_run::Run;
 use crate::env::{Scratch, will_read};
 use crate::format::bytes::length_u64;
 use crate::format::checkpoint::SectionKind;
+use crate::index::binary_search::partition;
 use crate::index::version::VersionKind;
 use crate::log::checkpoint::reader::Checkpoint;
 
