@@ -5,7 +5,7 @@
 //!
 //! | step | answers |
 //! | --- | --- |
-//! | the [`short`] path | nearly all reads; in a reader process at its second attempt |
+//! | the [`short`] path | nearly all reads |
 //! | `decode_candidate` | compressed values, rival candidates, range tombstones, unverified keys, and reads from a disk |
 //! | `lookup.rs` | older versions, expired keys, long values, several entries with one hash, and damage |
 //!
@@ -20,7 +20,7 @@ mod short;
 
 use bytes::Bytes;
 
-use self::short::{Answer, Found, Need};
+use self::short::{Answer, Found, Need, Pages};
 use super::entry::EntryInfo;
 use super::lookup::{Hit, Target};
 use super::snapshot::PinnedView;
@@ -52,6 +52,7 @@ pub(crate) struct PointReader<'a> {
     keyspace: Keyspace,
     /// A pinned view; `None` for the published state.
     view: Option<&'a View>,
+    pages: Pages,
 }
 
 #[derive(Debug)]
@@ -90,13 +91,19 @@ impl<'a> PointReader<'a> {
     /// Reads the published state.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn now(state: &'a StoreState, keyspace: Keyspace) -> Self {
-        Self { state, keyspace, view: None }
+        Self { state, keyspace, view: None, pages: Pages::InMemory }
+    }
+
+    /// [`Self::now`] for a process that may leave the hash index in the checkpoint, to share it with others.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn now_in_shared_index(state: &'a StoreState, keyspace: Keyspace) -> Self {
+        Self { pages: Pages::All, ..Self::now(state, keyspace) }
     }
 
     /// Reads a pinned view.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn at(pinned: &'a PinnedView) -> Self {
-        Self { state: &pinned.state, keyspace: pinned.keyspace, view: Some(&pinned.view) }
+        Self { view: Some(&pinned.view), ..Self::now(&pinned.state, pinned.keyspace) }
     }
 
     #[cfg_attr(optimized, inline(always))]
@@ -186,16 +193,13 @@ impl<'a> PointReader<'a> {
             move |answer| match answer {
                 Answer::Live(_) => Ok(true),
                 Answer::Absent => Ok(false),
-                Answer::Unsure => self.cold_call(target, Self::contains_by_later_steps),
+                Answer::Unsure => self.cold_call(target, Self::contains_by_general_path),
             },
         )
     }
 
-    /// Whether a target exists, after the first attempt of the short path has failed.
-    fn contains_by_later_steps(self, target: Target<'_>) -> Result<bool> {
-        if let Some(found) = self.shared_short_path(target, Need::Header, |_| ()) {
-            return Ok(found.is_some());
-        }
+    /// Whether a target exists, by the general path.
+    fn contains_by_general_path(self, target: Target<'_>) -> Result<bool> {
         if let Some(found) = self.decode_candidate(target, Need::Header, |_| Some(())) {
             return self.state.lifecycle.check_open().map(|()| found.is_some());
         }
@@ -220,14 +224,9 @@ impl<'a> PointReader<'a> {
         }
     }
 
-    /// A value for which the first attempt of the short path has failed.
+    /// A value, by the general path alone. `get` gives the same result, and tries the short path first.
     #[inline(never)]
     fn value(self, target: Target<'_>) -> Result<Option<Value>> {
-        let hold =
-            |found: Found<'_>| Value::held(found.map, found.start, found.length).with_key_hash(target.hash());
-        if let Some(value) = self.shared_short_path(target, Need::Value, hold) {
-            return Ok(value);
-        }
         self.state.lifecycle.check_open()?;
         let read = |entry: &Entry<'_>| Some(self.verified(entry, target.hash())?.into_value());
         match self.decode_candidate(target, Need::Value, read) {
@@ -293,15 +292,19 @@ impl<'a> PointReader<'a> {
     /// A part of the header of a target, by the short path.
     #[cfg_attr(optimized, inline(always))]
     fn short_header<T>(self, target: Target<'_>, part: impl FnOnce(Found<'_>) -> T) -> FastAnswer<T> {
-        self.short_path(target, target.hash(), Need::Header, |answer| answer.map(part))
+        self.short_path(target, target.hash(), Need::Header, |answer| match answer {
+            Answer::Live(found) => Some(Some(part(found))),
+            Answer::Absent => Some(None),
+            Answer::Unsure => None,
+        })
     }
 
     /// Makes a call of the general path. The reader is built again inside it, so that the short path need not keep
     /// it in memory.
     #[cfg_attr(optimized, inline(always))]
     fn cold_call<T>(self, target: Target<'_>, call: impl FnOnce(Self, Target<'_>) -> T) -> T {
-        let Self { state, keyspace, view } = self;
-        target.cold_call(move |target| call(Self { state, keyspace, view }, target))
+        let Self { state, keyspace, view, .. } = self;
+        target.cold_call(move |target| call(Self { view, ..Self::now(state, keyspace) }, target))
     }
 
     /// The first step of the general path, which needs no lock either. It decodes a candidate of any form, and passes

@@ -11,7 +11,7 @@
 //!
 //! Invariant: whenever it answers, the general path would give the same answer.
 
-use super::{FastAnswer, PointReader};
+use super::PointReader;
 use crate::env::{StoreMap, ignores_hint, will_read_value};
 use crate::format::address::Address;
 use crate::format::bytes::{u32_at, u64_at};
@@ -43,8 +43,8 @@ pub(super) enum Need {
 }
 
 /// The pages of the hash index in which the path looks for a candidate.
-#[derive(Clone, Copy)]
-enum Pages {
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Pages {
     /// These need no call, which would make every read longer.
     InMemory,
     /// Also those that are only in the checkpoint.
@@ -56,17 +56,6 @@ pub(super) enum Answer<'a> {
     Absent,
     /// The general path must decide.
     Unsure,
-}
-
-impl<'a> Answer<'a> {
-    #[cfg_attr(optimized, inline(always))]
-    pub(super) fn map<T>(self, part: impl FnOnce(Found<'a>) -> T) -> FastAnswer<T> {
-        match self {
-            Self::Live(found) => Some(Some(part(found))),
-            Self::Absent => Some(None),
-            Self::Unsure => None,
-        }
-    }
 }
 
 /// A live entry.
@@ -90,38 +79,12 @@ impl PointReader<'_> {
         need: Need,
         finish: impl FnOnce(Answer<'_>) -> R,
     ) -> R {
-        self.short_path_in(Pages::InMemory, target, key_hash, need, finish)
-    }
-
-    /// The second attempt of a reader process, which leaves the hash index in the checkpoint to share it with others.
-    #[cfg_attr(optimized, inline(always))]
-    pub(super) fn shared_short_path<T>(
-        self,
-        target: Target<'_>,
-        need: Need,
-        part: impl FnOnce(Found<'_>) -> T,
-    ) -> FastAnswer<T> {
-        if !self.state.lifecycle.is_read_only() {
-            return None;
-        }
-        self.short_path_in(Pages::All, target, target.hash(), need, |answer| answer.map(part))
-    }
-
-    #[cfg_attr(optimized, inline(always))]
-    fn short_path_in<R>(
-        self,
-        pages: Pages,
-        target: Target<'_>,
-        key_hash: u64,
-        need: Need,
-        finish: impl FnOnce(Answer<'_>) -> R,
-    ) -> R {
         let sequence_before = matches!(target, Target::Hash(_)).then(|| self.guard_sequence(target));
         let is_undisturbed = || sequence_before.is_none_or(|before| before == self.guard_sequence(target));
         'unsure: {
             // During the probe, a close may release the index, and the store's first hash-only entry may arrive.
             let is_reliable = || self.state.lifecycle.is_open() & !self.may_be_shadowed(target);
-            match self.probe(pages, target, key_hash) {
+            match self.probe(target, key_hash) {
                 // A thread that reads from a disk has to request its pages, which the general path does.
                 Probe::At(address) if is_reliable() && ignores_hint() => {
                     let Some(table) = self.state.log.segments.lend() else { break 'unsure };
@@ -143,14 +106,14 @@ impl PointReader<'_> {
 
     /// The candidate of a target.
     #[cfg_attr(optimized, inline(always))]
-    fn probe(self, pages: Pages, target: Target<'_>, key_hash: u64) -> Probe {
+    fn probe(self, target: Target<'_>, key_hash: u64) -> Probe {
         let index = &self.state.index;
         if index.has_range_tombstones() {
             std::hint::cold_path();
             return Probe::Unsure;
         }
         let hash = self.keyspace.mixed(key_hash);
-        match (target, pages) {
+        match (target, self.pages) {
             (Target::Hash(_), _) => index.only_candidate(hash),
             (_, Pages::InMemory) => index.first_candidate_in_memory(hash),
             (_, Pages::All) => index.first_candidate(hash),
@@ -300,5 +263,7 @@ fn is_valid(segment: &Segment, offset: u64, start: u64, length: u64, policy: Ver
 /// Whether the view has a keyspace, which may have been dropped.
 #[inline(never)]
 fn is_visible(state: &StoreState, keyspace: Keyspace, view: Option<&View>) -> bool {
-    state.namespaces.is_visible(keyspace, PointReader { state, keyspace, view }.timeless_view())
+    state
+        .namespaces
+        .is_visible(keyspace, PointReader { view, ..PointReader::now(state, keyspace) }.timeless_view())
 }
