@@ -112,8 +112,11 @@ impl Lines for MappedPage<'_> {
         let bytes = bytes.first_chunk().copied().unwrap_or_else(|| padded(bytes));
         let masks = &MASKS.as_flattened()[LINE_SLOTS - count..][..LINE_SLOTS];
         let (stored, _) = bytes.as_chunks::<ENTRY_BYTES>();
-        let mut words: Words =
-            std::array::from_fn(|slot| Slot(u64::from_le_bytes(stored[slot]) & masks[slot]));
+        // The compiler does not inline `array::from_fn` here.
+        let mut words: Words = [Slot::EMPTY; LINE_SLOTS];
+        for ((word, stored), mask) in words.iter_mut().zip(stored).zip(masks) {
+            word.0 = u64::from_le_bytes(*stored) & mask;
+        }
 
         // A closed line that is not full needs a deleted last slot. The multiplication avoids a branch.
         let needs_deleted_mark = start.is_closed() & (count < LINE_SLOTS);
