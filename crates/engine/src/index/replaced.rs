@@ -3,7 +3,10 @@
 //! The garbage queue lists them by commit until no view can see them. That spares a seek in each run of the ordered
 //! index, which would take longer than the rest of an event.
 //!
-//! Invariant: a version that is found here is the one that [`Index::find`] returns. A miss says nothing.
+//! The queue may also have a version of a deleted range whose tombstone has left the index, so that it looks live. A caller
+//! must therefore know that its key was live before the commit.
+//!
+//! Invariant: a version that is found for such a key is the one that [`Index::find`] returns. A miss says nothing.
 
 use super::entries::Entries;
 use super::state::Index;
@@ -40,7 +43,7 @@ impl<E: Entries> Index<E> {
         ReplacedVersions(versions)
     }
 
-    /// The version of a key among `replaced`.
+    /// The version among `replaced` of a key that was live before their commit.
     pub(crate) fn find_replaced(
         &self,
         replaced: &ReplacedVersions,

@@ -118,7 +118,7 @@ impl StoreState {
         }
     }
 
-    /// [`Self::look_up`] of a key among the versions that a commit has replaced. `None` says nothing about the key.
+    /// [`Self::look_up`] among the versions that a commit has replaced, for a key that was live before it. `None` says nothing.
     pub(crate) fn look_up_replaced(
         &self,
         keyspace: Keyspace,

@@ -65,14 +65,21 @@ pub(super) enum CommitLookup {
     PreviousNotRetained,
 }
 
+/// What an entry says about its key before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Before {
+    Absent,
+    Live,
+    Unknown,
+}
+
 /// A change whose value has not been read yet.
 struct UnreadChange {
     key: Bytes,
     /// The offset of the entry in its segment; `None` for a delete.
     entry_offset: Option<u64>,
     deadline: Option<Timestamp>,
-    /// Whether the entry says that its key was absent.
-    creates_key: bool,
+    before: Before,
 }
 
 /// The result of one pass over the frame of a commit.
@@ -96,8 +103,8 @@ type EarlierValues = HashMap<Bytes, Option<Value>>;
 #[derive(Default)]
 struct KnownPrevious {
     earlier_values: EarlierValues,
-    /// For each change, whether its key was absent.
-    creates_key: Vec<bool>,
+    /// One item for each change.
+    before: Vec<Before>,
 }
 
 /// The next event of a commit, without previous values.
@@ -131,7 +138,7 @@ impl ChangeReader<'_> {
         let (unread, change_count) = self.select(|number, _| window.contains(&number))?;
         let mut known = KnownPrevious::default();
         if options.with_previous {
-            known.creates_key.extend(unread.iter().map(|change| change.creates_key));
+            known.before.extend(unread.iter().map(|change| change.before));
             if reported > 0 {
                 known.earlier_values = self.earlier_values(reported, &unread)?;
             }
@@ -165,11 +172,16 @@ impl ChangeReader<'_> {
                 MergedChange::Deleted(key) if !self.keys.contains(key) => return,
                 MergedChange::Deleted(key) if is_kept(change_count, key) => {
                     let key = Bytes::copy_from_slice(key);
-                    kept.push(UnreadChange { key, entry_offset: None, deadline: None, creates_key: false });
+                    kept.push(UnreadChange {
+                        key,
+                        entry_offset: None,
+                        deadline: None,
+                        before: Before::Unknown,
+                    });
                 }
                 MergedChange::Ordinary(change) if is_kept(change_count, &change.key) => {
                     // A put within a range tombstone of its own commit stores no key revision, even if it comes first.
-                    kept.push(UnreadChange { creates_key: false, ..change });
+                    kept.push(UnreadChange { before: Before::Unknown, ..change });
                 }
                 MergedChange::Deleted(_) | MergedChange::Ordinary(_) => {}
             }
@@ -196,14 +208,16 @@ impl ChangeReader<'_> {
                 let key = Bytes::copy_from_slice(key);
                 let entry_offset = (!entry_header.is_tombstone()).then_some(layout.start);
                 // A first version stores no key revision.
-                let creates_key = location.header.records_revisions
-                    && entry_offset.is_some()
-                    && entry_header.revision.is_none();
+                let before = match entry_header.revision {
+                    _ if !location.header.records_revisions || entry_offset.is_none() => Before::Unknown,
+                    None => Before::Absent,
+                    Some(_) => Before::Live,
+                };
                 scan.changes.push(UnreadChange {
                     key,
                     entry_offset,
                     deadline: entry_header.deadline,
-                    creates_key,
+                    before,
                 });
                 scan.entry_numbers.push(entry_number);
             }
@@ -318,12 +332,12 @@ impl StoreState {
         // the previous value of the second.
         let mut last_change = HashMap::new();
         let has_several = commit.changes.len() > 1;
-        let lookups = known.creates_key.iter().filter(|creates_key| !**creates_key).count();
+        let lookups = known.before.iter().filter(|before| **before == Before::Live).count();
         let replaced = match lookups {
             0 => ReplacedVersions::default(),
             _ => self.index.replaced_after(view, REPLACED_PER_SEEK * lookups),
         };
-        for (change, creates_key) in commit.changes.iter_mut().zip(known.creates_key) {
+        for (change, before) in commit.changes.iter_mut().zip(known.before) {
             let WatchedChange { key, value, deadline, previous } = change;
             let earlier = if has_several { last_change.insert(&key[..], (&*value, *deadline)) } else { None };
             *previous = if let Some((earlier_value, earlier_deadline)) = earlier {
@@ -331,41 +345,20 @@ impl StoreState {
                 if is_live { earlier_value.clone() } else { None }
             } else if let Some(earlier_value) = known.earlier_values.remove(&key[..]) {
                 earlier_value
-            } else if creates_key {
+            } else if before == Before::Absent {
                 debug_assert!(
                     self.look_up(keyspace, Target::Key(key), view).is_none(),
                     "a first version has no previous one"
                 );
                 None
             } else {
-                self.previous_value(keyspace, key, view, &replaced)?
+                let found = (before == Before::Live).then(|| self.look_up_replaced(keyspace, key, &replaced));
+                // Only the first attempt may use it. A second one means that compaction has moved the entry.
+                let found = Cell::new(found.flatten());
+                let look_up = || Ok(found.take().or_else(|| self.look_up(keyspace, Target::Key(key), view)));
+                self.read_with_retry(look_up, |hit| self.value_of(hit))?
             };
         }
         Ok(())
-    }
-
-    /// The value of `key` in the pinned `view`. `replaced` belongs to the commit after that view.
-    fn previous_value(
-        &self,
-        keyspace: Keyspace,
-        key: &[u8],
-        view: View,
-        replaced: &ReplacedVersions,
-    ) -> Result<Option<Value>> {
-        let seek = || self.look_up(keyspace, Target::Key(key), view);
-        let found = self.look_up_replaced(keyspace, key, replaced);
-        #[cfg(debug_assertions)]
-        if let Some(found) = &found
-            && let Some(sought) = seek()
-            && let (Ok(found), Ok(sought)) = (self.value_of(found), self.value_of(&sought))
-        {
-            assert!(
-                found[..] == sought[..],
-                "the garbage queue and the ordered index have the same previous version"
-            );
-        }
-        // Only the first attempt may use it. A second one means that compaction has moved the entry.
-        let found = Cell::new(found);
-        self.read_with_retry(|| Ok(found.take().or_else(seek)), |hit| self.value_of(hit))
     }
 }
