@@ -128,7 +128,12 @@ impl Membership {
             // The reason why this round has failed, for the warning.
             let mut why = "--join names no other node".to_owned();
             for address in seeds.addresses.iter().filter(|address| **address != own_address) {
-                match self.ask_to_join(address, seeds).await {
+                let answer = self.ask_to_join(address, seeds).await;
+                // An invitation has overtaken the request. If the node was removed since, the answer has another id.
+                if self.node.me.now().stage != Stage::Waiting {
+                    return Ok(());
+                }
+                match answer {
                     Ok(answer) => return self.enter(&answer.cluster_id, answer.node_id).await,
                     Err(error) if is_final(&error) => return Err(error),
                     Err(error) => why = format!("{address}: {error}"),

@@ -1,4 +1,4 @@
-//! Tests of a cluster whose founding was interrupted.
+//! Tests of a founding that was interrupted, and of a join that was overtaken.
 
 use pentad_testkit::{PATIENCE, free_address};
 use pentad_traits::ClientApi as _;
@@ -50,6 +50,37 @@ async fn f23_a_node_that_was_stopped_amid_a_bootstrap_goes_on_with_the_same_memb
     let nodes = [start("a", &addresses[0]), start("b", &addresses[1])];
     nodes[0].ready(PATIENCE).await.unwrap();
     assert_eq!(nodes[1].get("a").await.unwrap().as_deref(), Some(&b"1"[..]));
+    for node in &nodes {
+        node.shutdown().await;
+    }
+}
+
+/// Regression: a founder was invited and removed while its request to join was on its way. The late answer had another id,
+/// and made the node fail.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f23_an_invited_node_ignores_the_late_answer_to_its_own_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = |name: &str| Node::builder(dir.path().join(name)).listen(free_address());
+    let nodes = [builder("a").new_cluster(), builder("b").wait()].map(|builder| builder.start().unwrap());
+    nodes[0].ready(PATIENCE).await.unwrap();
+    let [leader, joiner] = nodes.each_ref().map(|node| Arc::clone(&node.raft().unwrap().membership));
+    let [seed, address] = nodes.each_ref().map(|node| node.address().unwrap().to_string());
+
+    let change = leader.changing.lock().await;
+    let holders = Arc::strong_count(&leader.changing);
+    let overtake = async {
+        // The request waits for the lock with a reference of its own.
+        while Arc::strong_count(&leader.changing) == holders {
+            env::sleep(Duration::from_millis(1)).await;
+        }
+        leader.invite(&address, 7, Promotion::Automatic).await.unwrap();
+        drop(change);
+    };
+    let join = joiner.join(Seeds { addresses: vec![seed], becomes_voter: true });
+    let (joined, ()) = env::timeout(PATIENCE, async { tokio::join!(join, overtake) }).await.unwrap();
+    joined.unwrap();
+    assert_eq!(joiner.node.me.now().node_id, 7);
+    drop((leader, joiner));
     for node in &nodes {
         node.shutdown().await;
     }
