@@ -65,7 +65,7 @@ pub(super) enum CommitLookup {
     PreviousNotRetained,
 }
 
-/// What an entry says about its key before it.
+/// The state of a key before a change, as far as the entry of that change shows it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Before {
     Absent,
