@@ -421,7 +421,7 @@ impl Options {
     /// beside the store, of which the system keeps the pages in use. Default: a sixteenth of the memory of
     /// the machine or its control group, at most 512 MiB; no limit for a store that is open for reading only.
     ///
-    /// The limit does not cover the hash index (12 to 23 bytes per key), which lets a `get` go straight to
+    /// The limit does not cover the hash index (10 to 25 bytes per key), which lets a `get` go straight to
     /// its entry. Nor does it cover arrays below 1 MiB, some megabytes for the newest deadlines and older
     /// versions, and one bit per 8 bytes of the segments that were read.
     ///

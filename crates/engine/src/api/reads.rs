@@ -420,7 +420,7 @@ impl Store {
 
     #[inline(never)]
     fn read_any_point<N, T>(&self, name: N, read: impl FnOnce(PointReader<'_>, N) -> T) -> T {
-        read(PointReader::now_in_shared_index(&self.state(), self.keyspace), name)
+        read(PointReader::now(&self.state(), self.keyspace).in_shared_index(), name)
     }
 }
 

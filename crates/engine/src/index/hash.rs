@@ -1,5 +1,5 @@
 //! The hash index: a hash table from the 64-bit hash of a key to the address of its newest entry. It takes
-//! about twelve bytes for each key.
+//! about fourteen bytes for each key.
 //!
 //! The table never sees keys. An *entry* of the table fills one slot with an address and a few bits of the
 //! hash, the *fingerprint*. The caller reads the log at that address and compares the key. The callers ensure
@@ -14,6 +14,8 @@
 //!   another key.
 //! - The lowest six bits choose the *home line* among the 64 *lines* of the page. A line is a cache line of
 //!   eight slots. If it is full, the entry goes into one of the next lines, wrapping around.
+//!
+//! Each home line has a small [`filter`], with which the fast paths rule out most absent keys.
 //!
 //! Sixteen pages form a *group*. The table allocates whole groups, which never move ([`directory`]).
 //!
@@ -71,6 +73,7 @@ mod changes;
 mod chunks;
 mod directory;
 mod encoding;
+mod filter;
 mod freeze;
 mod mapped;
 mod page;

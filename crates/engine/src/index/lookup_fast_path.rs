@@ -22,6 +22,7 @@
 //! | `first_candidate_in_memory` | the same, or gives up | is the short path of reads |
 //! | `candidate_after_others` | the first that may have the key | could not use the first candidate |
 //! | `only_candidate` | a candidate that has no rival | has only a hash, and no key to compare |
+//! | `only_candidate_in_memory` | the same, or gives up | is the short path of reads |
 //!
 //! Invariant: every answer of the fast path is correct. It leaves uncertain cases to [`Index::see_newest`]:
 //! damage, long values, hash-only entries, a split of the page in progress, and collision buckets.
@@ -231,6 +232,22 @@ impl<E: Entries> Index<E> {
     /// The only entry that may have this hash. The result is unsure if there are several.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn only_candidate(&self, hash: u64) -> Probe {
+        match self.only_candidate_in_memory(hash) {
+            Probe::Unsure => self.only_of_all_candidates(hash),
+            only => only,
+        }
+    }
+
+    /// [`Self::only_candidate`] without a call, and so without a read of the log.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn only_candidate_in_memory(&self, hash: u64) -> Probe {
+        let only = self.slots.only_in_memory(hash);
+        // The other keys of the hash may have moved into a collision bucket.
+        if self.buckets.may_have(hash) { Probe::Unsure } else { only }
+    }
+
+    #[inline(never)]
+    fn only_of_all_candidates(&self, hash: u64) -> Probe {
         let mut count = 0;
         let mut last = None;
         self.slots.candidates(hash, |address| {
@@ -239,7 +256,6 @@ impl<E: Entries> Index<E> {
         });
         let only = if count > 1 { self.only_among_several(hash) } else { last };
         match only {
-            // The other keys of the hash may have moved into a collision bucket.
             _ if self.buckets.may_have(hash) => Probe::Unsure,
             Some(address) => Probe::At(address),
             None if count == 0 => Probe::Absent,

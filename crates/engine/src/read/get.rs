@@ -94,10 +94,10 @@ impl<'a> PointReader<'a> {
         Self { state, keyspace, view: None, pages: Pages::InMemory }
     }
 
-    /// [`Self::now`] for a process that may leave the hash index in the checkpoint, to share it with others.
+    /// This reader for a process that may leave the hash index in the checkpoint, to share it with others.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn now_in_shared_index(state: &'a StoreState, keyspace: Keyspace) -> Self {
-        Self { pages: Pages::All, ..Self::now(state, keyspace) }
+    pub(crate) fn in_shared_index(self) -> Self {
+        Self { pages: Pages::All, ..self }
     }
 
     /// Reads a pinned view.

@@ -30,19 +30,19 @@ const FIELD_BITS: u32 = 13;
 /// the result are both set if word `n` matches, because that is the mask that SSE2 gives. A field of 0, as in
 /// an empty slot, has no end bit and never matches.
 #[inline]
-pub(crate) fn matching_fields(words: &[u64; 8], wanted: u16) -> u16 {
+pub(crate) fn matching_fields(words: &[u64; 8], wanted: u16) -> u32 {
     compare(words, Some(wanted))
 }
 
 /// Like [`matching_fields`], but for the words whose field is 0.
 #[inline]
-pub(crate) fn zero_fields(words: &[u64; 8]) -> u16 {
-    !compare(words, None)
+pub(crate) fn zero_fields(words: &[u64; 8]) -> u32 {
+    compare(words, None) ^ 0xffff
 }
 
 /// Without a `wanted` fingerprint nothing differs, so each field with an end bit matches.
 #[inline]
-fn compare(words: &[u64; 8], wanted: Option<u16>) -> u16 {
+fn compare(words: &[u64; 8], wanted: Option<u16>) -> u32 {
     #[cfg(any(
         all(target_arch = "x86_64", target_feature = "sse2"),
         all(target_arch = "aarch64", target_feature = "neon")
@@ -65,7 +65,7 @@ fn compare(words: &[u64; 8], wanted: Option<u16>) -> u16 {
 #[cfg(all(target_arch = "x86_64", target_feature = "sse2"))]
 #[target_feature(enable = "sse2")]
 #[inline]
-fn match_vector(words: &[u64; 8], wanted: Option<u16>) -> u16 {
+fn match_vector(words: &[u64; 8], wanted: Option<u16>) -> u32 {
     use std::arch::x86_64::{
         __m128i, _mm_add_epi16, _mm_and_si128, _mm_castps_si128, _mm_castsi128_ps, _mm_cmpgt_epi16,
         _mm_movemask_epi8, _mm_packs_epi32, _mm_set_epi64x, _mm_set1_epi16, _mm_setzero_si128,
@@ -91,13 +91,13 @@ fn match_vector(words: &[u64; 8], wanted: Option<u16>) -> u16 {
     // Twice a field fits into 15 bits, so a signed comparison is correct.
     let matching = _mm_cmpgt_epi16(_mm_add_epi16(end_bits, end_bits), differing);
     // The mask takes one bit from each byte, which makes two bits for each lane.
-    u16::try_from(_mm_movemask_epi8(matching)).expect("sixteen bits, one for each byte")
+    _mm_movemask_epi8(matching).cast_unsigned()
 }
 
 #[cfg(all(target_arch = "aarch64", target_feature = "neon"))]
 #[target_feature(enable = "neon")]
 #[inline]
-fn match_vector(words: &[u64; 8], wanted: Option<u16>) -> u16 {
+fn match_vector(words: &[u64; 8], wanted: Option<u16>) -> u32 {
     use std::arch::aarch64::{
         vaddq_u16, vaddvq_u16, vandq_u16, vcgtq_u16, vcombine_u16, vcreate_u16, vdupq_n_u16, veorq_u16,
         vshrq_n_u16, vsubq_u16, vuzp2q_u16,
@@ -115,7 +115,7 @@ fn match_vector(words: &[u64; 8], wanted: Option<u16>) -> u16 {
     // NEON has no instruction for a mask. Lane `n` of this constant is `0b11 << (2 * n)`, so the sum of the
     // matching lanes is the result.
     let result_bits = pair(0x00c0_0030_000c_0003, 0xc000_3000_0c00_0300);
-    vaddvq_u16(vandq_u16(matching, result_bits))
+    vaddvq_u16(vandq_u16(matching, result_bits)).into()
 }
 
 #[cfg(any(
@@ -125,7 +125,7 @@ fn match_vector(words: &[u64; 8], wanted: Option<u16>) -> u16 {
         all(target_arch = "aarch64", target_feature = "neon")
     ))
 ))]
-fn match_scalar(words: &[u64; 8], wanted: Option<u16>) -> u16 {
+fn match_scalar(words: &[u64; 8], wanted: Option<u16>) -> u32 {
     let mut mask = 0;
     // The last word comes first, so that its bits end up highest.
     for word in words.iter().rev() {

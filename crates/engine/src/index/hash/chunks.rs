@@ -1,4 +1,4 @@
-//! Allocates the memory of the hash index. Its directory asks for one group of pages at a time, 64 KiB.
+//! Allocates the memory of the hash index. Its directory asks for one group of pages at a time, 68 KiB.
 //!
 //! The first groups of a table are on the heap, because most tables are small. Later groups are cut from
 //! *chunks* of 2 MiB, which the system may back with huge pages. A lookup goes to a random page, so a large

@@ -2,7 +2,7 @@
 //!
 //! It has two levels. The root points to *leaves*, and a leaf points to groups of pages. Both are allocated
 //! at their first use. Every lookup reads the directory, and groups keep it small: at ten million keys it
-//! takes 30 KB, and stays in the cache.
+//! takes 130 KB, and stays in the cache.
 //!
 //! After an open, the pages are only in the mapped checkpoint, the *source*. A lookup can read a page there
 //! in place. The page is copied into memory before its first change, and by a lookup once `copy_on_lookup` was called.
@@ -64,8 +64,13 @@ const GROUPS_AHEAD: u64 = 16;
 /// A helper thread copies this many groups at a time, about 2 MiB.
 const GROUPS_AT_ONCE: usize = 32;
 
-/// The second level of the directory: the groups of consecutive pages. Each slab holds exactly one group.
-type Leaf = [OnceLock<Slab<Group>>; LEAF_GROUPS];
+/// The second level of the directory: the groups of consecutive pages.
+type Leaf = [Place; LEAF_GROUPS];
+
+/// The slab holds exactly one group. With this alignment, a lookup finds a place by a shift, and in one cache line.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Place(OnceLock<Slab<Group>>);
 
 /// The memory of a group of the checkpoint, which is filled page by page.
 #[derive(Debug)]
@@ -127,7 +132,7 @@ impl Directory {
         let leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]> = boxed(OnceLock::new);
         let memory_bytes = AtomicU64::new(length_u64(size_of_val(&*leaves) + size_of::<Leaf>()));
         Self {
-            first_leaf: boxed(OnceLock::new),
+            first_leaf: boxed(Place::default),
             leaves,
             memory_bytes,
             chunks: Chunks::default(),
@@ -161,13 +166,13 @@ impl Directory {
             Some(place) => place,
             None => self.later_place(number as u64)?,
         };
-        let group = likely_some!(likely_some!(place.get()).first());
+        let group = likely_some!(likely_some!(place.0.get()).first());
         Some(&group.pages[number % GROUP_PAGES])
     }
 
     /// The place of a page's group beyond the first leaf, if its leaf exists.
     #[cfg_attr(optimized, inline(always))]
-    fn later_place(&self, number: u64) -> Option<&OnceLock<Slab<Group>>> {
+    fn later_place(&self, number: u64) -> Option<&Place> {
         std::hint::cold_path();
         let PagePath { leaf, group, .. } = PagePath::of(number);
         Some(&self.leaves[leaf].get()?[group])
@@ -264,10 +269,10 @@ impl Directory {
         let PagePath { leaf, group, .. } = PagePath::of(pages.start);
         let new_leaf = || {
             self.account(size_of::<Leaf>());
-            boxed(OnceLock::new)
+            boxed(Place::default)
         };
         let leaf = if leaf == 0 { &self.first_leaf } else { self.leaves[leaf].get_or_init(new_leaf) };
-        let slab = leaf[group].get_or_init(|| {
+        let slab = leaf[group].0.get_or_init(|| {
             let Some(copy) = self.copy_of(number) else { return self.allocate_group() };
             self.will_read(pages.clone());
             for page in pages {

@@ -13,13 +13,17 @@
 //!   passed its line.
 //! - An entry moves only from the last slot of a line to another slot of that line, and is stored there
 //!   first. Readers load the last slot first, so they cannot miss it.
+//! - The [`Filter`] of a line admits an entry with that home before the entry is stored.
 //! - Only the writer stores, with `Release`. Every load is `Acquire`.
 
+use super::filter::Filter;
 use super::secret::Mixed;
 use super::slot::{FAR, Fingerprint, Slot, SlotMask};
-use crate::env::sync::atomic::{AtomicU64, Ordering};
+use super::table::Probe;
+use crate::env::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use crate::env::{prefetch, prefetch_lines};
 use crate::format::address::Address;
+use crate::likely::{likely_some, require};
 
 #[cfg(not(loom))]
 mod size {
@@ -27,7 +31,7 @@ mod size {
     pub(in crate::index::hash) const LINE_SLOTS: usize = 8;
     /// The number of hash bits that choose the home line.
     pub(in crate::index::hash) const LINE_BITS: u32 = 6;
-    /// A group has 64 KiB of pages.
+    /// A group has 64 KiB of slots.
     pub(in crate::index::hash) const GROUP_PAGES: usize = 16;
 }
 /// Small enough for a model checker to explore all interleavings.
@@ -54,10 +58,13 @@ pub(super) type Words = [Slot; LINE_SLOTS];
 #[repr(align(64))]
 struct Line([AtomicU64; LINE_SLOTS]);
 
-/// 4 KiB of slots. All zeros is an empty page.
+/// 4 KiB of slots, and their filters. All zeros is an empty page.
 #[derive(Debug)]
 #[cfg_attr(not(loom), derive(bytemuck::Zeroable))]
-pub(super) struct Page([Line; LINES]);
+pub(super) struct Page {
+    lines: [Line; LINES],
+    filters: [AtomicU32; LINES],
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotPosition {
@@ -160,12 +167,19 @@ pub(super) trait Lines {
     }
 }
 
+impl Lines for [Words; LINES] {
+    #[inline]
+    fn line(&self, line: usize) -> Words {
+        self[line]
+    }
+}
+
 impl Lines for Page {
     /// Loads the last slot first, so that an entry that moves out of it is not missed.
     #[inline]
     fn line(&self, line: usize) -> Words {
         let mut words = [Slot::EMPTY; LINE_SLOTS];
-        for (word, slot) in words.iter_mut().zip(&self.0[line].0).rev() {
+        for (word, slot) in words.iter_mut().zip(&self.lines[line].0).rev() {
             *word = Slot(slot.load(Ordering::Acquire));
         }
         words
@@ -179,33 +193,29 @@ impl Lines for Page {
     #[cfg_attr(optimized, inline(always))]
     fn first_with_position(&self, home: usize, fingerprint: Fingerprint) -> Option<(Address, SlotPosition)> {
         let home = home % LINES;
-        let mut line = home;
-        loop {
-            if let Some(slot) = fingerprint.last_among(&self.line(line)) {
-                let position = SlotPosition { line, slot: slot % LINE_SLOTS };
-                let found = self.load(position);
-                if found != Slot::EMPTY && found != Slot::DELETED {
-                    return Some((found.address(), position));
-                }
-                std::hint::cold_path();
-                // The entry has left its slot, perhaps for another one of this line.
-                continue;
-            }
-            std::hint::cold_path();
+        require!(self.filter(home).admits(fingerprint));
+        if let Some(found) = self.last_match(home, fingerprint) {
+            return Some(found);
+        }
+        std::hint::cold_path();
+        for line in (0..LINES).map(|distance| after(home, distance)) {
             // A line stays closed for as long as an entry has passed it, so this load may come last.
-            let is_open = self.load(SlotPosition { line, slot: LAST }).is_empty();
-            line = after(line, 1);
-            if is_open || line == home {
-                return None;
+            require!(!self.is_open(line));
+            if let Some(found) = self.last_match(after(line, 1), fingerprint) {
+                return Some(found);
             }
         }
+        None
     }
 }
 
 impl Page {
     #[cfg(loom)]
     pub(super) fn new() -> Self {
-        Self(std::array::from_fn(|_| Line(std::array::from_fn(|_| AtomicU64::new(Slot::EMPTY.0)))))
+        Self {
+            lines: std::array::from_fn(|_| Line(std::array::from_fn(|_| AtomicU64::new(Slot::EMPTY.0)))),
+            filters: std::array::from_fn(|_| AtomicU32::new(0)),
+        }
     }
 
     /// All slots. Only for the writer, or before the page is shared.
@@ -213,42 +223,108 @@ impl Page {
         std::array::from_fn(|line| self.line(line))
     }
 
-    /// Stores all slots. In each line the last slot comes last, so that an entry that leaves it is stored in
+    #[cfg_attr(optimized, inline(always))]
+    fn last_match(&self, line: usize, fingerprint: Fingerprint) -> Option<(Address, SlotPosition)> {
+        loop {
+            let slot = likely_some!(fingerprint.last_among(&self.line(line)));
+            let position = SlotPosition { line, slot: slot % LINE_SLOTS };
+            let found = self.load(position);
+            if found != Slot::EMPTY && found != Slot::DELETED {
+                return Some((found.address(), position));
+            }
+            // The entry has left its slot, perhaps for another one of this line.
+            std::hint::cold_path();
+        }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn is_open(&self, line: usize) -> bool {
+        self.load(SlotPosition { line, slot: LAST }).is_empty()
+    }
+
+    /// The only entry that matches a fingerprint. Unsure if there are several, or if the writer interferes.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn only(&self, home: usize, fingerprint: Fingerprint) -> Probe {
+        if !self.filter(home).admits(fingerprint) {
+            return Probe::Absent;
+        }
+        let mut only = Probe::Absent;
+        for line in (0..LINES).map(|distance| after(home, distance)) {
+            let mut matching = fingerprint.among(&self.line(line));
+            if let Some(slot) = matching.next() {
+                let found = self.load(SlotPosition { line, slot: slot % LINE_SLOTS });
+                if only != Probe::Absent || matching.next().is_some() || !fingerprint.matches(found) {
+                    std::hint::cold_path();
+                    return Probe::Unsure;
+                }
+                only = Probe::At(found.address());
+            }
+            if self.is_open(line) {
+                break;
+            }
+            std::hint::cold_path();
+        }
+        only
+    }
+
+    /// Stores all slots and filters. In each line the last slot comes last, so that an entry that leaves it is stored in
     /// its new slot first.
     pub(super) fn fill(&self, words: &[Words; LINES]) {
         for (line, slots) in words.iter().enumerate() {
+            self.set_filter(line, Filter::of(words, line));
             for (slot, word) in slots.iter().enumerate() {
                 self.store(SlotPosition { line, slot }, *word);
             }
         }
     }
 
-    /// Fetches a line into the cache.
     #[inline]
-    pub(super) fn prefetch(&self, line: usize) {
-        prefetch(&self.0[line]);
+    pub(super) fn filter(&self, home: usize) -> Filter {
+        Filter(self.filters[home % LINES].load(Ordering::Acquire))
     }
 
-    /// Also fetches the next line, into which this one overflows, unless that wraps around.
+    #[inline]
+    fn set_filter(&self, home: usize, filter: Filter) {
+        self.filters[home % LINES].store(filter.0, Ordering::Release);
+    }
+
+    /// Lets lookups of a fingerprint pass the filter of its home. Call this before an insertion.
+    #[inline]
+    pub(super) fn admit(&self, home: usize, fingerprint: Fingerprint) {
+        self.set_filter(home, self.filter(home).with(fingerprint));
+    }
+
+    /// Fetches a home line and its filter into the cache.
+    #[inline]
+    pub(super) fn prefetch(&self, home: usize) {
+        self.prefetch_filter(home);
+        prefetch(&self.lines[home % LINES]);
+    }
+
+    #[inline]
+    pub(super) fn prefetch_filter(&self, home: usize) {
+        prefetch(&self.filters[home % LINES]);
+    }
+
+    /// Fetches a line and the next one, into which it overflows, unless that wraps around.
     #[inline]
     pub(super) fn prefetch_pair(&self, line: usize) {
-        prefetch_lines::<2, _>(&self.0[line % LINES]);
+        prefetch_lines::<2, _>(&self.lines[line % LINES]);
     }
 
     #[inline]
     pub(super) fn load(&self, position: SlotPosition) -> Slot {
-        Slot(self.0[position.line].0[position.slot].load(Ordering::Acquire))
+        Slot(self.lines[position.line].0[position.slot].load(Ordering::Acquire))
     }
 
     #[inline]
     pub(super) fn store(&self, position: SlotPosition, slot: Slot) {
-        self.0[position.line].0[position.slot].store(slot.0, Ordering::Release);
+        self.lines[position.line].0[position.slot].store(slot.0, Ordering::Release);
     }
 
-    /// Removes an entry, and opens all lines that were closed only because of it.
-    pub(super) fn erase(&self, position: SlotPosition) {
+    /// Removes an entry with this home, and opens all lines that were closed only because of it.
+    pub(super) fn erase(&self, position: SlotPosition, home: usize) {
         let words = self.line(position.line);
-        let was_at_home = words[position.slot].distance() == 0;
         let is_line_full = words[LAST].is_entry();
 
         // The last slot is emptied first. So in a full line, its entry moves into the hole.
@@ -261,9 +337,10 @@ impl Page {
         }
 
         // Earlier lines may have been closed because the entry passed them, or because this line was closed.
-        if !was_at_home || was_opened {
+        if position.line != home || was_opened {
             self.open_lines_before(position.line);
         }
+        self.set_filter(home, Filter::of(self, home));
     }
 
     /// Walks back from `start` over the closed lines, and clears each deleted mark that no entry needs any

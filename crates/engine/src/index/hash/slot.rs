@@ -57,22 +57,23 @@ impl Fingerprint {
     /// A placeholder.
     pub(super) const ANY: Self = Self(0);
 
-    /// The fingerprint of a hash in a page that consumes `consumed` bits: the next 12 bits, and the end bit.
+    /// The fingerprint of a hash in a page that consumes `consumed` bits: the next 12 bits. No comparison reads the
+    /// 13th, whose place the end bit takes in a slot.
     #[inline]
     pub(super) fn new(mixed: Mixed, consumed: u32) -> Self {
-        Self::of_word(mixed.0 << consumed | 1 << FINGERPRINT_SHIFT)
+        Self((mixed.0 << consumed >> FINGERPRINT_SHIFT) as u16)
     }
 
-    /// The fingerprint in the upper bits of a word.
+    /// The first `count` bits.
     #[inline]
-    fn of_word(word: u64) -> Self {
-        Self((word >> FINGERPRINT_SHIFT) as u16)
+    pub(super) fn leading(self, count: u32) -> u32 {
+        u32::from(self.0) >> (FINGERPRINT_BITS - count)
     }
 
     /// The fingerprint at its place in a slot.
     #[inline]
     fn word(self) -> u64 {
-        u64::from(self.0) << FINGERPRINT_SHIFT
+        u64::from(self.0 | 1) << FINGERPRINT_SHIFT
     }
 
     /// Whether a slot holds an entry that matches this fingerprint.
@@ -87,12 +88,12 @@ impl Fingerprint {
     }
 
     /// The last slot of a line that matches this fingerprint.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn last_among(self, slots: &[Slot; LINE_SLOTS]) -> Option<usize> {
         // Either bit of a pair stands for its slot.
         let bit_pairs = cfg_select! {
             loom => self.among(slots).0,
-            _ => u32::from(matching_fields(&slots.map(|slot| slot.0), self.0)),
+            _ => matching_fields(&slots.map(|slot| slot.0), self.0),
         };
         Some(bit_pairs.checked_ilog2()? as usize / 2)
     }
@@ -121,11 +122,26 @@ impl SlotMask {
         }
     }
 
+    /// The entries of a line that are not at home, or have fewer than [`HASH_BITS_MIN`] bits. Each slot becomes a word
+    /// that looks like an entry in that case. That needs no comparison, so the compiler takes several slots at once.
+    #[inline]
+    pub(super) fn displaced_or_short(slots: &[Slot; LINE_SLOTS]) -> Self {
+        const LATER_BITS: u64 = FINGERPRINT_MASK & u64::MAX >> HASH_BITS_MIN;
+        let marks = slots.map(|Slot(word)| {
+            // The subtraction borrows from the first bits if the end bit is not among the later ones.
+            let first_bits_if_short =
+                (word & LATER_BITS).wrapping_sub(1) & word & !LATER_BITS & FINGERPRINT_MASK;
+            Slot(first_bits_if_short | (word & DISTANCE_MASK) << FINGERPRINT_BITS)
+        });
+        let all = 0x5555 >> (16 - 2 * LINE_SLOTS);
+        Self(Self::without_entry(&marks).0 ^ all)
+    }
+
     /// A vector comparison sets two bits for each slot. This keeps the lower bit of each pair.
     #[cfg(not(loom))]
     #[inline]
-    fn of_pairs(bit_pairs: u16) -> Self {
-        Self(u32::from(bit_pairs) & 0x5555)
+    fn of_pairs(bit_pairs: u32) -> Self {
+        Self(bit_pairs & 0x5555)
     }
 
     #[cfg(loom)]
@@ -169,8 +185,7 @@ impl Slot {
 
     /// An entry that lies `distance` lines after its home line.
     pub(super) fn new(fingerprint: Fingerprint, distance: usize, address: Address) -> Self {
-        let distance = u64::try_from(distance.min(FAR)).expect("a distance is small");
-        Self(fingerprint.word() | (distance << Address::BITS) | address.get())
+        Self(fingerprint.word() | address.get()).at_distance(distance)
     }
 
     #[inline]
@@ -198,15 +213,31 @@ impl Slot {
         HASH_BITS_MAX - (self.0 >> FINGERPRINT_SHIFT).trailing_zeros()
     }
 
+    /// The first `count` bits of the fingerprint, and whether its end bit comes after them.
+    #[inline]
+    pub(super) fn leading(self, count: u32) -> (u64, bool) {
+        (self.0 >> (u64::BITS - count), self.0 & FINGERPRINT_MASK & u64::MAX >> count != 0)
+    }
+
     /// Whether the next split moves the entry to the new page. The first bit of the fingerprint decides that.
+    #[inline]
     pub(super) fn moves(self) -> bool {
         self.0 >> 63 == 1
     }
 
     /// The entry after the split of its page: without the first bit of its fingerprint.
+    #[inline]
     pub(super) fn shifted(self) -> Self {
-        debug_assert!(self.hash_bits() > 1, "a fingerprint keeps at least one bit");
-        Self(((self.0 & FINGERPRINT_MASK) << 1) | (self.0 & !FINGERPRINT_MASK))
+        // Adding the fingerprint to itself doubles it.
+        Self(self.0.wrapping_add(self.0 & FINGERPRINT_MASK))
+    }
+
+    /// The [shifted](Self::shifted) slot in the old page and in the new page. One of them is empty.
+    #[inline]
+    pub(super) fn divided(self) -> [Self; 2] {
+        let ones_if_moving = (self.0.cast_signed() >> 63).cast_unsigned();
+        let Self(shifted) = self.shifted();
+        [Self(shifted & !ones_if_moving), Self(shifted & ones_if_moving)]
     }
 
     /// This entry with another fingerprint.
@@ -221,14 +252,16 @@ impl Slot {
     }
 
     /// This entry at another distance from its home.
+    #[inline]
     pub(super) fn at_distance(self, distance: usize) -> Self {
-        Self::new(Fingerprint::of_word(self.0), distance, self.address())
+        let distance = u64::try_from(distance.min(FAR)).expect("a distance is small");
+        Self((self.0 & !DISTANCE_MASK) | (distance << Address::BITS))
     }
 }
 
 #[cfg(all(test, not(loom)))]
 mod tests {
-    use super::{Fingerprint, HASH_BITS_MAX, Slot};
+    use super::{FINGERPRINT_SHIFT, Fingerprint, HASH_BITS_MAX, Slot};
     use crate::format::address::Address;
     use crate::index::hash::secret::Mixed;
     use pentad_testkit::{Random, spread};
@@ -251,8 +284,8 @@ mod tests {
                     // An entry with a shorter fingerprint that matches.
                     let dropped = u32::try_from(random.below(u64::from(HASH_BITS_MAX))).unwrap();
                     let hash_bits = (wanted.0 >> 1) >> dropped;
-                    let fingerprint = Fingerprint(((hash_bits << 1) | 1) << dropped);
-                    Slot::new(fingerprint, 0, Address::new(1 + random.below(1 << 47)))
+                    let fingerprint = u64::from(((hash_bits << 1) | 1) << dropped);
+                    Slot(fingerprint << FINGERPRINT_SHIFT | (1 + random.below(1 << 47)))
                 }
             });
             let one_by_one: Vec<usize> = (0..8).filter(|at| wanted.matches(slots[*at])).collect();

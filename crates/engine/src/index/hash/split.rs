@@ -4,19 +4,18 @@
 //! bits of its hash after those that chose the page.
 //!
 //! 1. [`Split::plan`] computes both pages. The first bit of each fingerprint decides whether the entry moves
-//!    to the new page or stays. The fingerprint then loses that bit.
+//!    to the new page or stays. The fingerprint then loses that bit. Nine in ten entries are in their home line, and
+//!    are planned a whole line at a time. The others follow one by one.
 //! 2. [`Split::fill`] stores the new page, and [`Split::rewrite`] stores the old one. The table calls both,
 //!    and changes its state after each.
 //!
 //! Invariants: the plan is complete before anything is stored, so a panic in a callback leaves the table
 //! unchanged. An entry that stays keeps its line. A line stays closed if such an entry has passed it. The new
-//! page is filled as if by insertions, so it has no deleted slot.
-
-use std::hint::select_unpredictable;
+//! page has no deleted slot.
 
 use super::page::{LAST, LINE_SLOTS, LINES, Lines, Page, Words, after, before, first_free, home, is_closed};
 use super::secret::Mixed;
-use super::slot::{FAR, Fingerprint, HASH_BITS_MIN, Slot};
+use super::slot::{FAR, Fingerprint, HASH_BITS_MIN, Slot, SlotMask};
 use crate::format::address::Address;
 
 /// The slots of a whole page.
@@ -76,34 +75,44 @@ impl Split {
     ) -> Option<Self> {
         let empty = [[Slot::EMPTY; LINE_SLOTS]; LINES];
         let mut split = Self { old_page: empty, new_page: empty };
+        // The entries that need a closer look, each with its position.
+        let mut others = Vec::with_capacity(LINES);
+        for line in 0..LINES {
+            let mut words = page.line(line);
+            for at in SlotMask::displaced_or_short(&words).map(|at| at % LINE_SLOTS) {
+                others.push((std::mem::replace(&mut words[at], Slot::EMPTY), line, at));
+            }
+            split.divide(line, &words);
+        }
         // For each line of the old page, whether an entry that stays has passed it.
         let mut passed = [false; LINES];
-        // For each line of the new page, its number of entries.
-        let mut filled = [0; LINES];
-        for line in 0..LINES {
-            let words = page.line(line);
-            // The entries of this line that move, each with its home line.
-            let mut moving = [(Slot::EMPTY, 0); LINE_SLOTS];
-            let mut moving_count = 0;
-            // The greatest distance from home among the entries of this line that stay.
-            let mut farthest = 0;
-            for (at, slot) in words.into_iter().enumerate().filter(|(_, slot)| slot.is_entry()) {
-                let entry = PlannedEntry::of(slot, line, consumed, &mut hash_of)?;
-                // Half of the entries move, so a branch on that would often be mispredicted. Instead each
-                // entry is written to `moving`, but counts there only if it moves.
-                moving[moving_count] = (entry.slot, entry.home);
-                moving_count += usize::from(entry.moves);
-                let staying = select_unpredictable(entry.moves, Slot::EMPTY, entry.slot);
-                split.old_page[line][at] = staying;
-                farthest = farthest.max(staying.distance());
+        for (slot, line, at) in others {
+            let entry = PlannedEntry::of(slot, line, consumed, &mut hash_of)?;
+            if entry.moves {
+                put(&mut split.new_page, entry.slot, entry.home);
+            } else {
+                split.old_page[line][at] = entry.slot;
+                mark_passed(&mut passed, page, line, entry.slot.distance());
             }
-            for (entry, home) in &moving[..moving_count] {
-                put(&mut split.new_page, &mut filled, *entry, *home);
-            }
-            mark_passed(&mut passed, page, line, farthest);
         }
         repair_last_slots(&mut split.old_page, passed);
         Some(split)
+    }
+
+    /// Plans the entries of a line, which are all at home. Those that move close up, so that younger entries will follow
+    /// them. Half of the entries move, so a branch on that would often be mispredicted.
+    #[inline]
+    fn divide(&mut self, line: usize, words: &Words) {
+        let mut moved = 0;
+        for (slot, old) in words.iter().zip(&mut self.old_page[line]) {
+            let [staying, moving] = slot.divided();
+            *old = staying;
+            self.new_page[line][moved % LINE_SLOTS] = moving;
+            moved += usize::from(slot.moves());
+        }
+        if words[LAST] == Slot::DELETED {
+            self.old_page[line][LAST] = Slot::EMPTY;
+        }
     }
 
     /// Stores the entries that move, in their new page.
@@ -147,12 +156,9 @@ fn mark_passed(passed: &mut [bool; LINES], page: &Page, line: usize, distance: u
     }
 }
 
-/// Puts an entry into the first free slot from its home on. `filled` counts the entries of each line. The
-/// entries come from one page, so they always fit.
-fn put(page: &mut Plan, filled: &mut [usize; LINES], entry: Slot, home: usize) {
-    let distance = (0..LINES).find(|distance| filled[after(home, *distance)] < LINE_SLOTS);
-    let distance = distance.expect("no more entries move than a page has slots");
-    let line = after(home, distance);
-    page[line][filled[line]] = entry.at_distance(distance);
-    filled[line] += 1;
+/// Puts an entry into the first free slot from its home on. The entries come from one page, so they always fit.
+fn put(page: &mut Plan, entry: Slot, home: usize) {
+    let free = (0..LINES).find_map(|distance| Some((distance, first_free(&page[after(home, distance)])?)));
+    let (distance, slot) = free.expect("no more entries move than a page has slots");
+    page[after(home, distance)][slot] = entry.at_distance(distance);
 }

@@ -64,6 +64,15 @@ pub(super) struct PageChoice {
     pub(super) is_rewritten: bool,
 }
 
+impl PageChoice {
+    #[cfg_attr(optimized, inline(always))]
+    fn of(mixed: Mixed, consumed: u32) -> Self {
+        // The rotation puts a 1 in front of the prefix.
+        let page = page_of((mixed.0 | LOW_BITS).rotate_right(1) >> (63 - consumed));
+        Self { page, consumed, is_rewritten: false }
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NextSplit {
     /// The page that is split.
@@ -120,26 +129,34 @@ impl State {
         self.0 & SPLITTING_FLAG != 0
     }
 
+    /// Whether no split was in progress in this state, and none has begun until `later`.
+    #[inline]
+    pub(super) fn has_lasted_until(self, later: Self) -> bool {
+        self == later && !self.is_splitting()
+    }
+
     /// Where a hash is looked up.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn choose_page(self, mixed: Mixed) -> PageChoice {
-        // The low bits of the hash are set, so that those of the state do not count.
-        let filled = mixed.0 | LOW_BITS;
-        let mut is_split = filled < self.0;
-        let mut is_rewritten = false;
         if self.is_splitting() {
             std::hint::cold_path();
             if self.prefix_of(mixed.0) == self.splits_done() {
                 // The split of this page copied the moving entries before it changed the state, so a moving hash uses
                 // the new page at once. A staying hash uses the old page.
-                is_split = mixed.bit(self.level());
-                is_rewritten = !is_split;
+                let moves = mixed.bit(self.level());
+                let choice = PageChoice::of(mixed, self.level() + u32::from(moves));
+                return PageChoice { is_rewritten: !moves, ..choice };
             }
         }
-        let consumed = self.level() + u32::from(is_split);
-        // The rotation puts a 1 in front of the prefix.
-        let page = page_of(filled.rotate_right(1) >> (63 - consumed));
-        PageChoice { page, consumed, is_rewritten }
+        self.choose_page_before_split(mixed)
+    }
+
+    /// Where a hash was looked up before the split that is in progress, if any.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn choose_page_before_split(self, mixed: Mixed) -> PageChoice {
+        // The low bits of the hash are set, so that those of the state do not count.
+        let is_split = mixed.0 | LOW_BITS < self.0;
+        PageChoice::of(mixed, self.level() + u32::from(is_split))
     }
 
     pub(super) fn pages(self) -> u64 {

@@ -19,6 +19,7 @@
 //! | --- | --- | --- |
 //! | `find`, `candidates` | each candidate in turn | it tries both fingerprints, or starts again |
 //! | `first`, `first_in_memory` | the first candidate, without a read of the log | it answers `Unsure` |
+//! | `only_in_memory` | whether there is exactly one candidate | it answers `Unsure` |
 //! | `first_after_others` | the candidates, until one may have the sought key | it answers `Unsure` |
 //! | `misplaced` | the candidates, until one has a corrupted key | it answers `None` |
 //!
@@ -44,6 +45,7 @@ use super::split::Split;
 use super::state::{NextSplit, PageChoice, State};
 use crate::env::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::format::address::Address;
+use crate::likely::likely_some;
 
 /// The table holds at most this many keys of one hash. That bounds the entries that a lookup reads.
 pub(crate) const COLLISIONS_MAX: usize = 16;
@@ -113,7 +115,7 @@ pub(crate) struct PendingProbe<'t> {
 struct Len(AtomicU64);
 
 /// The page of a hash in memory, and the home line and the fingerprint of the hash in that page.
-struct WriteTarget<'t> {
+struct Target<'t> {
     page_number: u64,
     page: &'t Page,
     home: usize,
@@ -201,6 +203,7 @@ impl SlotTable {
                 }
             }
             if let Some((position, distance)) = free {
+                page.admit(home(mixed), fingerprint);
                 self.store(choice.page, page, position, Slot::new(fingerprint, distance, address));
                 self.set_len(self.len() + 1);
                 return Set::Inserted;
@@ -220,7 +223,7 @@ impl SlotTable {
     /// Changes the address of an entry. Returns whether it was found. Does not read the log.
     #[inline]
     pub(crate) fn replace(&self, hash: u64, from: Address, to: Address) -> bool {
-        let WriteTarget { page_number, page, home, fingerprint } = self.page_to_write(hash);
+        let Target { page_number, page, home, fingerprint } = self.page_to_write(hash);
         let result = search(page, home, fingerprint, &mut |address| address == from);
         let Search::Found { position, distance, .. } = result else { return false };
         self.store(page_number, page, position, Slot::new(fingerprint, distance, to));
@@ -229,10 +232,10 @@ impl SlotTable {
 
     /// Removes the entry at an address. Returns whether it was found. Does not read the log.
     pub(crate) fn remove(&self, hash: u64, address: Address) -> bool {
-        let WriteTarget { page_number, page, home, fingerprint } = self.page_to_write(hash);
+        let Target { page_number, page, home, fingerprint } = self.page_to_write(hash);
         let result = search(page, home, fingerprint, &mut |candidate| candidate == address);
         let Search::Found { position, .. } = result else { return false };
-        self.change_page(page_number, page, || page.erase(position));
+        self.change_page(page_number, page, || page.erase(position, home));
         self.set_len(self.len() - 1);
         true
     }
@@ -301,25 +304,45 @@ impl SlotTable {
         self.first_from(&self.start(hash))
     }
 
-    /// [`Self::first`], but unsure during any split, and for a page that is only in the checkpoint.
+    /// [`Self::first`], but a miss is unsure during any split, and so is any lookup in a page that is only in the checkpoint.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first_in_memory(&self, hash: u64) -> Probe {
-        let mixed = self.secret.mix(hash);
-        let state = self.state();
-        if !state.is_splitting()
-            && let choice = state.choose_page(mixed)
-            && let Some(page) = self.directory.in_memory(choice.page)
-        {
-            if let Some(address) = page.first(home(mixed), Fingerprint::new(mixed, choice.consumed)) {
+        if let Some((state, Target { page, home, fingerprint, .. })) = self.target_in_memory(hash) {
+            if let Some(address) = page.first(home, fingerprint) {
                 return Probe::At(address);
             }
             // A miss counts only if no split happened meanwhile.
-            if self.state() == state {
+            if state.has_lasted_until(self.state()) {
                 return Probe::Absent;
             }
         }
         std::hint::cold_path();
         Probe::Unsure
+    }
+
+    /// [`Self::first_in_memory`], but also unsure if there are several candidates, or may be.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn only_in_memory(&self, hash: u64) -> Probe {
+        if let Some((state, Target { page, home, fingerprint, .. })) = self.target_in_memory(hash)
+            && let only = page.only(home, fingerprint)
+            && state.has_lasted_until(self.state())
+        {
+            return only;
+        }
+        std::hint::cold_path();
+        Probe::Unsure
+    }
+
+    /// The state, and the target of a hash unless its page is only in the checkpoint. A lookup during a split gets the
+    /// same target as one that began just before it.
+    #[cfg_attr(optimized, inline(always))]
+    fn target_in_memory(&self, hash: u64) -> Option<(State, Target<'_>)> {
+        let mixed = self.secret.mix(hash);
+        let state = self.state();
+        let choice = state.choose_page_before_split(mixed);
+        let page = likely_some!(self.directory.in_memory(choice.page));
+        let fingerprint = Fingerprint::new(mixed, choice.consumed);
+        Some((state, Target { page_number: choice.page, page, home: home(mixed), fingerprint }))
     }
 
     /// Starts [`Self::first`], and prefetches the home line.
@@ -368,7 +391,7 @@ impl SlotTable {
         self.len.0.load(Ordering::Relaxed)
     }
 
-    /// The size in memory: 9 to 23 bytes for each entry, from some ten thousand entries on.
+    /// The size in memory: 10 to 25 bytes for each entry, from some ten thousand entries on.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.directory.memory_bytes()
     }
@@ -418,12 +441,12 @@ impl SlotTable {
     /// Finds the page of a hash, and copies it into memory if it is only in the checkpoint. Only the writer
     /// may call this, because it never sees a split in progress.
     #[cfg_attr(optimized, inline(always))]
-    fn page_to_write(&self, hash: u64) -> WriteTarget<'_> {
+    fn page_to_write(&self, hash: u64) -> Target<'_> {
         let mixed = self.secret.mix(hash);
         let choice = self.state().choose_page(mixed);
         let page = self.directory.page(choice.page);
         let fingerprint = Fingerprint::new(mixed, choice.consumed);
-        WriteTarget { page_number: choice.page, page, home: home(mixed), fingerprint }
+        Target { page_number: choice.page, page, home: home(mixed), fingerprint }
     }
 
     #[inline]

@@ -114,7 +114,8 @@ impl PointReader<'_> {
         }
         let hash = self.keyspace.mixed(key_hash);
         match (target, self.pages) {
-            (Target::Hash(_), _) => index.only_candidate(hash),
+            (Target::Hash(_), Pages::InMemory) => index.only_candidate_in_memory(hash),
+            (Target::Hash(_), Pages::All) => index.only_candidate(hash),
             (_, Pages::InMemory) => index.first_candidate_in_memory(hash),
             (_, Pages::All) => index.first_candidate(hash),
         }
@@ -182,12 +183,12 @@ impl PointReader<'_> {
         }
 
         found.start = align_up(header_end, UNIT);
-        if !(1..=CHUNKED_ABOVE).contains(&found.length) {
+        require!(found.length <= CHUNKED_ABOVE);
+        if self.state.log.identity.alignment == Alignment::CacheLine {
             std::hint::cold_path();
-            require!(found.length == 0);
-        } else if self.state.log.identity.alignment == Alignment::CacheLine {
-            std::hint::cold_path();
-            found.start = align_up(found.start, Alignment::CacheLine.bytes());
+            // An empty value has no padding.
+            let alignment = if found.length == 0 { UNIT } else { Alignment::CacheLine.bytes() };
+            found.start = align_up(found.start, alignment);
         }
         let policy = self.state.options.verify_reads.get();
         let end = found.start + found.length;

@@ -4,10 +4,10 @@
 //!
 //! Invariant: a stale hint only costs a search. It never changes the slot of another key.
 
-use super::{Probe, Search, SlotTable, WriteTarget, search};
+use super::{Probe, Search, SlotTable, Target, search};
 use crate::format::address::Address;
 use crate::index::hash::directory::PAGES_MAX;
-use crate::index::hash::page::{LINE_SLOTS, LINES, Lines, Page, SlotPosition, home};
+use crate::index::hash::page::{LINE_SLOTS, LINES, Lines, Page, SlotPosition};
 use crate::index::hash::slot::{Fingerprint, Slot};
 use crate::index::hash::state::State;
 
@@ -16,7 +16,7 @@ const _: () = assert!(PAGES_MAX <= 1 << 32 && LINES <= 256 && LINE_SLOTS <= 256,
 /// The fields are narrow, because each row of a commit has a hint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SlotHint<'t> {
-    /// `None` during a split, and if the page is only in the checkpoint.
+    /// `None` if the page is only in the checkpoint.
     page: Option<&'t Page>,
     /// The state in which the page and the fingerprint are those of the hash.
     state: State,
@@ -39,10 +39,11 @@ impl SlotHint<'_> {
         slot: 0,
     };
 
-    /// Prefetches the line of the slot and the next one, into which it overflows.
+    /// Prefetches the line of the slot, its filter, and the next line, into which it overflows.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn prefetch(&self) {
         if let Some(page) = self.page {
+            page.prefetch_filter(self.line.into());
             page.prefetch_pair(self.line.into());
         }
     }
@@ -59,16 +60,10 @@ impl SlotTable {
     /// Chooses the page of a hash, but does not read it.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn locate(&self, hash: u64) -> SlotHint<'_> {
-        let mixed = self.secret.mix(hash);
-        let state = self.state();
-        if !state.is_splitting()
-            && let choice = state.choose_page(mixed)
-            && let page @ Some(_) = self.directory.in_memory(choice.page)
-        {
-            let fingerprint = Fingerprint::new(mixed, choice.consumed);
-            let page_number = choice.page as u32;
-            let home = home(mixed) as u8;
-            return SlotHint { page, state, page_number, fingerprint, home, line: home, slot: 0 };
+        if let Some((state, Target { page_number, page, home, fingerprint })) = self.target_in_memory(hash) {
+            let page_number = page_number as u32;
+            let home = home as u8;
+            return SlotHint { page: Some(page), state, page_number, fingerprint, home, line: home, slot: 0 };
         }
         self.fetch_without_hint(hash);
         SlotHint::NONE
@@ -95,7 +90,7 @@ impl SlotTable {
             return Probe::At(address);
         }
         // A miss counts only if no split happened meanwhile.
-        if self.state() == hint.state { Probe::Absent } else { Probe::Unsure }
+        if hint.state.has_lasted_until(self.state()) { Probe::Absent } else { Probe::Unsure }
     }
 
     #[cold]
@@ -112,14 +107,15 @@ impl SlotTable {
         if len >= state.split_due_at() {
             return false;
         }
-        let WriteTarget { page_number, page, home, fingerprint } = match *hint {
+        let Target { page_number, page, home, fingerprint } = match *hint {
             SlotHint { page: Some(page), page_number, fingerprint, home, .. } if hint.state == state => {
-                WriteTarget { page_number: page_number.into(), page, home: home.into(), fingerprint }
+                Target { page_number: page_number.into(), page, home: home.into(), fingerprint }
             }
             _ => self.page_to_write(hash),
         };
         let result = search(page, home, fingerprint, &mut |_| true);
         let Search::Absent { free: Some((position, distance)), .. } = result else { return false };
+        page.admit(home, fingerprint);
         self.store(page_number, page, position, Slot::new(fingerprint, distance, address));
         self.set_len(len + 1);
         true

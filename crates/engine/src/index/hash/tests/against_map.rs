@@ -107,6 +107,14 @@ impl TableAndModel {
             Probe::Absent => assert!(!self.map.contains_key(&key), "key {key} on the fast path"),
             Probe::Unsure => panic!("nothing is being split"),
         }
+        let mut candidates = Vec::new();
+        self.table.candidates((self.hash)(key), |address| candidates.push(address));
+        let only = match candidates[..] {
+            [] => Probe::Absent,
+            [address] => Probe::At(address),
+            _ => Probe::Unsure,
+        };
+        assert_eq!(self.table.only_in_memory((self.hash)(key)), only, "key {key}");
     }
 
     /// The address of a present key must be among the candidates for its hash exactly once.

@@ -52,6 +52,7 @@ fn check_entry(
     assert_eq!(choice.page, number, "an entry in the wrong page");
     assert!(!choice.is_rewritten, "a split has not ended");
     assert!(Fingerprint::new(mixed, choice.consumed).matches(slot), "an entry with wrong bits");
+    assert!(page.filter(home(mixed)).admits(Fingerprint::new(mixed, choice.consumed)), "a filtered entry");
     assert!((1..=12).contains(&slot.hash_bits()), "a fingerprint of {} bits", slot.hash_bits());
     let mut distance = 0;
     while after(home(mixed), distance) != line {

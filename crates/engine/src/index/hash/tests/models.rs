@@ -149,7 +149,19 @@ fn loom_a_key_is_found_while_its_page_is_split_again_and_others_come() {
 fn loom_the_fast_path_never_reports_a_present_key_as_absent() {
     let is_found = |world: &World, key: usize| world.table.first(world.hashes[key]) != Probe::Absent;
     looked_up_during(4, &[0, 1, 2, 3], World::split, is_found);
+    looked_up_during(4, &[0, 1, 2, 3], World::split, |world, key| {
+        world.table.first_in_memory(world.hashes[key]) != Probe::Absent
+    });
     looked_up_during(4, &[1, 3], remove_first_keys_and_refill, is_found);
+}
+
+#[test]
+fn loom_the_only_candidate_is_never_that_of_another_key() {
+    let is_right = |world: &World, key: usize| {
+        [Probe::At(address_of(key)), Probe::Unsure].contains(&world.table.only_in_memory(world.hashes[key]))
+    };
+    looked_up_during(4, &[0, 1, 2, 3], World::split, is_right);
+    looked_up_during(4, &[1, 3], remove_first_keys_and_refill, is_right);
 }
 
 #[test]

@@ -18,6 +18,13 @@ fn closed_lines(table: &SlotTable) -> usize {
     lines.filter(is_closed).count()
 }
 
+/// The number of the 32 bits of a filter that are set, on average.
+fn filter_bits(table: &SlotTable) -> u64 {
+    let filters = table.pages().flat_map(|(_, page)| (0..LINES).map(|line| page.filter(line)));
+    filters.map(|filter| u64::from(filter.0.count_ones())).sum::<u64>()
+        / (table.state().pages() * LINES as u64)
+}
+
 /// An insertion reads the log for two reasons: to compare its key with a candidate, and to get a hash that a
 /// split needs.
 #[test]
@@ -40,11 +47,11 @@ fn a_million_insertions_need_little_memory_and_few_reads_of_the_log() {
         assert_eq!(table.set(spread(key), Address::new(key), is_match, hash_of), Set::Inserted);
         hash_reads_per_call_max = hash_reads_per_call_max.max(hash_reads - hash_reads_before);
 
-        // A slot takes 8 bytes, and 42% to 84% of the slots are used. In a small table, fixed costs would
+        // A slot takes 8.5 bytes with its filter, and 42% to 84% of the slots are used. In a small table, fixed costs would
         // dominate.
         if key >= 100_000 && key % 1000 == 0 {
             let bytes_per_key = table.memory_bytes() / key;
-            assert!((9..=23).contains(&bytes_per_key), "{bytes_per_key} bytes a key at {key}");
+            assert!((10..=25).contains(&bytes_per_key), "{bytes_per_key} bytes a key at {key}");
         }
     }
     assert!(hash_reads < KEYS / 200, "{hash_reads} hashes were asked for");
@@ -78,6 +85,7 @@ fn f15_keys_that_come_and_go_leave_lookups_as_short_as_they_were() {
         insert(&table, key);
     }
     let before = closed_lines(&table);
+    assert!(filter_bits(&table) < 8, "{} bits after the splits", filter_bits(&table));
 
     // Each new key replaces the oldest key, until all keys have been replaced 19 times.
     for key in LIVE + 1..=LIVE * 20 {
@@ -87,4 +95,5 @@ fn f15_keys_that_come_and_go_leave_lookups_as_short_as_they_were() {
     }
     let after = closed_lines(&table);
     assert!(after < before * 2 + 100, "{before} closed lines have become {after}");
+    assert!(filter_bits(&table) < 8, "{} bits after the removals", filter_bits(&table));
 }
