@@ -171,7 +171,9 @@ impl<E: Entries> Index<E> {
     /// Appends each change to the ordered index of its space.
     #[cfg_attr(optimized, inline(always))]
     fn append_records(&self, changes: &[Change<'_>]) {
-        if changes.iter().all(|change| change.space == Space::Keys && !change.is_hidden) {
+        // Without an early end, the loop needs no branch for each change.
+        let is_plain = |change: &Change<'_>| (change.space == Space::Keys) & !change.is_hidden;
+        if changes.iter().fold(true, |are_plain, change| are_plain & is_plain(change)) {
             self.append_to(Space::Keys, changes.iter());
         } else {
             self.append_by_space(changes);

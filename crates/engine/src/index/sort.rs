@@ -26,7 +26,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 
 use super::ordered::{key_word, shared, sort_positions};
-use crate::env::{Scratch, SpillVec, will_read_now};
+use crate::env::{Scratch, SpillVec, prefetch_lines, will_read_now};
 use crate::format::bytes::{length_u64, put_varint, take_varint};
 
 /// The average number of key bytes that are copied for an item, at most. It bounds the space for very long
@@ -172,13 +172,26 @@ impl<T: Item> Unsorted<T> {
         order
     }
 
+    /// Prefetches one of the `next` items, and the key of a nearer one. Key order jumps around in the batch.
+    #[inline]
+    fn prefetch(&self, next: &[(u64, usize)]) {
+        const ITEMS_AHEAD: usize = 16;
+        if let Some(&(_, far)) = next.get(ITEMS_AHEAD) {
+            let (_, near) = next[ITEMS_AHEAD / 2];
+            prefetch_lines::<2, _>(&self.items[far]);
+            prefetch_lines::<1, _>(self.key_at(near));
+        }
+    }
+
     /// Sorts the items, and appends their encodings to `encoded`.
     fn write_sorted(&self, encoded: &mut SpillVec<u8>) {
         let mut encoding = Vec::new();
         let mut last_copied_key: &[u8] = &[];
         // The bytes of keys that may still be copied. Each item adds `KEY_BYTES` to them.
         let mut credit = 0;
-        for (_, at) in self.sorted_positions() {
+        let order = self.sorted_positions();
+        for (rank, &(_, at)) in order.iter().enumerate() {
+            self.prefetch(&order[rank..]);
             let key = self.key_at(at);
             let (prefix, suffix) = key.split_at(shared(last_copied_key, key));
             credit += KEY_BYTES;

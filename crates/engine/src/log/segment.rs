@@ -36,6 +36,7 @@ mod preload;
 pub(crate) mod verified_keys;
 pub(crate) mod verified_values;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -112,7 +113,7 @@ pub(crate) struct Segment {
     sections: Option<SegmentSections>,
     /// The offsets of some frames. Loaded at the first use.
     frame_starts: OnceLock<FrameStarts>,
-    pub(in crate::log) frame_revisions: FrameRevisions,
+    pub(crate) frame_revisions: FrameRevisions,
     /// The checksums of the pages, which checkpoints store. Loaded at the first use.
     page_sums: OnceLock<Mutex<PageSums>>,
     /// Tracks which frames are verified. `None` if all frames were read at open or written since.
@@ -285,6 +286,12 @@ impl Segment {
                 Ok(new_map)
             }
         }
+    }
+
+    /// [`Self::map`] without a clone of a kept map.
+    #[inline]
+    pub(crate) fn borrowed_map(&self) -> Result<Cow<'_, StoreMap>> {
+        self.kept_map().map_or_else(|| self.map().map(Cow::Owned), |map| Ok(Cow::Borrowed(map)))
     }
 
     /// Maps the file of a stream segment, to which `length` bytes were written.

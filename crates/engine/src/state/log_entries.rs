@@ -210,6 +210,7 @@ impl<T: HeldTable> LogReader for PinnedReader<T> {
             read_ahead(segment, address);
             map.prefetch::<1>(address.offset());
             map.prefetch::<1>(address.offset() + SHORT_HEADER_BYTES - 1);
+            segment.frame_revisions.prefetch(address.offset());
         }
     }
 

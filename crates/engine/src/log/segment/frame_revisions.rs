@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::env::lock::OnceLock;
-use crate::env::zeroed_words;
+use crate::env::{prefetch, zeroed_words};
 use crate::format::UNIT;
 use crate::format::entry::KeyRevision;
 use crate::numbers::Sequence;
@@ -47,6 +47,16 @@ impl FrameRevisions {
         }
         let commit = word >> (2 * REACH_BITS);
         Some(if commit == 0 { KeyRevision::UNKNOWN } else { KeyRevision::first(Sequence(commit)) })
+    }
+
+    /// Prefetches the word that [`Self::get`] reads first.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn prefetch(&self, offset: u64) {
+        if let Some(words) = self.words.get()
+            && let Some(word) = usize::try_from(offset / PAGE).ok().and_then(|page| words.get(page))
+        {
+            prefetch(word);
+        }
     }
 
     /// Caches the `revision` of the frame at the offsets `frame`, in a segment of at most `segment_bytes`.

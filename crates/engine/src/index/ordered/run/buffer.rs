@@ -20,7 +20,7 @@ use super::builder::{Record, build_unsorted};
 use super::pointer::{EntryPointer, KeyChange};
 use super::seek::{Bounds, Target};
 use super::sorted_run::Run;
-use crate::env::Scratch;
+use crate::env::{Scratch, prefetch_lines};
 use crate::index::version::VersionKind;
 use crate::planted::{NewerBug, planted};
 
@@ -93,6 +93,9 @@ impl WriteBuffer {
             self.records.push((start..start + key.len(), address, kind));
             self.keys.extend_from_slice(key);
         }
+        // The next commit would wait for this memory when it releases the lock of the buffer.
+        prefetch_lines::<2, _>(self.records.spare_capacity_mut());
+        prefetch_lines::<2, _>(self.keys.spare_capacity_mut());
     }
 
     /// Makes room for more records. A buffer that has reached [`Self::LOADING_RECORDS`] grows eightfold, which
