@@ -18,6 +18,7 @@
 //! `registry`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::task::Waker;
 
@@ -50,6 +51,11 @@ fn interest_of(keys: &WatchedKeys) -> Interest {
     Interest { hash: keys.keyspace.hash(&keys.prefix), prefix_length }
 }
 
+/// The bit of [`IdleWatches::first_bytes`] for a key or a prefix. An empty one has all bits.
+fn first_byte_bit(bytes: &[u8]) -> u64 {
+    bytes.first().map_or(u64::MAX, |first| 1 << (first % 64))
+}
+
 #[derive(Debug)]
 struct IdleWatch {
     keys: Arc<WatchedKeys>,
@@ -60,6 +66,10 @@ struct IdleWatch {
 pub(crate) struct IdleWatches {
     dispatching: Mutex<()>,
     registry: Mutex<Registry>,
+    /// A bit for the first byte of each interest, which spares most other keys the lock. A bit stays as long as a length in
+    /// `prefix_lengths` does.
+    // Relaxed: it changes under the lock `registry`, which each step of the dispatcher takes first.
+    first_bytes: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -109,12 +119,14 @@ impl IdleWatches {
             // No other watch depends on the position of the dispatcher, so it starts over at this watch.
             registry.position = position;
             registry.prefix_lengths.clear();
+            self.first_bytes.store(0, Ordering::Relaxed);
         } else if position.commit < dispatched.commit || position.expiry < dispatched.expiry {
             return;
         }
         let interest = interest_of(keys);
         registry.by_interest.insert((interest, watch));
         registry.prefix_lengths.extend(interest.prefix_length);
+        self.first_bytes.fetch_or(first_byte_bit(&keys.prefix), Ordering::Relaxed);
         let _replaced = registry.idle.insert(watch, IdleWatch { keys: Arc::clone(keys), waker });
         // The replaced waker is dropped after the lock, because the drop of a waker runs foreign code.
         drop(registry);
@@ -181,6 +193,9 @@ impl IdleWatches {
 
     /// Removes the idle watches that include `key`, and adds their wakers to `wakers`.
     pub(crate) fn take_affected(&self, keyspace: Keyspace, key: &[u8], wakers: &mut Vec<Waker>) {
+        if self.first_bytes.load(Ordering::Relaxed) & first_byte_bit(key) == 0 {
+            return;
+        }
         let mut registry = self.registry();
         let mut affected = Vec::new();
         // Looks up each prefix of the key that has a watched length, and then the whole key.

@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// The pauses begin after this many commits in a row that concern no watch.
 const UNWATCHED_COMMITS_MIN: u64 = 256;
 /// A pause is worth its delay only if more than this many commits come in its time.
-const COMMITS_PER_PAUSE_MIN: u128 = 10;
+const COMMITS_PER_PAUSE_MIN: u128 = 2;
 
 /// The state of the watch task. After its drop, commits wake the watches directly.
 pub(super) struct WatchServer {
@@ -121,7 +121,7 @@ mod tests {
             (200, true, false), // Fewer than 256 unwatched commits so far.
             (200, true, true),
             (0, true, false), // Too slow.
-            (5, true, false), // Too slow.
+            (2, true, false), // Too slow.
             (50, true, true),
             (500, false, false), // A watch had an event, which resets the count.
             (200, true, false),
