@@ -63,6 +63,10 @@ pub(crate) struct ScannedEntry {
 }
 
 impl ScannedEntry {
+    fn position(&self) -> Rank {
+        (self.sequence, self.ordinal)
+    }
+
     /// The version of this entry, whose final address is `address`.
     #[inline]
     fn version_at(&self, address: Address) -> Version {
@@ -135,7 +139,7 @@ impl ScannedEntries {
             let mut current = CurrentKey::default();
             sorter.finish().merge(
                 |scanned| keys.key(scanned.address).map(Some).map_err(|_| unreadable()),
-                |key, scanned| match current.advance(key, scanned.sequence) {
+                |key, scanned| match current.advance(key, &scanned) {
                     Role::Newest => visit(space, key, &scanned),
                     Role::ReplacedBy(_) | Role::Invisible => Ok(()),
                 },
@@ -160,7 +164,7 @@ impl ScannedEntries {
             let merged = sorted.merge(
                 |scanned| keys.key(scanned.address).map(Some),
                 |key, scanned| {
-                    let is_newest = current.advance(key, scanned.sequence) == Role::Newest;
+                    let is_newest = current.advance(key, &scanned) == Role::Newest;
                     let is_value = scanned.kind != VersionKind::Tombstone;
                     if is_newest && is_value && is_wanted(space, key, &scanned) {
                         run.push((key, scanned.address, scanned.kind));
@@ -242,11 +246,11 @@ impl<E: Entries> Index<E> {
                 let Some(address) = readdress(scanned.address) else { return Ok(()) };
                 let Some(role) = current.role_if_kept(space, key, &scanned, oldest) else { return Ok(()) };
                 let version = scanned.version_at(address);
-                if let Some(pending) = PendingGarbage::of(space, key, &version, scanned.sequence, role) {
+                let rank = scanned.position();
+                if let Some(pending) = PendingGarbage::of(space, key, &version, rank, role) {
                     garbage.push(pending);
                 }
                 if role == Role::Newest {
-                    let rank = (scanned.sequence, scanned.ordinal);
                     let keyspace = space.keyspace(key);
                     newest.push(NewestVersion { keyspace, hash: space.hash(key), rank, version });
                     if newest.len() == PREFETCHED_KEYS {
@@ -264,10 +268,10 @@ impl<E: Entries> Index<E> {
 
     /// Fills the garbage queue as [`Index::apply`] would have.
     fn queue_garbage(&self, mut pending: Vec<PendingGarbage>) {
-        // The queue must receive its items in commit order.
-        pending.sort_by_key(|version| version.due);
+        // The queue must receive its items in the order of the log, in which watches count them.
+        pending.sort_unstable_by_key(|version| version.due);
         let mut garbage = self.writer();
-        for PendingGarbage { due, tombstone_hash, extent } in pending {
+        for PendingGarbage { due: (due, _), tombstone_hash, extent } in pending {
             match tombstone_hash {
                 Some(hash) => garbage.push_tombstone(due, hash, extent),
                 None => garbage.push_older(due, extent),
@@ -318,8 +322,8 @@ impl<E: Entries> Index<E> {
 #[derive(Debug, Default)]
 struct CurrentKey {
     key: Vec<u8>,
-    /// The commit of the version that was processed last; `None` before the first key.
-    previous_commit: Option<Sequence>,
+    /// The rank of the version that was processed last; `None` before the first key.
+    previous: Option<Rank>,
     /// Whether every view includes a version of this key that was processed already. No view then sees the
     /// remaining, older versions.
     is_decided: bool,
@@ -329,19 +333,23 @@ struct CurrentKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Newest,
-    /// This commit wrote the next newer version.
-    ReplacedBy(Sequence),
+    /// The next newer version has this rank.
+    ReplacedBy(Rank),
     /// No view sees the version.
     Invisible,
 }
 
 impl CurrentKey {
-    /// Advances to the next version, which the commit `sequence` wrote.
-    fn advance(&mut self, key: &[u8], sequence: Sequence) -> Role {
-        match self.previous_commit.replace(sequence) {
-            Some(newer) if self.key == key => {
+    /// Advances to the next version.
+    fn advance(&mut self, key: &[u8], scanned: &ScannedEntry) -> Role {
+        match self.previous.replace(scanned.position()) {
+            Some(newer @ (commit, _)) if self.key == key => {
                 // An equal commit means an earlier operation of that commit, or a duplicate of the entry.
-                if self.is_decided || newer == sequence { Role::Invisible } else { Role::ReplacedBy(newer) }
+                if self.is_decided || commit == scanned.sequence {
+                    Role::Invisible
+                } else {
+                    Role::ReplacedBy(newer)
+                }
             }
             _ => {
                 key.clone_into(&mut self.key);
@@ -360,7 +368,7 @@ impl CurrentKey {
         scanned: &ScannedEntry,
         oldest: Sequence,
     ) -> Option<Role> {
-        let role = self.advance(key, scanned.sequence);
+        let role = self.advance(key, scanned);
         if role == Role::Invisible {
             return None;
         }
@@ -386,20 +394,20 @@ struct NewestVersion {
 /// A replaced version or a tombstone, on its way into the garbage queue.
 #[derive(Debug)]
 struct PendingGarbage {
-    /// The version can be dropped once every view includes this commit.
-    due: Sequence,
+    /// The version can be dropped once every view includes the entry with this rank.
+    due: Rank,
     /// For a tombstone, the hash of its key. `None` for a replaced value.
     tombstone_hash: Option<u64>,
     extent: Extent,
 }
 
 impl PendingGarbage {
-    /// The queue item for a kept version, which `commit` wrote. The newest value of a key needs none.
+    /// The queue item for a kept version with this rank. The newest value of a key needs none.
     #[inline]
-    fn of(space: Space, key: &[u8], version: &Version, commit: Sequence, role: Role) -> Option<Self> {
+    fn of(space: Space, key: &[u8], version: &Version, rank: Rank, role: Role) -> Option<Self> {
         let extent = version.extent();
         if version.is_tombstone() {
-            Some(Self { due: commit, tombstone_hash: Some(space.hash(key)), extent })
+            Some(Self { due: rank, tombstone_hash: Some(space.hash(key)), extent })
         } else if let Role::ReplacedBy(due) = role {
             Some(Self { due, tombstone_hash: None, extent })
         } else {

@@ -439,9 +439,11 @@ impl<E: Entries> Index<E> {
         self.writer.lock().expect(POISONED)
     }
 
-    /// [`Self::writer`], unless another thread holds the lock.
-    pub(super) fn try_writer(&self) -> Option<MutexGuard<'_, GarbageQueue>> {
-        self.writer.try_lock().ok()
+    /// Up to `limit` replaced versions from those of `commit` on, each with the commit that has replaced it. Returns none
+    /// if this call would have to wait for a writer.
+    pub(crate) fn replaced_since(&self, commit: Sequence, limit: usize) -> Vec<(Sequence, Address)> {
+        let Ok(garbage) = self.writer.try_lock() else { return Vec::new() };
+        garbage.replaced_since(commit).take(limit).collect()
     }
 
     pub(super) fn live_keys(&self) -> MutexGuard<'_, LiveKeys> {

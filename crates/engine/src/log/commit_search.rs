@@ -142,7 +142,7 @@ impl CommitSearch {
 /// The first commit at or after `offset` in a segment.
 fn next_commit_in(segment: &Segment, mut offset: u64) -> Result<Option<CommitLocation>> {
     let end = segment.end();
-    let map = segment.map()?;
+    let map = segment.borrowed_map()?;
     // Only headers are read, and these do not depend on the alignment of values. So `UNIT` can stand in for
     // the alignment.
     let mut frames = FrameReader::up_to(segment, &map, UNIT, end);

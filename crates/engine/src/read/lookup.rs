@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::format::address::Address;
 use crate::format::entry::Subject;
 use crate::format::keyspace::{Keyspace, key_hash};
-use crate::index::{IndexKey, KeyBuffer, ReplacedVersions, Version, View};
+use crate::index::{IndexKey, KeyBuffer, Version, View};
 use crate::log::frame_entry::OwnedSubject;
 use crate::log::frame_reader::FrameReader;
 use crate::log::payload::PayloadRef;
@@ -116,19 +116,6 @@ impl StoreState {
                 Some(Hit { version, subject: space.owned_subject(&key), hash })
             }
         }
-    }
-
-    /// [`Self::look_up`] among the versions that a commit has replaced, for a key that was live before it. `None` says nothing.
-    pub(crate) fn look_up_replaced(
-        &self,
-        keyspace: Keyspace,
-        key: &[u8],
-        replaced: &ReplacedVersions,
-    ) -> Option<Hit> {
-        let full = keyspace.full(key);
-        let hash = key_hash(key);
-        let version = self.index.find_replaced(replaced, (keyspace.keys(), &full), keyspace.mixed(hash))?;
-        Some(Hit { version, subject: keyspace.keys().owned_subject(&full), hash })
     }
 
     /// Looks up a target in the current view without pinning that view, so versions that it sees may be

@@ -3,6 +3,7 @@
 //! Begin with [`cursor`], which holds the position of a [`Watch`]. [`changes`] reads a commit
 //! from the log, a [`WatchFilter`] selects its keys, and [`event`] defines the result. [`into_stream`] adapts a
 //! watch to `futures`. [`dispatcher`] spares a watch the commits of other keys, and [`pruned`] their loss.
+//! [`replaced`] finds most previous values.
 //!
 //! Invariant: a watch reads both old and new commits from the log, by sequence. So no gap or repeat separates
 //! replay from live changes, and a slow reader fills no queue. The group leader only sends a notification,
@@ -14,6 +15,7 @@ mod dispatcher;
 mod event;
 mod into_stream;
 mod pruned;
+mod replaced;
 
 pub use cursor::Watch;
 pub use event::{WatchEvent, WatchedChange, WatchedCommit};

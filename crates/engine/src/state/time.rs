@@ -72,14 +72,16 @@ impl StoreTime {
     /// reading, which is cheaper than the precise store time.
     #[inline]
     pub(crate) fn now_for(&self, deadline: Timestamp) -> Timestamp {
-        if let Some((wall, monotonic)) = self.clock.coarse_ns() {
-            let ahead_ns = self.ahead_of_monotonic_ns.load(Ordering::Relaxed);
-            let coarse_now = wall.max(monotonic.saturating_add(ahead_ns));
-            if coarse_now.saturating_add(COARSE_ERROR_NS_MAX) < deadline.0 {
-                return Timestamp(coarse_now);
-            }
-        }
-        self.now()
+        let is_distant = |now: &Timestamp| now.0.saturating_add(COARSE_ERROR_NS_MAX) < deadline.0;
+        self.coarse().filter(is_distant).unwrap_or_else(|| self.now())
+    }
+
+    /// A reading that may lag by a tick of the kernel, if the clock has such a cheaper one.
+    #[inline]
+    pub(crate) fn coarse(&self) -> Option<Timestamp> {
+        let (wall, monotonic) = self.clock.coarse_ns()?;
+        let ahead_ns = self.ahead_of_monotonic_ns.load(Ordering::Relaxed);
+        Some(Timestamp(wall.max(monotonic.saturating_add(ahead_ns))))
     }
 
     /// The current store time. If the wall clock is ahead, this reading also advances store time for good.

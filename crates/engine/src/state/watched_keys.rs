@@ -28,10 +28,12 @@ impl WatchedKeys {
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
-        let has_prefix = if self.is_single { key == self.prefix } else { key.starts_with(&self.prefix) };
+        // `memcmp` is slow on the dangling pointer of an empty prefix.
+        let has_prefix = self.prefix.is_empty() || key.starts_with(&self.prefix);
+        let has_length = !self.is_single || key.len() == self.prefix.len();
         let (lower, upper) = &self.bounds;
         let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
-        has_prefix && RangeBounds::<[u8]>::contains(&bounds, key)
+        has_prefix && has_length && RangeBounds::<[u8]>::contains(&bounds, key)
     }
 
     /// Whether `key` is below all watched keys.

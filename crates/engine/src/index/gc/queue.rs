@@ -216,13 +216,10 @@ impl GarbageQueue {
         }
     }
 
-    /// The addresses of the versions that `commit` has replaced; none if there are more than `limit`.
-    pub(crate) fn replaced_by(&self, commit: Sequence, limit: usize) -> impl Iterator<Item = Address> {
+    /// The replaced versions from those of `commit` on, each with the commit that has replaced it.
+    pub(crate) fn replaced_since(&self, commit: Sequence) -> impl Iterator<Item = (Sequence, Address)> {
         let first = self.older.partition_point(|words| words[DUE] < commit.0);
-        let of_commit = move |position| self.older.at(position).filter(|words| words[DUE] == commit.0);
-        let beyond_limit = first + limit as u64;
-        let end = if of_commit(beyond_limit).is_some() { first } else { beyond_limit };
-        (first..end).map_while(of_commit).map(|words| extent(words).address)
+        self.older.since(first).map(|(_, words)| (Sequence(words[DUE]), extent(words).address))
     }
 
     /// Summarizes the queue for a checkpoint, in linear time. Returns the queued bytes of each segment, by

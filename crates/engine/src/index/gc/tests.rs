@@ -44,13 +44,14 @@ fn the_versions_that_a_commit_has_replaced_are_found_until_they_are_taken() {
     }
     take_older(&mut garbage, 10, ALL);
     garbage.relocate(Address::new(15), extent(99, 1));
-    let replaced =
-        |commit, limit| Vec::from_iter(garbage.replaced_by(Sequence(commit), limit).map(Address::get));
-    assert_eq!(replaced(20, 7), [14, 99, 16, 17, 18, 19, 20]);
-    assert_eq!(replaced(30, ALL), Vec::from_iter(21..28));
-    for (commit, limit) in [(10, ALL), (20, 6), (25, ALL), (40, ALL)] {
-        assert!(replaced(commit, limit).is_empty(), "{commit}");
-    }
+    let replaced = |commit| {
+        let versions = garbage.replaced_since(Sequence(commit)).take(3);
+        Vec::from_iter(versions.map(|(commit, address)| (commit.0, address.get())))
+    };
+    assert_eq!(replaced(10), [(20, 14), (20, 99), (20, 16)]);
+    assert_eq!(replaced(20), replaced(10));
+    assert_eq!(replaced(25), [(30, 21), (30, 22), (30, 23)]);
+    assert_eq!(replaced(40), []);
 }
 
 #[test]

@@ -108,6 +108,18 @@ fn a_rebuild_keeps_what_views_at_an_older_commit_see() {
     );
 }
 
+/// A watch finds a previous value by its position in that order.
+#[test]
+fn replaced_versions_are_queued_in_the_order_of_the_log_also_after_a_rebuild() {
+    let mut store = Store::default();
+    let first = store.write(&[keyed(b"a", PLAIN), keyed(b"b", PLAIN), keyed(b"c", PLAIN)]);
+    store.write(&[keyed(b"c", PLAIN), keyed(b"new", PLAIN), keyed(b"a", DELETE), keyed(b"b", PLAIN)]);
+    let expected = [2, 0, 1].map(|at| (Sequence(2), first[at].address));
+    assert_eq!(store.index.replaced_since(Sequence(2), 10), expected);
+    reopen_from(&mut store, 0, Sequence(0), Timestamp(0));
+    assert_eq!(store.index.replaced_since(Sequence(2), 10), expected);
+}
+
 /// All keys have one hash, so they lie in a collision bucket, which must know the order of their writes.
 #[test]
 fn f15_a_rebuild_restores_a_collision_bucket_and_its_newest_key() {

@@ -11,7 +11,6 @@
 //!
 //! Invariant: the events of a commit contain exactly the changes to watched keys that its frame contains.
 
-use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,15 +18,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::event::{WatchedChange, WatchedCommit};
+use super::replaced::ReplacedVersions;
 use crate::error::{Error, Result};
-use crate::format::keyspace::Keyspace;
-use crate::index::{ReplacedVersions, View};
+use crate::format::entry::Subject;
+use crate::format::keyspace::{Keyspace, key_hash};
+use crate::index::{UserKey, View};
 use crate::log::commit_search::CommitLocation;
 use crate::log::frame_reader::FrameReader;
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 use crate::read::deleted_keys::{DeletedKeyLists, ListSource, MergedChange};
 use crate::read::lookup::Target;
+use crate::state::log_entries::plain_header;
 use crate::state::store_state::StoreState;
 use crate::state::watched_keys::WatchedKeys;
 use crate::value::Value;
@@ -36,9 +38,6 @@ use crate::value::Value;
 const PART_CHANGES_MIN: usize = 4_096;
 /// The most changes in a later part.
 const PART_CHANGES_MAX: usize = 1 << 20;
-
-/// A seek in the ordered index costs as much as reading about this many of the versions that a commit has replaced.
-const REPLACED_PER_SEEK: usize = 8;
 
 /// The segment and the offset at which to look for the frame of a commit first: the end of the previous
 /// commit.
@@ -69,7 +68,8 @@ pub(super) enum CommitLookup {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Before {
     Absent,
-    Live,
+    /// With the position of the change for [`ReplacedVersions`].
+    Live(usize),
     Unknown,
 }
 
@@ -80,6 +80,14 @@ struct UnreadChange {
     entry_offset: Option<u64>,
     deadline: Option<Timestamp>,
     before: Before,
+    /// The number of its entry in the frame; 0 for a key from a list of deleted keys.
+    entry_number: u32,
+}
+
+impl UnreadChange {
+    fn position(&self) -> Option<usize> {
+        if let Before::Live(position) = self.before { Some(position) } else { None }
+    }
 }
 
 /// The result of one pass over the frame of a commit.
@@ -87,8 +95,6 @@ struct UnreadChange {
 struct FrameScan {
     /// The entries of watched keys that the pass has kept.
     changes: Vec<UnreadChange>,
-    /// For each of `changes`, the number of its entry in the frame.
-    entry_numbers: Vec<u32>,
     /// The number of all entries of watched keys, kept or not.
     watched_entries: usize,
     /// Where the frame has its lists of deleted keys.
@@ -103,14 +109,13 @@ type EarlierValues = HashMap<Bytes, Option<Value>>;
 #[derive(Default)]
 struct KnownPrevious {
     earlier_values: EarlierValues,
-    /// One item for each change.
-    before: Vec<Before>,
+    /// The changes of the event, which has taken their keys.
+    unread: Vec<UnreadChange>,
 }
 
 /// The next event of a commit, without previous values.
 struct NextEvent {
     commit: WatchedCommit,
-    /// Empty unless the watch asks for previous values.
     known: KnownPrevious,
     /// Whether further changes of the commit are left.
     has_more: bool,
@@ -136,17 +141,15 @@ impl ChangeReader<'_> {
     fn next_event(&self, reported: usize, options: EventOptions) -> Result<NextEvent> {
         let window = if options.in_parts { next_window(reported) } else { 0..usize::MAX };
         let (unread, change_count) = self.select(|number, _| window.contains(&number))?;
-        let mut known = KnownPrevious::default();
-        if options.with_previous {
-            known.before.extend(unread.iter().map(|change| change.before));
-            if reported > 0 {
-                known.earlier_values = self.earlier_values(reported, &unread)?;
-            }
+        let mut known = KnownPrevious { unread, ..KnownPrevious::default() };
+        if options.with_previous && reported > 0 {
+            known.earlier_values = self.earlier_values(reported, &known.unread)?;
         }
-        let mut changes = Vec::with_capacity(unread.len());
-        for change in unread {
-            let value = self.value_of(&change)?;
-            changes.push(WatchedChange { key: change.key, value, deadline: change.deadline, previous: None });
+        let mut changes = Vec::with_capacity(known.unread.len());
+        for change in &mut known.unread {
+            let value = self.value_of(change)?;
+            let key = std::mem::take(&mut change.key);
+            changes.push(WatchedChange { key, value, deadline: change.deadline, previous: None });
         }
         let header = &self.location.header;
         let commit = WatchedCommit { sequence: header.sequence, time: header.time, changes };
@@ -167,7 +170,8 @@ impl ChangeReader<'_> {
         let source = ListSource { state: self.state, segment: self.segment, keyspace: self.keys.keyspace };
         let mut kept = Vec::new();
         let mut change_count = 0;
-        scan.lists.merge(source, scan.changes, &scan.entry_numbers, |change| {
+        let entry_numbers = Vec::from_iter(scan.changes.iter().map(|change| change.entry_number));
+        scan.lists.merge(source, scan.changes, &entry_numbers, |change| {
             match change {
                 MergedChange::Deleted(key) if !self.keys.contains(key) => return,
                 MergedChange::Deleted(key) if is_kept(change_count, key) => {
@@ -177,6 +181,7 @@ impl ChangeReader<'_> {
                         entry_offset: None,
                         deadline: None,
                         before: Before::Unknown,
+                        entry_number: 0,
                     });
                 }
                 MergedChange::Ordinary(change) if is_kept(change_count, &change.key) => {
@@ -194,12 +199,17 @@ impl ChangeReader<'_> {
     /// accepts.
     fn scan_frame(&self, is_kept: impl Fn(usize, &[u8]) -> bool) -> Result<FrameScan> {
         let Self { state, segment, location, keys } = *self;
-        let map = segment.map()?;
+        let map = segment.borrowed_map()?;
         let alignment = state.log.identity.alignment.bytes();
         let mut frames = FrameReader::up_to(segment, &map, alignment, segment.end());
         let mut scan = FrameScan::default();
+        let mut replacements = 0;
         let walked = frames.entries(location.offset, &location.header, &mut |entry_header, layout| {
             let entry_number = scan.lists.note(entry_header, layout);
+            // A first version stores no key revision, and only a live key gets a tombstone.
+            let replaces = entry_header.revision.is_some() || entry_header.is_tombstone();
+            let position = replacements;
+            replacements += usize::from(replaces && !matches!(entry_header.subject, Subject::System(_)));
             let Some(key) = entry_header.subject.key_in(keys.keyspace).filter(|key| keys.contains(key))
             else {
                 return;
@@ -207,19 +217,18 @@ impl ChangeReader<'_> {
             if is_kept(scan.watched_entries, key) {
                 let key = Bytes::copy_from_slice(key);
                 let entry_offset = (!entry_header.is_tombstone()).then_some(layout.start);
-                // A first version stores no key revision.
-                let before = match entry_header.revision {
-                    _ if !location.header.records_revisions || entry_offset.is_none() => Before::Unknown,
-                    None => Before::Absent,
-                    Some(_) => Before::Live,
+                let before = match replaces {
+                    _ if !location.header.records_revisions => Before::Unknown,
+                    true => Before::Live(position),
+                    false => Before::Absent,
                 };
                 scan.changes.push(UnreadChange {
                     key,
                     entry_offset,
                     deadline: entry_header.deadline,
                     before,
+                    entry_number,
                 });
-                scan.entry_numbers.push(entry_number);
             }
             scan.watched_entries += 1;
         });
@@ -247,6 +256,12 @@ impl ChangeReader<'_> {
     /// The new value; `None` for a delete.
     fn value_of(&self, change: &UnreadChange) -> Result<Option<Value>> {
         let Some(offset) = change.entry_offset else { return Ok(None) };
+        let alignment = self.state.log.identity.alignment.bytes();
+        if let Some((_, mapped)) = plain_header(self.segment, offset, alignment)
+            && let Some(value) = mapped.to_value(self.state.options.verify_reads.get(), alignment)
+        {
+            return Ok(Some(value.with_key_hash(key_hash(&change.key))));
+        }
         let keyspace = self.keys.keyspace;
         let subject = keyspace.keys().owned_subject(&keyspace.full(&change.key));
         self.state.payload_in(self.segment, offset, &subject)?.value().map(Some)
@@ -260,7 +275,7 @@ impl StoreState {
         location: &CommitLocation,
         keys: &WatchedKeys,
         reported: usize,
-        options: EventOptions,
+        (options, replaced): (EventOptions, &mut ReplacedVersions),
     ) -> Result<CommitLookup> {
         #[cfg(any(test, feature = "sim"))]
         crate::env::sim::steps::count();
@@ -274,7 +289,7 @@ impl StoreState {
             Err(error) => return Err(error),
         };
         if options.with_previous && !commit.changes.is_empty() {
-            let are_retained = self.add_previous(keys.keyspace, &mut commit, known, location)?;
+            let are_retained = self.add_previous(keys.keyspace, &mut commit, (known, replaced), location)?;
             if !are_retained {
                 return Ok(CommitLookup::PreviousNotRetained);
             }
@@ -282,6 +297,7 @@ impl StoreState {
         Ok(if has_more {
             CommitLookup::Part(commit)
         } else {
+            replaced.forget_before(commit.sequence.next());
             CommitLookup::Complete(commit, (location.segment, location.end()))
         })
     }
@@ -292,13 +308,13 @@ impl StoreState {
         &self,
         keyspace: Keyspace,
         commit: &mut WatchedCommit,
-        known: KnownPrevious,
+        sources: (KnownPrevious, &mut ReplacedVersions),
         location: &CommitLocation,
     ) -> Result<bool> {
         // The state right before the commit, with the deadlines judged at the time of the commit.
         let view =
             View { sequence: Sequence(commit.sequence.0 - 1), tail: location.log_offset, time: commit.time };
-        let pin = || self.pins.pin_in_history(view, self.time.now());
+        let pin = || self.pins.pin_in_history(view, self.time.coarse().unwrap_or_else(|| self.time.now()));
         let mut is_pinned = pin();
         if !is_pinned {
             if self.pins.history().is_none() {
@@ -313,9 +329,9 @@ impl StoreState {
             let Some(replayed) = is_replayed.then(|| self.replayed.cached(commit.sequence)).flatten() else {
                 return Ok(false);
             };
-            return replayed.add_previous(keyspace, commit, known, location);
+            return replayed.add_previous(keyspace, commit, sources, location);
         }
-        let added = self.add_previous_at(keyspace, commit, known, view);
+        let added = self.add_previous_at(keyspace, commit, sources, view);
         self.pins.unpin(view);
         added.map(|()| true)
     }
@@ -325,25 +341,24 @@ impl StoreState {
         &self,
         keyspace: Keyspace,
         commit: &mut WatchedCommit,
-        mut known: KnownPrevious,
+        (mut known, replaced): (KnownPrevious, &mut ReplacedVersions),
         view: View,
     ) -> Result<()> {
         // Maps each key to its latest change so far. If a commit changes a key twice, the first change made
         // the previous value of the second.
-        let mut last_change = HashMap::new();
         let has_several = commit.changes.len() > 1;
-        let lookups = known.before.iter().filter(|before| **before == Before::Live).count();
-        let replaced = match lookups {
-            0 => ReplacedVersions::default(),
-            _ => self.index.replaced_after(view, REPLACED_PER_SEEK * lookups),
-        };
-        for (change, before) in commit.changes.iter_mut().zip(known.before) {
+        let mut last_change = HashMap::with_capacity(if has_several { commit.changes.len() } else { 0 });
+        let table = self.log.segments.now();
+        replaced.prepare((self, &table), view, known.unread.iter().filter_map(UnreadChange::position));
+        for (change, &UnreadChange { before, .. }) in commit.changes.iter_mut().zip(&known.unread) {
             let WatchedChange { key, value, deadline, previous } = change;
             let earlier = if has_several { last_change.insert(&key[..], (&*value, *deadline)) } else { None };
             *previous = if let Some((earlier_value, earlier_deadline)) = earlier {
                 let is_live = earlier_deadline.is_none_or(|deadline| deadline > commit.time);
                 if is_live { earlier_value.clone() } else { None }
-            } else if let Some(earlier_value) = known.earlier_values.remove(&key[..]) {
+            } else if !known.earlier_values.is_empty()
+                && let Some(earlier_value) = known.earlier_values.remove(&key[..])
+            {
                 earlier_value
             } else if before == Before::Absent {
                 debug_assert!(
@@ -351,11 +366,12 @@ impl StoreState {
                     "a first version has no previous one"
                 );
                 None
+            } else if let Before::Live(position) = before
+                && let Some(value) = replaced.value((self, &table), view, UserKey { keyspace, key }, position)
+            {
+                Some(value.with_key_hash(key_hash(key)))
             } else {
-                let found = (before == Before::Live).then(|| self.look_up_replaced(keyspace, key, &replaced));
-                // Only the first attempt may use it. A second one means that compaction has moved the entry.
-                let found = Cell::new(found.flatten());
-                let look_up = || Ok(found.take().or_else(|| self.look_up(keyspace, Target::Key(key), view)));
+                let look_up = || Ok(self.look_up(keyspace, Target::Key(key), view));
                 self.read_with_retry(look_up, |hit| self.value_of(hit))?
             };
         }

@@ -126,6 +126,38 @@ fn previous_values_are_those_right_before_the_commit() {
     }
 }
 
+/// A watch guesses the previous version of a change from its position, and reads those positions ahead.
+#[test]
+fn previous_values_stay_right_when_positions_shift_and_entries_move() {
+    let (options, clock) = simulated();
+    let store = options.open("/store").unwrap();
+    let commit_puts = |keys: &[&str], value: &str| {
+        let mut batch = Batch::new();
+        for key in keys {
+            batch.put(key, value.to_owned());
+        }
+        store.commit(batch).unwrap();
+    };
+    let mut batch = Batch::new();
+    batch.put_expiring("expiring", "0", Expiry::After(Duration::from_secs(1)));
+    store.commit(batch).unwrap();
+    for key in ["w1", "w2", "other"] {
+        put(&store, key, key);
+    }
+    let mut watch = store.watch(WatchFilter::prefix("w"), None).unwrap().with_previous();
+    clock.advance(2_000_000_000);
+    // The expired version is replaced, although its key counts as new.
+    commit_puts(&["expiring", "w1", "w2"], "a");
+    // A repeated key counts twice, but replaces one version.
+    commit_puts(&["other", "other", "w2", "w1"], "b");
+    put(&store, "w1", "c");
+    put(&store, "w2", "d");
+    assert_eq!(words(&commit(watch.try_next().unwrap())), "5: w1=a(w1) w2=a(w2)");
+    assert_eq!(words(&commit(watch.try_next().unwrap())), "6: w2=b(a) w1=b(a)");
+    store.compact().unwrap();
+    assert_eq!(events_of(&mut watch), ["7: w1=c(b)", "8: w2=d(b)"]);
+}
+
 #[test]
 fn f12_a_watch_that_falls_behind_retention_learns_where_to_resume() {
     let (options, _) = simulated();
