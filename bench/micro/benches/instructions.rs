@@ -14,14 +14,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use pentad_any::{Bytes, TableDefinition};
 use pentad_engine::env::{Environment, Random};
-use pentad_engine::{Batch, Durability, Expiry, Options, Retention, Store};
+use pentad_engine::{Batch, Durability, Expiry, Options, Retention, Store, key_hash};
 use pentad_keyspace::wait;
 use pentad_local_backend::{AsyncDataStoreReader, AsyncDataStoreWriter, KvBackend, LocalBackend};
 
 const ROWS: u64 = 50_000;
 const BATCH_ROWS: u64 = 1_000;
 const VALUE: [u8; 100] = [0x5a; 100];
+const TABLE: TableDefinition<[u8; 16], Bytes> = TableDefinition::new("rows").raw();
 /// Names the directory of the store, in the process that Valgrind runs.
 const DIRECTORY: &str = "PENTAD_INSTRUCTIONS_DIRECTORY";
 
@@ -108,9 +110,9 @@ fn run_workloads(directory: &Path) -> Outcome {
     }
 
     let keys = |first: u64| -> Vec<_> { (first..first + 100).map(|number| key(number % ROWS)).collect() };
-    let sum = |rows: &mut dyn Iterator<
-        Item = pentad_engine::Result<(bytes::Bytes, pentad_engine::Value)>,
-    >| { rows.take(100).map(|row| Ok(row?.1.len())).sum::<pentad_engine::Result<usize>>() };
+    let sum = |rows: &mut dyn Iterator<Item = pentad_engine::Result<(Bytes, pentad_engine::Value)>>| {
+        rows.take(100).map(|row| Ok(row?.1.len())).sum::<pentad_engine::Result<usize>>()
+    };
     count("get", ROWS, |number| store.get(key(number)));
     count("get, miss", ROWS, |number| store.get(key(ROWS + number)));
     count("get, with a deadline", ROWS, |number| store.get(key(2 * ROWS + number % BATCH_ROWS)));
@@ -134,6 +136,8 @@ fn run_workloads(directory: &Path) -> Outcome {
     count("pentad-any: get", ROWS, |number| any.get(keys[number as usize]));
     count("read", ROWS, |number| at_once(traits.read(&keys[number as usize])));
     count("exists", ROWS, |number| at_once(AsyncDataStoreReader::exists(&traits, &keys[number as usize])));
+    let hashes = Vec::from_iter(keys.iter().map(|key| key_hash(key)));
+    count("read_with_key_hash", ROWS, |number| at_once(traits.read_with_key_hash(hashes[number as usize])));
     count("put", 10_000, |number| store.put(key(number), &VALUE));
     count("batch of 1,000", 50, |number| store.commit(batch(number)));
     count("delete", 5_000, |number| store.delete(key(number)));
@@ -163,10 +167,18 @@ fn run_front_ends(directory: &Path) -> Outcome {
             wait(batched.batch_write(batches.next().expect("each call has a batch")))
         });
     }
+    let table = store.table(TABLE);
+    let table_keys = Vec::from_iter((0..ROWS).map(self::key));
+    for key in &table_keys {
+        table.put_ref(*key, &VALUE[..])?;
+        table.get(*key)?;
+    }
+    count("pentad-any: get, in a raw table", ROWS, |number| table.get(table_keys[number as usize]));
     Ok(())
 }
 
 /// The result of a future that is ready at its first poll.
+#[inline(always)]
 fn at_once<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,

@@ -1,5 +1,5 @@
-//! Measures a plain program with text keys: calls beside simd-r-drive and emdb, and a compaction beside LMDB. With
-//! the argument `sizes`, it measures values of other lengths instead.
+//! Measures a plain program with text keys: calls beside simd-r-drive and emdb, gets with features, and a
+//! compaction beside LMDB. With the argument `sizes`, it measures values of other lengths instead, and with `feeds` feeds.
 //!
 //! Invariant: each store has a process of its own, and gets no warm-up and no pause within a row. A ratio divides two
 //! times of the same pass.
@@ -7,6 +7,8 @@
 
 mod calls;
 mod compaction;
+mod features;
+mod feeds;
 mod reads;
 mod rows;
 mod singles;
@@ -21,29 +23,30 @@ use nix::time::ClockId;
 use pentad_bench::{Publication, scratch_directory};
 use pentad_bench_results::{Goal, Heading, Results, Unit, show, table};
 
+use crate::feeds::Side;
 use crate::singles::Order;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const PASSES: usize = 5;
 /// The stage of Pentad, and the stage of its rival.
-const GROUPS: [[&str; 2]; 5] = [
+const GROUPS: [[&str; 2]; 6] = [
     ["calls", "simd-r-drive"],
     ["reads", "reads of simd-r-drive"],
     ["singles", "emdb"],
     ["singles", "emdb, ordered"],
+    ["features", "a plain get"],
     ["compaction", "LMDB"],
 ];
+const FEED_GROUPS: [[&str; 2]; 2] = [["beside feeds", "no feed"], ["backlogs", "their writer"]];
 
 fn main() -> Result {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
-        [] => measure().map(drop),
-        ["--publish"] => {
-            let publication = Publication::begin(PASSES)?;
-            let figures = measure()?;
-            Ok(publication.write("docs/benchmarks/store.md", "plain", &figures)?)
-        }
+        [] => measure(&GROUPS).map(drop),
+        ["--publish"] => publish(&GROUPS, "plain"),
+        ["feeds"] => measure(&FEED_GROUPS).map(drop),
+        ["feeds", "--publish"] => publish(&FEED_GROUPS, "feeds"),
         ["sizes"] => sizes::measure("", scratch_directory()?.path()).map(drop),
         ["sizes", "--publish"] => {
             let publication = Publication::begin(PASSES)?;
@@ -61,20 +64,30 @@ fn main() -> Result {
         ["singles", directory] => singles::pentad(tempfile::tempdir_in(directory)?.path()),
         ["emdb", directory] => singles::emdb(tempfile::tempdir_in(directory)?.path(), Order::None),
         ["emdb, ordered", directory] => singles::emdb(tempfile::tempdir_in(directory)?.path(), Order::Keys),
+        ["features", directory] => features::with_features(tempfile::tempdir_in(directory)?.path()),
+        ["a plain get", directory] => features::without_features(tempfile::tempdir_in(directory)?.path()),
+        ["beside feeds", directory] => feeds::writers(directory.as_ref(), Side::Feed),
+        ["no feed", directory] => feeds::writers(directory.as_ref(), Side::Writer),
+        ["backlogs", directory] => feeds::backlogs(directory.as_ref(), Side::Feed),
+        ["their writer", directory] => feeds::backlogs(directory.as_ref(), Side::Writer),
         ["compaction", directory] => compaction::pentad(tempfile::tempdir_in(directory)?.path()),
         ["LMDB", directory] => compaction::lmdb(directory.as_ref()),
-        _ => Err(
-            "the arguments are `[--publish]`, `sizes [--publish]`, or `sizes LOAD`, such as `sizes batches`"
-                .into(),
-        ),
+        _ => Err("the arguments are `[feeds | sizes] [--publish]`, or `sizes LOAD`, such as `sizes batches`"
+            .into()),
     }
 }
 
+fn publish(groups: &[[&str; 2]], name: &str) -> Result {
+    let publication = Publication::begin(PASSES)?;
+    let figures = measure(groups)?;
+    Ok(publication.write("docs/benchmarks/store.md", name, &figures)?)
+}
+
 /// Runs all passes. Prints their table, and returns it.
-fn measure() -> Result<String> {
+fn measure(groups: &[[&str; 2]]) -> Result<String> {
     let directory = scratch_directory()?;
     let mut results = [Results::default(), Results::default()];
-    for stages @ [_, rival] in GROUPS {
+    for stages @ [_, rival] in groups {
         let rival = rival.trim_start_matches("reads of ");
         for pass in 0..PASSES {
             let mut rows = [Vec::new(), Vec::new()];
