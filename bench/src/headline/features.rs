@@ -61,7 +61,10 @@ fn compare(pairs: &mut Pairs, [get, scan, put, load]: &[String; 4], ours: &Side,
     // This also warms both stores up.
     check_same_rows(ours, plain)?;
     wait_for_rest(Duration::from_millis(400))?;
-    pair!(pairs, get, pairs.rows.random(200_000, 1), |call| ours.get(call.key()), plain.get(call.key()));
+    // The program `plain` times the gets of the other features.
+    if ours.feature == Feature::Watch {
+        pair!(pairs, get, pairs.rows.random(200_000, 1), |call| ours.get(call.key()), plain.get(call.key()));
+    }
     pair!(pairs, scan, pairs.rows.random(1_000, 1),
         |call| ours.scan(call.key(), SCAN_ROWS), plain.scan(call.key(), SCAN_ROWS));
     pair!(pairs, put, pairs.rows.stored(50_000, 1),
@@ -128,11 +131,7 @@ impl Side {
     }
 
     fn get(&self, key: &[u8]) -> Fallible<Bytes> {
-        let value = match self.feature {
-            Feature::Table => self.store.table(TABLE).get(key.try_into()?)?,
-            _ => self.store.get(key)?,
-        };
-        Ok(value.ok_or("a row is missing")?)
+        Ok(self.store.get(key)?.ok_or("a row is missing")?)
     }
 
     /// Uses the owning iterator, because a table has no cursor.
