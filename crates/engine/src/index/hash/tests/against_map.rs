@@ -114,7 +114,11 @@ impl TableAndModel {
             [address] => Probe::At(address),
             _ => Probe::Unsure,
         };
-        assert_eq!(self.table.only_in_memory((self.hash)(key)), only, "key {key}");
+        // The filter may rule out the candidates of other home lines.
+        match self.table.only_in_memory((self.hash)(key)) {
+            Probe::Absent => assert!(!self.map.contains_key(&key), "key {key} by its hash"),
+            found => assert_eq!(found, only, "key {key}"),
+        }
     }
 
     /// The address of a present key must be among the candidates for its hash exactly once.
