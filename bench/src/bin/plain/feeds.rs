@@ -1,4 +1,4 @@
-//! What a feed costs a writer, and how fast it reads a backlog.
+//! Times a writer beside a feed, and a feed that reads a backlog.
 //!
 //! Invariant: each row has a new store, and its feed must deliver every change of its keys.
 

@@ -71,8 +71,9 @@ mod tests {
             |slot| fingerprints().filter(|other| other.matches(slot)).fold(Filter(0), Filter::with);
         for fingerprint in fingerprints().step_by(37) {
             let new = Slot::new(fingerprint, 7, Address::new(u32::MAX.into()));
-            let ages = std::iter::successors(Some(new), |slot| Some(slot.shifted()));
-            for slot in ages.take(HASH_BITS_MAX as usize).chain([Slot::EMPTY, Slot::DELETED]) {
+            let ages =
+                std::iter::successors(Some(new), |slot| (slot.hash_bits() > 1).then(|| slot.shifted()));
+            for slot in ages.chain([Slot::EMPTY, Slot::DELETED]) {
                 assert_eq!(Filter(bits_of(slot)), expected(slot), "{slot:x?}");
             }
         }

@@ -228,6 +228,7 @@ impl Slot {
     /// The entry after the split of its page: without the first bit of its fingerprint.
     #[inline]
     pub(super) fn shifted(self) -> Self {
+        debug_assert!(!self.is_entry() || self.hash_bits() > 1, "a fingerprint keeps at least one bit");
         // Adding the fingerprint to itself doubles it.
         Self(self.0.wrapping_add(self.0 & FINGERPRINT_MASK))
     }

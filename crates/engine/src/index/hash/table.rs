@@ -18,7 +18,7 @@
 //! | lookup | what it examines | if a split interferes |
 //! | --- | --- | --- |
 //! | `find`, `candidates` | each candidate in turn | it tries both fingerprints, or starts again |
-//! | `first`, `first_in_memory` | the first candidate, without a read of the log | it answers `Unsure` |
+//! | `first`, `first_in_memory` | the first candidate, without a read of the log | a miss is `Unsure` |
 //! | `only_in_memory` | whether there is exactly one candidate | it answers `Unsure` |
 //! | `first_after_others` | the candidates, until one may have the sought key | it answers `Unsure` |
 //! | `misplaced` | the candidates, until one has a corrupted key | it answers `None` |

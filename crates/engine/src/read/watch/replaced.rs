@@ -77,8 +77,10 @@ impl ReplacedVersions {
             self.versions.get(position).filter(|(commit, _)| *commit == view.sequence.next())?;
         let alignment = state.log.identity.alignment.bytes();
         let (_, entry) = plain_parts(table.in_slot(address.segment_slot())?, address.offset(), alignment)?;
-        let value = entry.value.filter(|_| key.matches(&entry) && entry.kind.is_live_at(view.time))?;
-        value.to_value(state.options.verify_reads.get(), alignment)
+        if !key.matches(&entry) || !entry.kind.is_live_at(view.time) {
+            return None;
+        }
+        entry.value?.to_value(state.options.verify_reads.get(), alignment)
     }
 
     /// Drops the versions that earlier commits have replaced.
