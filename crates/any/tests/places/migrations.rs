@@ -83,6 +83,18 @@ fn a_restore_takes_a_migration_back() {
     assert_eq!(restored.table(NEW).get(new_key(3)).unwrap(), Some(4));
 }
 
+/// Without that, the first compaction after a restart would drop the old rows.
+#[test]
+fn the_state_before_a_migration_is_kept_like_that_before_a_range_delete() {
+    let mut site = Site::without_elections(Place::ServedDirectory);
+    let store = site.database().into_store();
+    fill(&store, 10);
+    let first_commit = pentad_engine::Sequence(store.sequence().unwrap() + 1);
+    reverse(&store).unwrap();
+    site.restart();
+    assert!(site.engine().unwrap().keeps_undo_of(first_commit));
+}
+
 /// These tokens could not read the mark. One read old and new rows together, and the deletes of the other came back.
 #[test]
 fn f24_tokens_for_a_part_of_a_table_or_only_for_writes_notice_a_migration() {

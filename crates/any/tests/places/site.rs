@@ -171,12 +171,6 @@ impl Site {
         Some(pentad_engine::Store::clone(&node.store().unwrap()))
     }
 
-    /// Whether an engine has finished a compaction since its open.
-    pub(crate) fn has_compacted(&self) -> bool {
-        let nodes = self.cluster.all().map(|node| pentad_engine::Store::clone(&node.store().unwrap()));
-        nodes.chain(self.engine()).any(|engine| engine.stats().compactions > 0)
-    }
-
     /// A handle that writes to a served directory without its server.
     pub(crate) fn beside(&self) -> Option<Database> {
         Some(Database::new(std::sync::Arc::new(pentad_local_backend::Directory::new(

@@ -104,6 +104,7 @@ impl Step<'_> {
             if !self.plan.keeps_name() {
                 self.require_empty(&mut batch, target).await?;
             }
+            self.keep_earlier_state(&mut batch);
             batch.in_namespace(CATALOG);
             self.require_definition(&mut batch, target, &of_target);
             for table in [source, target, work] {
@@ -123,6 +124,14 @@ impl Step<'_> {
         }
         self.keyspace.open_namespace(CATALOG).await?;
         Ok(Some(batch))
+    }
+
+    /// Makes the batch a range delete, of a row that it puts itself. A store keeps the state before such a commit for
+    /// a day, also across restarts, so `copy --at` can take the migration back.
+    fn keep_earlier_state(&self, batch: &mut Batch) {
+        let start = self.plan.staged_start();
+        batch.put(&start, "");
+        batch.delete_range(KeyRange::prefix(start));
     }
 
     /// Writes the mark of the source again. Its sequence then tells the late rows, also in a copy of the store.

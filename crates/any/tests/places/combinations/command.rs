@@ -79,11 +79,6 @@ impl Run {
     /// Runs a verb on the store, as its administrator.
     #[track_caller]
     pub(super) fn command(&self, arguments: &[&str]) -> Printed {
-        self.try_command(arguments).unwrap_or_else(|messages| panic!("{arguments:?}: {messages}"))
-    }
-
-    /// The error has the messages of a failure.
-    pub(super) fn try_command(&self, arguments: &[&str]) -> Result<Printed, String> {
         let address = self.site.address();
         let mut all = arguments.to_vec();
         if arguments[0] != "copy" {
@@ -92,7 +87,7 @@ impl Run {
         if let Some(certs) = &self.plan.setup.certs {
             all.extend(["--certs", certs.to_str().unwrap()]);
         }
-        if self.plan.has_engine() { attempt(&mut pentad(&all)) } else { Ok(self.done_with_key(&all)) }
+        if self.plan.has_engine() { done(&all) } else { self.done_with_key(&all) }
     }
 
     /// Adds the encryption key, if the seed has drawn one.

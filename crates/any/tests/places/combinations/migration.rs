@@ -59,14 +59,8 @@ impl Run {
         let keeps_history = !self.plan.setup.has("retention") && !self.plan.setup.has("size_bound");
         if self.plan.has_engine() && keeps_history && !self.plan.limits_history() {
             let path = self.new_path();
-            match self.try_command(&["copy", &self.site.address(), &path, "--at", &before, "--no-namespaces"])
-            {
-                Ok(_) => assert_eq!(orders(&Store::open(path).unwrap()), old_orders),
-                // The first compaction after a restart ends the reads of earlier commits.
-                Err(messages) => {
-                    assert!(messages.contains("is not kept") && self.site.has_compacted(), "{messages}")
-                }
-            }
+            self.command(&["copy", &self.site.address(), &path, "--at", &before, "--no-namespaces"]);
+            assert_eq!(orders(&Store::open(path).unwrap()), old_orders);
         }
     }
 
