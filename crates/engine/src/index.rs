@@ -94,7 +94,7 @@ pub(crate) use hash::{
     BucketEntry, PageBuilder, Pages, SlotChange, TableHeader, changed_page, joined_changes, pages_in,
 };
 pub(crate) use key::{Change, IndexKey, KeyBuffer};
-pub(crate) use lookup_fast_path::{Newest, PendingLookup, UserKey, are_equal};
+pub(crate) use lookup_fast_path::{PendingLookup, UserKey, are_equal};
 pub(crate) use ordered::{Direction, LONG_KEY_BYTES, Run, Runs, sort_positions};
 pub(crate) use rebuild::{ScannedEntries, ScannedEntry};
 pub(crate) use relocate::Move;

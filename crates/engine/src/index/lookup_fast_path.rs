@@ -1,15 +1,11 @@
-//! The fast path of lookups: finds the newest entry of a key in the common case. Gets use it, and so do
-//! the conditions of commits.
+//! The fast path of lookups: finds the newest entry of a key in the common case. Commits use it, and gets
+//! take their candidates from it.
 //!
-//! The hash index stores no keys. A candidate is an entry whose slot matches a few bits of the hash. So a
-//! lookup has three steps:
+//! The hash index stores no keys. A candidate is an entry whose slot matches a few bits of the hash. So
+//! [`Index::newest_plain`] reads the slots, and then the entry of the first candidate, whose key it compares.
 //!
-//! 1. `begin` prefetches the slots of the hash.
-//! 2. `prefetch_entry` takes the first candidate, and prefetches its entry.
-//! 3. `finish` reads the entry, and compares its key.
-//!
-//! Most of a get is two cache misses, for the slot and for the entry. So a batch runs each step for many keys
-//! before the next step, and the waits overlap. [`Index::newest_plain`] looks up a single key in one call.
+//! Most of a lookup is these two cache misses. So a batch first calls `begin` for many keys, and then
+//! `prefetch_entry`, and the waits overlap.
 //!
 //! A hash that too many keys share leaves the hash index for a collision bucket. So a miss in the hash index
 //! means "absent" only if the hash certainly has no bucket.
@@ -96,6 +92,7 @@ pub(crate) fn are_equal(left: &[u8], right: &[u8]) -> bool {
         }
         length @ 8..=16 => agree::<8>(left, right, 0) && agree::<8>(left, right, length - 8),
         length @ 17..=32 => agree::<16>(left, right, 0) && agree::<16>(left, right, length - 16),
+        length @ 33..=64 => agree::<32>(left, right, 0) && agree::<32>(left, right, length - 32),
         _ => {
             std::hint::cold_path();
             left == right
@@ -103,23 +100,9 @@ pub(crate) fn are_equal(left: &[u8], right: &[u8]) -> bool {
     }
 }
 
-/// A lookup in progress.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingLookup<'i> {
-    hash: u64,
-    /// The result of the first step: the page of the hash.
-    started: Option<PendingProbe<'i>>,
-    /// The result of the second step: the first candidate.
-    first: Probe,
-}
-
-impl Default for PendingLookup<'_> {
-    /// A placeholder that belongs to no key.
-    #[inline]
-    fn default() -> Self {
-        Self { hash: 0, started: None, first: Probe::Unsure }
-    }
-}
+/// A lookup whose slots are being prefetched. The default belongs to no key.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PendingLookup<'i>(Option<PendingProbe<'i>>);
 
 impl<E: Entries> Index<E> {
     /// A log reader for many reads in a row.
@@ -141,12 +124,19 @@ impl<E: Entries> Index<E> {
         hash: u64,
         reader: &'l impl LogReader,
     ) -> Newest<'l> {
-        let first = self.slots.first(hash);
-        if let Probe::At(address) = first {
-            // Prefetch the rest of the entry, so that its cache misses overlap.
-            reader.reach(address);
+        match self.first_candidate(hash) {
+            // The candidate was the newest entry of its key when the probe found it.
+            Probe::At(address) => {
+                // Prefetch the rest of the entry, so that its cache misses overlap.
+                reader.reach(address);
+                match reader.plain(address) {
+                    Some(entry) if key.matches(&entry) => Newest::Plain(address, entry),
+                    _ => Newest::Unsure,
+                }
+            }
+            Probe::Absent => Newest::Absent,
+            Probe::Unsure => Newest::Unsure,
         }
-        self.plain_at(first, key, hash, reader)
     }
 
     /// The first candidate for a hash. It is the newest entry of some key, so the caller must compare the
@@ -183,49 +173,19 @@ impl<E: Entries> Index<E> {
         self.entries.show(address, is_hash_only) != Some(true)
     }
 
-    /// The first step of a lookup: prefetches the cache line of slots in which the search begins.
+    /// Prefetches the cache line of slots in which the search for a hash begins.
     #[inline]
     pub(crate) fn begin(&self, hash: u64) -> PendingLookup<'_> {
-        PendingLookup { hash, started: Some(self.slots.start_ahead(hash)), ..PendingLookup::default() }
+        PendingLookup(Some(self.slots.start_ahead(hash)))
     }
 
-    /// The second step of a lookup: finds the first candidate, and prefetches its entry.
+    /// Finds the first candidate of a lookup that has begun, and prefetches its entry.
     #[inline]
-    pub(crate) fn prefetch_entry(&self, pending: &mut PendingLookup<'_>, reader: &mut impl LogReader) {
-        pending.first = pending.started.map_or(Probe::Unsure, |started| self.slots.first_from(&started));
-        if let Probe::At(address) = pending.first {
+    pub(crate) fn prefetch_entry(&self, pending: &PendingLookup<'_>, reader: &mut impl LogReader) {
+        if let Some(started) = &pending.0
+            && let Probe::At(address) = self.slots.first_from(started)
+        {
             reader.fetch(address);
-        }
-    }
-
-    /// The third step of a lookup: reads the entry of the first candidate, and compares its key.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn finish<'l>(
-        &self,
-        pending: &PendingLookup<'_>,
-        key: UserKey<'_>,
-        reader: &'l impl LogReader,
-    ) -> Newest<'l> {
-        self.plain_at(pending.first, key, pending.hash, reader)
-    }
-
-    /// The third step for a caller that knows only the hash: returns the only entry with this hash. The
-    /// result is unsure if another entry has the hash too.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn finish_by_hash<'l>(
-        &self,
-        pending: &PendingLookup<'_>,
-        reader: &'l impl LogReader,
-    ) -> Newest<'l> {
-        let PendingLookup { hash, first, .. } = *pending;
-        let candidate = if let Probe::At(_) = first { self.only_candidate(hash) } else { first };
-        match candidate {
-            Probe::At(address) => match reader.plain(address) {
-                Some(entry) if entry.hash() == hash => Newest::Plain(address, entry),
-                _ => Newest::Unsure,
-            },
-            Probe::Absent if !self.buckets.may_have(hash) => Newest::Absent,
-            Probe::Absent | Probe::Unsure => Newest::Unsure,
         }
     }
 
@@ -280,26 +240,6 @@ impl<E: Entries> Index<E> {
         if count == 1 { last } else { None }
     }
 
-    /// Turns a candidate into the result of a lookup, by reading its entry and comparing the key.
-    #[cfg_attr(optimized, inline(always))]
-    fn plain_at<'l>(
-        &self,
-        candidate: Probe,
-        key: UserKey<'_>,
-        hash: u64,
-        reader: &'l impl LogReader,
-    ) -> Newest<'l> {
-        match candidate {
-            // The candidate was the newest entry of its key when the probe found it.
-            Probe::At(address) => match reader.plain(address) {
-                Some(entry) if key.matches(&entry) => Newest::Plain(address, entry),
-                _ => Newest::Unsure,
-            },
-            Probe::Absent if !self.buckets.may_have(hash) => Newest::Absent,
-            Probe::Absent | Probe::Unsure => Newest::Unsure,
-        }
-    }
-
     /// Repeats a lookup whose first candidate may belong to another key, which happens in less than one lookup
     /// in a hundred. Returns the first candidate that is not known to belong to another key.
     #[cold]
@@ -323,7 +263,7 @@ mod tests {
     #[test]
     fn keys_of_any_length_differ_by_any_byte() {
         // These lengths reach every arm of `are_equal`.
-        for length in 1..40 {
+        for length in 1..70 {
             let key = vec![1; length];
             assert!(are_equal(&key, &key.clone()));
             assert!(!are_equal(&key, &key[1..]));

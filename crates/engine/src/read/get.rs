@@ -25,7 +25,7 @@ use super::entry::EntryInfo;
 use super::lookup::{Hit, Target};
 use super::snapshot::PinnedView;
 use super::value_reader::ValueReader;
-use crate::env::{StoreMap, enrol_for_loans, will_read_entry};
+use crate::env::{enrol_for_loans, will_read_entry};
 use crate::error::Result;
 use crate::format::keyspace::Keyspace;
 use crate::index::{Entry, KeyBuffer, Probe, RangeTombstoneSet, UserKey, VersionKind, View, Visibility};
@@ -53,38 +53,6 @@ pub(crate) struct PointReader<'a> {
     /// A pinned view; `None` for the published state.
     view: Option<&'a View>,
     pages: Pages,
-}
-
-#[derive(Debug)]
-enum VerifiedValue<'a> {
-    /// The bytes are at the offset `start` of `map`.
-    Borrowed {
-        bytes: &'a [u8],
-        map: &'a StoreMap,
-        start: u64,
-        key_hash: u64,
-    },
-    Owned(Value),
-}
-
-impl VerifiedValue<'_> {
-    #[inline]
-    fn bytes(&self) -> &[u8] {
-        match self {
-            Self::Borrowed { bytes, .. } => bytes,
-            Self::Owned(value) => value,
-        }
-    }
-
-    #[cfg_attr(optimized, inline(always))]
-    fn into_value(self) -> Value {
-        match self {
-            Self::Borrowed { bytes, map, start, key_hash } => {
-                Value::new(map, start, bytes.len() as u64).with_key_hash(key_hash)
-            }
-            Self::Owned(value) => value,
-        }
-    }
 }
 
 impl<'a> PointReader<'a> {
@@ -228,7 +196,7 @@ impl<'a> PointReader<'a> {
     #[inline(never)]
     fn value(self, target: Target<'_>) -> Result<Option<Value>> {
         self.state.lifecycle.check_open()?;
-        let read = |entry: &Entry<'_>| Some(self.verified(entry, target.hash())?.into_value());
+        let read = |entry: &Entry<'_>| self.verified(entry, target.hash());
         match self.decode_candidate(target, Need::Value, read) {
             Some(Some(value)) => return Ok(Some(value)),
             Some(None) => return self.absent(),
@@ -247,8 +215,7 @@ impl<'a> PointReader<'a> {
     pub(crate) fn short_entry(self, target: Target<'_>) -> Option<(Value, Option<Timestamp>)> {
         self.state.lifecycle.check_open().ok()?;
         let key_hash = target.hash();
-        let read =
-            |entry: &Entry<'_>| Some((self.verified(entry, key_hash)?.into_value(), entry.kind.deadline()));
+        let read = |entry: &Entry<'_>| Some((self.verified(entry, key_hash)?, entry.kind.deadline()));
         self.decode_candidate(target, Need::Value, read).flatten()
     }
 
@@ -485,16 +452,15 @@ impl<'a> PointReader<'a> {
 
     /// The value of an entry, if it lies in one piece and passes its checksum.
     #[cfg_attr(optimized, inline(always))]
-    fn verified<'e>(self, entry: &Entry<'e>, key_hash: u64) -> Option<VerifiedValue<'e>> {
+    fn verified(self, entry: &Entry<'_>, key_hash: u64) -> Option<Value> {
         let mapped = likely_some!(entry.value);
-        if mapped.is_compressed {
-            std::hint::cold_path();
-            let alignment = self.state.log.identity.alignment.bytes();
-            let value = mapped.to_value(self.state.options.verify_reads.get(), alignment)?;
-            return Some(VerifiedValue::Owned(value.with_key_hash(key_hash)));
-        }
-        let bytes = likely_some!(mapped.verified(self.state.options.verify_reads.get()));
-        Some(VerifiedValue::Borrowed { bytes, map: mapped.map, start: mapped.start, key_hash })
+        let policy = self.state.options.verify_reads.get();
+        let value = if mapped.is_compressed {
+            mapped.to_value(policy, self.state.log.identity.alignment.bytes())?
+        } else {
+            Value::new(mapped.map, mapped.start, mapped.verified(policy)?.len() as u64)
+        };
+        Some(value.with_key_hash(key_hash))
     }
 }
 

@@ -1,8 +1,9 @@
-//! Reads many keys of a pinned view, and overlaps their cache misses.
+//! Reads many keys of a pinned view. It prefetches their slots and entries, so that the cache misses overlap, and
+//! then makes an ordinary get for each.
 
-use super::{PointReader, VerifiedValue};
+use super::PointReader;
 use crate::error::Result;
-use crate::index::{LogReader, Newest, PendingLookup};
+use crate::index::{LogReader, PendingLookup};
 use crate::read::lookup::Target;
 use crate::read::snapshot::PinnedView;
 use crate::value::Value;
@@ -17,8 +18,12 @@ impl<'a> PointReader<'a> {
         items: &[T],
         target_of: impl Fn(&T) -> Target<'_>,
     ) -> Result<Vec<Option<Value>>> {
+        let reader = Self::at(pinned).in_shared_index();
         let mut values = Vec::with_capacity(items.len());
-        Self::read_many(pinned, items, target_of, |found| values.push(found.map(VerifiedValue::into_value)))?;
+        reader.each_prefetched(items, &target_of, |item| {
+            values.push(reader.get(target_of(item))?);
+            Ok(())
+        })?;
         Ok(values)
     }
 
@@ -28,61 +33,42 @@ impl<'a> PointReader<'a> {
         keys: &[K],
         mut read: impl FnMut(Option<&[u8]>),
     ) -> Result<()> {
-        Self::read_many(
-            pinned,
+        let reader = Self::at(pinned).in_shared_index();
+        reader.each_prefetched(
             keys,
             |key| Target::Key(key.as_ref()),
-            |found| read(found.as_ref().map(VerifiedValue::bytes)),
+            |key| {
+                if reader.with_value(key.as_ref(), |value| read(Some(value)))?.is_none() {
+                    read(None);
+                }
+                Ok(())
+            },
         )
     }
 
-    /// Passes the value of each target to `emit`, in order. Looks up a few targets at a time in three passes,
-    /// so that their cache misses overlap.
-    fn read_many<T>(
-        pinned: &'a PinnedView,
+    /// Calls `read` for each item, after it has prefetched the entry of its target.
+    #[cfg_attr(optimized, inline(always))]
+    fn each_prefetched<T>(
+        self,
         items: &[T],
         target_of: impl Fn(&T) -> Target<'_>,
-        mut emit: impl FnMut(Option<VerifiedValue<'_>>),
+        mut read: impl FnMut(&T) -> Result<()>,
     ) -> Result<()> {
-        let reader = Self::at(pinned);
-        reader.state.lifecycle.check_open()?;
-        let get_alone = |target: Target<'_>| reader.get(target).map(|value| value.map(VerifiedValue::Owned));
-        let index = &reader.state.index;
-        let range_deletes = index.range_tombstones();
+        self.state.lifecycle.check_open()?;
+        let index = &self.state.index;
         let mut log = index.reader();
         let mut lookups = [PendingLookup::default(); LOOKUPS_AT_ONCE];
-        let mut key_hashes = [0; LOOKUPS_AT_ONCE];
         for chunk in items.chunks(LOOKUPS_AT_ONCE) {
             if !log.is_current() {
                 log.renew();
             }
-            // The first pass hashes the targets, and prefetches their slots in the hash index.
-            for ((item, lookup), key_hash) in chunk.iter().zip(&mut lookups).zip(&mut key_hashes) {
-                *key_hash = target_of(item).hash();
-                *lookup = index.begin(reader.keyspace.mixed(*key_hash));
+            for (item, lookup) in chunk.iter().zip(&mut lookups) {
+                *lookup = index.begin(self.hash_of(target_of(item)));
             }
-            // The second pass reads the slots, and prefetches the entries.
-            for lookup in lookups.iter_mut().take(chunk.len()) {
+            for lookup in lookups.iter().take(chunk.len()) {
                 index.prefetch_entry(lookup, &mut log);
             }
-            // The third pass reads the entries. A target that it cannot decide gets an ordinary get.
-            for ((target, lookup), key_hash) in chunk.iter().map(&target_of).zip(&lookups).zip(&key_hashes) {
-                let newest = match reader.key_of(target) {
-                    _ if reader.may_be_shadowed(target) => Newest::Unsure,
-                    Some(key) => index.finish(lookup, key, &log),
-                    None => index.finish_by_hash(lookup, &log),
-                };
-                match newest {
-                    Newest::Plain(_, entry)
-                        if reader.exists(target, &entry, &range_deletes) == Some(true)
-                            && let Some(found) = reader.verified(&entry, *key_hash) =>
-                    {
-                        emit(Some(found))
-                    }
-                    Newest::Absent => emit(reader.absent()?),
-                    Newest::Plain(..) | Newest::Unsure => emit(get_alone(target)?),
-                }
-            }
+            chunk.iter().try_for_each(&mut read)?;
         }
         Ok(())
     }

@@ -123,9 +123,9 @@ impl<'g> Evaluation<'g> {
         };
         let mut reader = index.reader();
         // All lookups begin before the first one continues.
-        let mut lookups: Vec<_> =
+        let lookups: Vec<_> =
             next_operations.iter().take(PREFETCH_OPERATIONS).filter_map(begin_lookup).collect();
-        for lookup in &mut lookups {
+        for lookup in &lookups {
             index.prefetch_entry(lookup, &mut reader);
         }
     }
