@@ -33,8 +33,8 @@ mod off_heap {
 
     /// 2 MiB, the usual size of a huge page.
     const CHUNK_BYTES: usize = 2 << 20;
-    /// The first groups, 5 MiB, are on the heap. So the unused rest of a chunk is a small part of any table.
-    const HEAP_GROUPS: usize = 80;
+    /// The first groups, for about 90,000 keys, are on the heap. So a small table does not pay for a whole chunk.
+    const HEAP_GROUPS: usize = 16;
 
     /// Allocates groups, which fill the chunks in the order of their first use.
     #[derive(Debug, Default)]

@@ -1,8 +1,8 @@
 //! The *filter* of a home line: 32 bits that rule out most absent keys, without a read of the line.
 //!
 //! The first five bits of a fingerprint choose one bit of the filter. All filters together take a sixteenth of the
-//! space of the slots, so they stay in the processor's cache for much larger tables. A checkpoint has no filters,
-//! because they follow from the slots.
+//! space of the slots, so they stay in the processor's cache for much larger tables. Beyond that, only commits read
+//! them. A checkpoint has no filters, because they follow from the slots.
 //!
 //! Invariant: the filter of a line has the bit of every hash that matches an entry with this home. It may have more.
 

@@ -193,7 +193,6 @@ impl Lines for Page {
     #[cfg_attr(optimized, inline(always))]
     fn first_with_position(&self, home: usize, fingerprint: Fingerprint) -> Option<(Address, SlotPosition)> {
         let home = home % LINES;
-        require!(self.filter(home).admits(fingerprint));
         if let Some(found) = self.last_match(home, fingerprint) {
             return Some(found);
         }
@@ -245,9 +244,6 @@ impl Page {
     /// The only entry that matches a fingerprint. Unsure if there are several, or if the writer interferes.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn only(&self, home: usize, fingerprint: Fingerprint) -> Probe {
-        if !self.filter(home).admits(fingerprint) {
-            return Probe::Absent;
-        }
         let mut only = Probe::Absent;
         for line in (0..LINES).map(|distance| after(home, distance)) {
             let mut matching = fingerprint.among(&self.line(line));
@@ -294,10 +290,8 @@ impl Page {
         self.set_filter(home, self.filter(home).with(fingerprint));
     }
 
-    /// Fetches a home line and its filter into the cache.
     #[inline]
     pub(super) fn prefetch(&self, home: usize) {
-        self.prefetch_filter(home);
         prefetch(&self.lines[home % LINES]);
     }
 

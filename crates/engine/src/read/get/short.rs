@@ -131,7 +131,7 @@ impl PointReader<'_> {
         need: Need,
     ) -> Option<Option<Found<'t>>> {
         let key_length = match target {
-            Target::Key(key) | Target::KeyOrHash(key) => likely_some!(u16::try_from(key.len()).ok()),
+            Target::Key(key) | Target::KeyOrHash(key) => key.len(),
             Target::Hash(_) => 0,
         };
         let segment: &Segment = likely_some!(table.in_slot(address.segment_slot()));
@@ -146,15 +146,15 @@ impl PointReader<'_> {
         require!(self.includes(segment, offset));
 
         // The first read of a page belongs to the general path, which tells the preload before it touches the page.
-        require!(segment.is_known_verified(offset..offset + Outline::KEY_AT_MAX + u64::from(key_length)));
+        require!(segment.is_known_verified(offset..offset + Outline::KEY_AT_MAX + key_length as u64));
         // An entry of the target is at least this long. For a first version, this test saves the next two.
-        require!(map.may_lend(offset + Outline::BYTES + u64::from(key_length)));
+        require!(map.may_lend(offset + Outline::BYTES + key_length as u64));
         let fixed = likely_some!(map.lend(offset, Outline::BYTES));
         let naming = if self.keyspace.is_own() { Naming::Key } else { Naming::NamespaceAndKey };
         let mut deadline = None;
         // Each branch has its own calls, in which the compiler uses what it knows of the outline.
         let (length, header_end) = if !matches!(target, Target::Hash(_))
-            && let Some(outline) = Outline::of_first_version(fixed, naming, key_length.into())
+            && let Some(outline) = Outline::of_first_version(fixed, naming, key_length)
         {
             (outline.payload_length, likely_some!(self.end_of_name(target, map, offset, outline)))
         } else {

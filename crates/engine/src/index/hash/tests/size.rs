@@ -50,8 +50,10 @@ fn a_million_insertions_need_little_memory_and_few_reads_of_the_log() {
         // A slot takes 8.5 bytes with its filter, and 42% to 84% of the slots are used. In a small table, fixed costs would
         // dominate.
         if key >= 100_000 && key % 1000 == 0 {
-            let bytes_per_key = table.memory_bytes() / key;
-            assert!((10..=25).contains(&bytes_per_key), "{bytes_per_key} bytes a key at {key}");
+            let bytes = table.memory_bytes();
+            // The second chunk is taken at about 200,000 keys. The unused rest of the first one weighs more.
+            let reserve = if key < 200_000 { 1 << 20 } else { 0 };
+            assert!((10 * key..26 * key + reserve).contains(&bytes), "{bytes} bytes for {key} keys");
         }
     }
     assert!(hash_reads < KEYS / 200, "{hash_reads} hashes were asked for");
@@ -62,6 +64,22 @@ fn a_million_insertions_need_little_memory_and_few_reads_of_the_log() {
     for key in (1..=KEYS).step_by(7) {
         let first = table.first_from(&table.start_ahead(spread(key)));
         std::assert_matches!(first, Probe::At(_));
+    }
+}
+
+#[test]
+fn a_table_that_skips_its_filters_finds_its_keys_and_misses_others() {
+    let table = SlotTable::new(7);
+    while table.state().has_few_pages() {
+        table.split(table.state(), |address| spread(address.get())).unwrap();
+    }
+    for key in 1..=100 {
+        assert_eq!(insert(&table, key), Set::Inserted);
+    }
+    for key in 1..=200 {
+        let expected = if key <= 100 { Probe::At(Address::new(key)) } else { Probe::Absent };
+        let lookups = [SlotTable::first, SlotTable::first_in_memory, SlotTable::only_in_memory];
+        assert_eq!(lookups.map(|look_up| look_up(&table, spread(key))), [expected; 3]);
     }
 }
 
