@@ -97,6 +97,8 @@ impl Shape {
         let name = self.name;
         timed(&format!("{name}: first `read`, right after the load"), || read_all(&first_order))?;
         wait_until_idle()?;
+        // A store that has sorted its log verifies each value again.
+        timed(&format!("{name}: first `read` at rest"), || read_all(&first_order))?;
         timed(&format!("{name}: `read`"), || read_all(&later_order))?;
         timed(&format!("{name}: `read` by two threads"), || read_in_halves(&first_order))?;
         timed(&format!("{name}: `exists`"), || runtime.block_on(find_all(&later_order)))
