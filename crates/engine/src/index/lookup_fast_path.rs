@@ -102,7 +102,10 @@ pub(crate) fn are_equal(left: &[u8], right: &[u8]) -> bool {
 
 /// A lookup whose slots are being prefetched. The default belongs to no key.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct PendingLookup<'i>(Option<PendingProbe<'i>>);
+pub(crate) struct PendingLookup<'i> {
+    hash: u64,
+    started: Option<PendingProbe<'i>>,
+}
 
 impl<E: Entries> Index<E> {
     /// A log reader for many reads in a row.
@@ -176,16 +179,19 @@ impl<E: Entries> Index<E> {
     /// Prefetches the cache line of slots in which the search for a hash begins.
     #[inline]
     pub(crate) fn begin(&self, hash: u64) -> PendingLookup<'_> {
-        PendingLookup(Some(self.slots.start_ahead(hash)))
+        PendingLookup { hash, started: Some(self.slots.start_ahead(hash)) }
     }
 
-    /// Finds the first candidate of a lookup that has begun, and prefetches its entry.
-    #[inline]
-    pub(crate) fn prefetch_entry(&self, pending: &PendingLookup<'_>, reader: &mut impl LogReader) {
-        if let Some(started) = &pending.0
-            && let Probe::At(address) = self.slots.first_from(started)
-        {
-            reader.fetch(address);
+    /// [`Self::first_candidate`] for a lookup that has begun. Prefetches the entry of the candidate.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn prefetch_entry(&self, pending: &PendingLookup<'_>, reader: &mut impl LogReader) -> Probe {
+        match pending.started.map_or(Probe::Unsure, |started| self.slots.first_from(&started)) {
+            Probe::At(address) => {
+                reader.fetch(address);
+                Probe::At(address)
+            }
+            Probe::Absent if !self.buckets.may_have(pending.hash) => Probe::Absent,
+            Probe::Absent | Probe::Unsure => Probe::Unsure,
         }
     }
 

@@ -20,7 +20,7 @@ mod short;
 
 use bytes::Bytes;
 
-use self::short::{Answer, Found, Need, Pages};
+use self::short::{Answer, Found, Need, Source};
 use super::entry::EntryInfo;
 use super::lookup::{Hit, Target};
 use super::snapshot::PinnedView;
@@ -52,20 +52,20 @@ pub(crate) struct PointReader<'a> {
     keyspace: Keyspace,
     /// A pinned view; `None` for the published state.
     view: Option<&'a View>,
-    pages: Pages,
+    source: Source,
 }
 
 impl<'a> PointReader<'a> {
     /// Reads the published state.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn now(state: &'a StoreState, keyspace: Keyspace) -> Self {
-        Self { state, keyspace, view: None, pages: Pages::InMemory }
+        Self { state, keyspace, view: None, source: Source::PagesInMemory }
     }
 
     /// This reader for a process that may leave the hash index in the checkpoint, to share it with others.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn in_shared_index(self) -> Self {
-        Self { pages: Pages::All, ..self }
+        Self { source: Source::AllPages, ..self }
     }
 
     /// Reads a pinned view.

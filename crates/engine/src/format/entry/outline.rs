@@ -9,6 +9,7 @@
 use super::packed::Packed;
 use super::{DEADLINE, FIXED, HASH_ONLY, KeyRevision, NAMESPACE, NAMESPACE_BYTES, REVISION, TOMBSTONE};
 use crate::format::bytes::u64_at;
+use crate::likely::likely_some;
 
 /// The flags of an entry, and its lengths.
 #[derive(Clone, Copy, Debug)]
@@ -66,8 +67,7 @@ impl Outline {
     pub(crate) fn of_first_version(fixed: &[u8], naming: Naming, key_length: usize) -> Option<Self> {
         let word = u64_at(fixed, 0);
         let flags = naming as u16;
-        // A key that is too long for its field never matches, because the comparison has 64 bits.
-        let key_length = key_length as u64;
+        let key_length = u64::from(likely_some!(u16::try_from(key_length).ok()));
         let outline = Self { flags, fields_at: Self::BYTES, key_length, payload_length: word >> 32 };
         (word & 0xffff_ffff == key_length << 16 | u64::from(flags)).then_some(outline)
     }

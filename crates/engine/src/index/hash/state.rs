@@ -38,9 +38,6 @@ const ROUND_START_ENTRIES_PER_PAGE: u64 = PAGE_SLOTS;
 /// unsplit pages grows evenly by 0.12.
 const ENTRIES_PER_SPLIT: u64 = PAGE_SLOTS * 12 / 100;
 
-/// This many pages have 1 MiB of filters, and hold 1.5 million keys.
-const FEW_PAGES: u64 = 4096;
-
 const LEVEL_MASK: u64 = 0xff;
 const SPLITTING_FLAG: u64 = 1 << 8;
 /// The bits of the level and of the flag.
@@ -113,12 +110,6 @@ impl State {
     #[inline]
     fn level(self) -> u32 {
         u32::try_from(self.0 & LEVEL_MASK).expect("a level is small")
-    }
-
-    /// Whether the filters of all pages fit into the cache of one processor.
-    #[inline]
-    pub(super) fn has_few_pages(self) -> bool {
-        self.level() < FEW_PAGES.ilog2()
     }
 
     /// How many pages this round has split.

@@ -2,8 +2,9 @@
 //! then makes an ordinary get for each.
 
 use super::PointReader;
+use super::short::Source;
 use crate::error::Result;
-use crate::index::{LogReader, PendingLookup};
+use crate::index::{LogReader, PendingLookup, Probe};
 use crate::read::lookup::Target;
 use crate::read::snapshot::PinnedView;
 use crate::value::Value;
@@ -18,12 +19,14 @@ impl<'a> PointReader<'a> {
         items: &[T],
         target_of: impl Fn(&T) -> Target<'_>,
     ) -> Result<Vec<Option<Value>>> {
-        let reader = Self::at(pinned).in_shared_index();
         let mut values = Vec::with_capacity(items.len());
-        reader.each_prefetched(items, &target_of, |item| {
-            values.push(reader.get(target_of(item))?);
-            Ok(())
-        })?;
+        Self::each_prefetched(
+            pinned,
+            items,
+            &target_of,
+            #[inline(always)]
+            |reader, item| reader.get_then(target_of(item), |value| value.map(|value| values.push(value))),
+        )?;
         Ok(values)
     }
 
@@ -33,11 +36,12 @@ impl<'a> PointReader<'a> {
         keys: &[K],
         mut read: impl FnMut(Option<&[u8]>),
     ) -> Result<()> {
-        let reader = Self::at(pinned).in_shared_index();
-        reader.each_prefetched(
+        Self::each_prefetched(
+            pinned,
             keys,
             |key| Target::Key(key.as_ref()),
-            |key| {
+            #[inline(always)]
+            |reader, key| {
                 if reader.with_value(key.as_ref(), |value| read(Some(value)))?.is_none() {
                     read(None);
                 }
@@ -46,29 +50,38 @@ impl<'a> PointReader<'a> {
         )
     }
 
-    /// Calls `read` for each item, after it has prefetched the entry of its target.
+    /// Calls `read` for each item, with a reader that has the candidate for its target.
     #[cfg_attr(optimized, inline(always))]
     fn each_prefetched<T>(
-        self,
+        pinned: &'a PinnedView,
         items: &[T],
         target_of: impl Fn(&T) -> Target<'_>,
-        mut read: impl FnMut(&T) -> Result<()>,
+        mut read: impl FnMut(Self, &T) -> Result<()>,
     ) -> Result<()> {
-        self.state.lifecycle.check_open()?;
-        let index = &self.state.index;
+        let reader = Self::at(pinned);
+        reader.state.lifecycle.check_open()?;
+        let index = &reader.state.index;
         let mut log = index.reader();
         let mut lookups = [PendingLookup::default(); LOOKUPS_AT_ONCE];
+        let mut candidates = [Probe::Unsure; LOOKUPS_AT_ONCE];
         for chunk in items.chunks(LOOKUPS_AT_ONCE) {
             if !log.is_current() {
                 log.renew();
             }
+            // A sweep may remove a range tombstone between the probe of a deleted key and its read.
+            let may_be_deleted = index.has_range_tombstones();
             for (item, lookup) in chunk.iter().zip(&mut lookups) {
-                *lookup = index.begin(self.hash_of(target_of(item)));
+                *lookup = index.begin(reader.hash_of(target_of(item)));
             }
-            for lookup in lookups.iter().take(chunk.len()) {
-                index.prefetch_entry(lookup, &mut log);
+            for (lookup, candidate) in lookups.iter().zip(&mut candidates).take(chunk.len()) {
+                *candidate = index.prefetch_entry(lookup, &mut log);
             }
-            chunk.iter().try_for_each(&mut read)?;
+            if may_be_deleted {
+                candidates.fill(Probe::Unsure);
+            }
+            for (item, candidate) in chunk.iter().zip(&candidates) {
+                read(Self { source: Source::Prefetched(*candidate), ..reader }, item)?;
+            }
         }
         Ok(())
     }

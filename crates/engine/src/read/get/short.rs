@@ -42,13 +42,15 @@ pub(super) enum Need {
     SharedValue,
 }
 
-/// The pages of the hash index in which the path looks for a candidate.
+/// Where the path gets its candidate.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Pages {
-    /// These need no call, which would make every read longer.
-    InMemory,
-    /// Also those that are only in the checkpoint.
-    All,
+pub(super) enum Source {
+    /// The pages of the hash index that are in memory. They need no call, which would make every read longer.
+    PagesInMemory,
+    /// Also the pages that are only in the checkpoint.
+    AllPages,
+    /// An earlier probe for the first candidate. The view was pinned before it, and the index had no range tombstones.
+    Prefetched(Probe),
 }
 
 pub(super) enum Answer<'a> {
@@ -113,11 +115,12 @@ impl PointReader<'_> {
             return Probe::Unsure;
         }
         let hash = self.keyspace.mixed(key_hash);
-        match (target, self.pages) {
-            (Target::Hash(_), Pages::InMemory) => index.only_candidate_in_memory(hash),
-            (Target::Hash(_), Pages::All) => index.only_candidate(hash),
-            (_, Pages::InMemory) => index.first_candidate_in_memory(hash),
-            (_, Pages::All) => index.first_candidate(hash),
+        match (target, self.source) {
+            (Target::Hash(_), Source::PagesInMemory) => index.only_candidate_in_memory(hash),
+            (Target::Hash(_), _) => index.only_candidate(hash),
+            (_, Source::PagesInMemory) => index.first_candidate_in_memory(hash),
+            (_, Source::AllPages) => index.first_candidate(hash),
+            (_, Source::Prefetched(first)) => first,
         }
     }
 
@@ -131,7 +134,7 @@ impl PointReader<'_> {
         need: Need,
     ) -> Option<Option<Found<'t>>> {
         let key_length = match target {
-            Target::Key(key) | Target::KeyOrHash(key) => key.len(),
+            Target::Key(key) | Target::KeyOrHash(key) => likely_some!(u16::try_from(key.len()).ok()),
             Target::Hash(_) => 0,
         };
         let segment: &Segment = likely_some!(table.in_slot(address.segment_slot()));
@@ -146,15 +149,15 @@ impl PointReader<'_> {
         require!(self.includes(segment, offset));
 
         // The first read of a page belongs to the general path, which tells the preload before it touches the page.
-        require!(segment.is_known_verified(offset..offset + Outline::KEY_AT_MAX + key_length as u64));
+        require!(segment.is_known_verified(offset..offset + Outline::KEY_AT_MAX + u64::from(key_length)));
         // An entry of the target is at least this long. For a first version, this test saves the next two.
-        require!(map.may_lend(offset + Outline::BYTES + key_length as u64));
+        require!(map.may_lend(offset + Outline::BYTES + u64::from(key_length)));
         let fixed = likely_some!(map.lend(offset, Outline::BYTES));
         let naming = if self.keyspace.is_own() { Naming::Key } else { Naming::NamespaceAndKey };
         let mut deadline = None;
         // Each branch has its own calls, in which the compiler uses what it knows of the outline.
         let (length, header_end) = if !matches!(target, Target::Hash(_))
-            && let Some(outline) = Outline::of_first_version(fixed, naming, key_length)
+            && let Some(outline) = Outline::of_first_version(fixed, naming, key_length.into())
         {
             (outline.payload_length, likely_some!(self.end_of_name(target, map, offset, outline)))
         } else {

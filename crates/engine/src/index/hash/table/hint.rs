@@ -60,7 +60,8 @@ impl SlotTable {
     /// Chooses the page of a hash, but does not read it.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn locate(&self, hash: u64) -> SlotHint<'_> {
-        if let Some((state, Target { page_number, page, home, fingerprint })) = self.target_in_memory(hash) {
+        if let Some((state, _, Target { page_number, page, home, fingerprint })) = self.target_in_memory(hash)
+        {
             let page_number = page_number as u32;
             let home = home as u8;
             return SlotHint { page: Some(page), state, page_number, fingerprint, home, line: home, slot: 0 };

@@ -19,6 +19,9 @@ use crate::index::hash::slot::Fingerprint;
 use crate::index::hash::state::{PageChoice, State};
 use crate::likely::likely_some;
 
+/// A lookup reads the filter if at most this many bits choose its page: up to 1 MiB of filters, or 1.5 million keys.
+const FILTERED_BITS_MAX: u32 = 12;
+
 /// The result of a probe on the fast path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Probe {
@@ -78,8 +81,8 @@ impl SlotTable {
     /// [`Self::first`], but a miss is unsure during any split, and so is any lookup in a page that is only in the checkpoint.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first_in_memory(&self, hash: u64) -> Probe {
-        if let Some((state, Target { page, home, fingerprint, .. })) = self.target_in_memory(hash) {
-            if may_match(state, page, home, fingerprint)
+        if let Some((state, choice, Target { page, home, fingerprint, .. })) = self.target_in_memory(hash) {
+            if may_match(choice, page, home, fingerprint)
                 && let Some(address) = page.first(home, fingerprint)
             {
                 return Probe::At(address);
@@ -96,8 +99,8 @@ impl SlotTable {
     /// [`Self::first_in_memory`], but also unsure if there are several candidates, or may be.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn only_in_memory(&self, hash: u64) -> Probe {
-        if let Some((state, Target { page, home, fingerprint, .. })) = self.target_in_memory(hash)
-            && let only = if may_match(state, page, home, fingerprint) {
+        if let Some((state, choice, Target { page, home, fingerprint, .. })) = self.target_in_memory(hash)
+            && let only = if may_match(choice, page, home, fingerprint) {
                 page.only(home, fingerprint)
             } else {
                 Probe::Absent
@@ -113,13 +116,13 @@ impl SlotTable {
     /// The state, and the target of a hash unless its page is only in the checkpoint. A lookup during a split gets the
     /// same target as one that began just before it.
     #[cfg_attr(optimized, inline(always))]
-    pub(super) fn target_in_memory(&self, hash: u64) -> Option<(State, Target<'_>)> {
+    pub(super) fn target_in_memory(&self, hash: u64) -> Option<(State, PageChoice, Target<'_>)> {
         let mixed = self.secret.mix(hash);
         let state = self.state();
         let choice = state.choose_page_before_split(mixed);
         let page = likely_some!(self.directory.in_memory(choice.page));
         let fingerprint = Fingerprint::new(mixed, choice.consumed);
-        Some((state, Target { page_number: choice.page, page, home: home(mixed), fingerprint }))
+        Some((state, choice, Target { page_number: choice.page, page, home: home(mixed), fingerprint }))
     }
 
     /// Starts [`Self::first`], and prefetches the home line.
@@ -127,7 +130,7 @@ impl SlotTable {
     pub(crate) fn start_ahead(&self, hash: u64) -> PendingProbe<'_> {
         let started = self.start(hash);
         if let Some(page) = started.in_memory {
-            if started.state.has_few_pages() {
+            if started.choice.consumed <= FILTERED_BITS_MAX {
                 page.prefetch_filter(home(started.mixed));
             }
             page.prefetch(home(started.mixed));
@@ -156,7 +159,7 @@ impl SlotTable {
         }
         let fingerprint = Fingerprint::new(mixed, choice.consumed);
         let first = match in_memory {
-            Some(page) if !may_match(state, page, home(mixed), fingerprint) => None,
+            Some(page) if !may_match(choice, page, home(mixed), fingerprint) => None,
             Some(page) => page.first(home(mixed), fingerprint),
             None => self.first_mapped(choice.page, home(mixed), fingerprint),
         };
@@ -171,6 +174,6 @@ impl SlotTable {
 
 /// False only if no entry matches. A large table skips its filters, because each would be one more cache miss.
 #[cfg_attr(optimized, inline(always))]
-fn may_match(state: State, page: &Page, home: usize, fingerprint: Fingerprint) -> bool {
-    !state.has_few_pages() || page.filter(home).admits(fingerprint)
+fn may_match(choice: PageChoice, page: &Page, home: usize, fingerprint: Fingerprint) -> bool {
+    choice.consumed > FILTERED_BITS_MAX || page.filter(home).admits(fingerprint)
 }

@@ -70,7 +70,7 @@ fn a_million_insertions_need_little_memory_and_few_reads_of_the_log() {
 #[test]
 fn a_table_that_skips_its_filters_finds_its_keys_and_misses_others() {
     let table = SlotTable::new(7);
-    while table.state().has_few_pages() {
+    while table.state().pages() < 8192 {
         table.split(table.state(), |address| spread(address.get())).unwrap();
     }
     for key in 1..=100 {
