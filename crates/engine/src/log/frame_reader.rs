@@ -34,7 +34,7 @@ use crate::env::{File, StoreMap};
 use crate::format::bytes::{leading_zeros, length_u64};
 use crate::format::checksum::{BufferedHasher, Nonce, finish_salted};
 use crate::format::dictionary::Placement;
-use crate::format::entry::{EntryFault, EntryHeader, Layout, Place, Plain, Subject};
+use crate::format::entry::{EntryFault, EntryHeader, Fixed, Layout, Place, Plain, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{CHUNK_BYTES, UNIT, frame};
@@ -440,18 +440,31 @@ impl<S: Source> FrameReader<S> {
         header: &FrameHeader,
         visit: &mut dyn FnMut(&EntryHeader<'_>, &Layout),
     ) -> io::Result<()> {
-        let alignment = self.alignment;
         let mut at = offset + frame::LENGTH;
         for _ in 0..header.entries {
-            let header_length = EntryHeader::header_length_of(self.source.slice(at, ENTRY_FIXED_BYTES)?)
-                .map_err(|_| bytes_changed())?;
-            let bytes = self.source.slice(at, header_length)?;
-            let (entry_header, layout) =
-                EntryHeader::decode(bytes, at, alignment).map_err(|_| bytes_changed())?;
-            visit(&entry_header, &layout);
-            at = layout.end;
+            let fixed =
+                Fixed::decode(self.source.slice(at, ENTRY_FIXED_BYTES)?).map_err(|_| bytes_changed())?;
+            at = match fixed.common() {
+                Some(common) => self.visit_entry(at, common, visit)?,
+                None => self.visit_entry(at, fixed, visit)?,
+            };
         }
         Ok(())
+    }
+
+    /// Visits the entry at `at`, and returns its end.
+    #[cfg_attr(optimized, inline(always))]
+    fn visit_entry(
+        &mut self,
+        at: u64,
+        fixed: Fixed,
+        visit: &mut dyn FnMut(&EntryHeader<'_>, &Layout),
+    ) -> io::Result<u64> {
+        let bytes = self.source.slice(at, fixed.header_length())?;
+        let (header, layout) =
+            EntryHeader::decode_after(fixed, bytes, at, self.alignment).map_err(|_| bytes_changed())?;
+        visit(&header, &layout);
+        Ok(layout.end)
     }
 
     /// The number in the body of the frame at `offset`. The frame must be valid, and of a kind that has a

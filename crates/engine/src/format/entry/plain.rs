@@ -29,7 +29,7 @@ use crate::likely::likely_some;
 use crate::numbers::{Sequence, Timestamp};
 
 /// The flags that plain entries often have.
-const COMMON_FLAGS: u16 = DEADLINE | REVISION | NAMESPACE;
+pub(super) const COMMON_FLAGS: u16 = DEADLINE | REVISION | NAMESPACE;
 /// All flags that the decoder accepts.
 const PLAIN_FLAGS: u16 = COMMON_FLAGS | TOMBSTONE | MOVED | CODEC;
 
