@@ -85,8 +85,9 @@ impl SlotTable {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first_at(&self, hint: &mut SlotHint<'_>, hash: u64) -> Probe {
         let Some(page) = hint.page else { return self.first_without_hint(hash) };
-        if page.filter(hint.home.into()).admits(hint.fingerprint)
-            && let Some((address, position)) = page.first_with_position(hint.home.into(), hint.fingerprint)
+        let SlotHint { home, fingerprint, .. } = *hint;
+        if page.filter(home.into()).admits(fingerprint)
+            && let Some((address, position)) = page.first_with_position(home.into(), fingerprint)
         {
             hint.line = position.line as u8;
             hint.slot = position.slot as u8;
