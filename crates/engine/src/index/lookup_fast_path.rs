@@ -92,7 +92,7 @@ pub(crate) fn are_equal(left: &[u8], right: &[u8]) -> bool {
         }
         length @ 8..=16 => agree::<8>(left, right, 0) && agree::<8>(left, right, length - 8),
         length @ 17..=32 => agree::<16>(left, right, 0) && agree::<16>(left, right, length - 16),
-        length @ 33..=64 => agree::<32>(left, right, 0) && agree::<32>(left, right, length - 32),
+        length @ 33..=64 => agree::<32>(left, right, 0) & agree::<32>(left, right, length - 32),
         _ => {
             std::hint::cold_path();
             left == right

@@ -47,6 +47,7 @@ use self::frame_revisions::FrameRevisions;
 use self::frame_starts::FrameStarts;
 use self::preload::SegmentPreload;
 use self::verified_keys::VerifiedKeys;
+pub(crate) use self::verified_values::LONG_BYTES;
 use self::verified_values::{SHORT_BYTES, VerifiedValues};
 use super::checkpoint::coverage::SegmentSections;
 use super::checkpoint::page_sums::PageSums;

@@ -22,7 +22,7 @@ use crate::format::frame;
 /// The length of the shortest entry, with its padding.
 pub(crate) const SHORT_BYTES: u64 = 16;
 /// A part of at least this length uses the bitmap for long parts.
-const LONG_BYTES: u64 = 128;
+pub(crate) const LONG_BYTES: u64 = 128;
 const WORD_BITS: u64 = 64;
 
 /// The verified parts of a segment.
@@ -64,9 +64,15 @@ impl VerifiedValues {
         // With a branch, the load of the bit need not wait for the length of the entry.
         if part.end - part.start >= LONG_BYTES {
             std::hint::black_box(());
-            return self.long.contains_with_granule::<LONG_BYTES>(part.start);
+            return self.contains_long_entry(part.start);
         }
         self.short.contains_with_granule::<SHORT_BYTES>(part.start)
+    }
+
+    /// [`Self::contains_entry`] for the entry at `offset`, provided that it has at least [`LONG_BYTES`].
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn contains_long_entry(&self, offset: u64) -> bool {
+        self.long.contains_with_granule::<LONG_BYTES>(offset)
     }
 
     /// Notes that a part was verified.

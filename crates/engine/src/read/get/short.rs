@@ -2,7 +2,8 @@
 //!
 //! A get waits for two cache misses: its slot, and then its entry. The processor overlaps them with those of the next
 //! get only if a get has fewer than about 380 instructions. So this path builds no `Entry`, and leaves every rare
-//! case to the general path. `bench/micro` guards its length.
+//! case to the general path. `bench/micro` guards its length. The instructions between the load of an entry and the
+//! prefetch of the next slot count most.
 //!
 //! 1. It asks the hash index for a candidate.
 //! 2. It checks that the view includes the entry, from its address alone.
@@ -23,7 +24,7 @@ use crate::format::{CHUNKED_ABOVE, UNIT, align_up};
 use crate::index::{Probe, View, are_equal};
 use crate::likely::{likely_some, require};
 use crate::log::payload::verify_and_remember;
-use crate::log::segment::Segment;
+use crate::log::segment::{LONG_BYTES, Segment};
 use crate::log::segment_table::Table;
 use crate::numbers::{Sequence, Timestamp};
 use crate::options::VerifyReads;
@@ -150,6 +151,9 @@ impl PointReader<'_> {
 
         // The first read of a page belongs to the general path, which tells the preload before it touches the page.
         require!(segment.is_known_verified(offset..offset + Outline::KEY_AT_MAX + u64::from(key_length)));
+        // The processor starts the next get sooner if this work comes before the wait for the entry.
+        let least_verified_end =
+            if need == Need::Header { u64::MAX } else { self.least_verified_end(segment, offset) };
         // An entry of the target is at least this long. For a first version, this test saves the next two.
         require!(map.may_lend(offset + Outline::BYTES + u64::from(key_length)));
         let fixed = likely_some!(map.lend(offset, Outline::BYTES));
@@ -186,18 +190,8 @@ impl PointReader<'_> {
         }
 
         found.start = align_up(header_end, UNIT);
-        require!(found.length <= CHUNKED_ABOVE);
-        if self.state.log.identity.alignment == Alignment::CacheLine {
-            std::hint::cold_path();
-            // An empty value has no padding.
-            let alignment = if found.length == 0 { UNIT } else { Alignment::CacheLine.bytes() };
-            found.start = align_up(found.start, alignment);
-        }
-        let policy = self.state.options.verify_reads.get();
-        let end = found.start + found.length;
-        if !(policy == VerifyReads::FirstTouch && segment.verified_values().contains_entry(offset..end)) {
-            std::hint::cold_path();
-            require!(is_valid(segment, offset, found.start, found.length, policy));
+        if found.start + found.length < least_verified_end {
+            found.start = self.verified_start(segment, offset, found)?;
         }
         if need == Need::SharedValue {
             require!(map.can_share(found.start, found.length));
@@ -205,6 +199,39 @@ impl PointReader<'_> {
             found.bytes = likely_some!(map.lend(found.start, found.length));
         }
         Some(Some(found))
+    }
+
+    /// If the entry at `offset` ends here or later, its value needs neither a verification nor more than the usual padding.
+    #[cfg_attr(optimized, inline(always))]
+    fn least_verified_end(self, segment: &Segment, offset: u64) -> u64 {
+        let verifies_once = self.state.options.verify_reads.get() == VerifyReads::FirstTouch;
+        let has_usual_alignment = self.state.log.identity.alignment != Alignment::CacheLine;
+        if (verifies_once & has_usual_alignment) && segment.verified_values().contains_long_entry(offset) {
+            return offset + LONG_BYTES;
+        }
+        // Without this hint, the compiler replaces the branch by seven more instructions.
+        std::hint::cold_path();
+        u64::MAX
+    }
+
+    /// The start of the value of the entry at `offset`, if the value passes its verification.
+    #[cfg_attr(optimized, inline(always))]
+    fn verified_start(self, segment: &Segment, offset: u64, found: Found<'_>) -> Option<u64> {
+        let Found { mut start, length, .. } = found;
+        require!(length <= CHUNKED_ABOVE);
+        // An empty value has no padding.
+        if self.state.log.identity.alignment == Alignment::CacheLine && length > 0 {
+            std::hint::cold_path();
+            start = align_up(start, Alignment::CacheLine.bytes());
+        }
+        let policy = self.state.options.verify_reads.get();
+        if !(policy == VerifyReads::FirstTouch
+            && segment.verified_values().contains_entry(offset..start + length))
+        {
+            std::hint::cold_path();
+            require!(is_valid(segment, offset, start, length, policy));
+        }
+        Some(start)
     }
 
     /// Whether the view certainly includes the commit of the entry at `offset`.

@@ -82,6 +82,8 @@ impl SlotTable {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first_in_memory(&self, hash: u64) -> Probe {
         if let Some((state, choice, Target { page, home, fingerprint, .. })) = self.target_in_memory(hash) {
+            // The sooner this miss begins, the likelier it overlaps with the last one of the previous get.
+            page.prefetch(home);
             if may_match(choice, page, home, fingerprint)
                 && let Some(address) = page.first(home, fingerprint)
             {
