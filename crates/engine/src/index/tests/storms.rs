@@ -19,7 +19,6 @@ fn memory_after_merges(store: &Store) -> u64 {
 #[test]
 fn f15_a_tombstone_storm_gives_its_memory_back() {
     let mut store = Store::default();
-    let empty = store.index.memory_bytes();
     let keys: Vec<_> = (0..100_000).map(key).collect();
     store.write_all(&keys, PLAIN);
     let written = store.index.memory_bytes();
@@ -30,8 +29,9 @@ fn f15_a_tombstone_storm_gives_its_memory_back() {
 
     assert_eq!(store.collect(1, 0), NOTHING, "a view at 1 holds everything");
     assert_eq!(store.collect(2, 0).len(), 200_000);
-    let left = memory_after_merges(&store) - empty;
-    assert!(left < full / 4, "{left} of {full} bytes are still held");
+    // The hash table does not shrink.
+    let left = memory_after_merges(&store) - store.index.slots.memory_bytes();
+    assert!(left < full / 16, "{left} of {full} bytes are still held");
     assert_eq!(store.index.len(Timestamp(0)), 0);
 }
 

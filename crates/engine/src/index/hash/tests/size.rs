@@ -51,8 +51,8 @@ fn a_million_insertions_need_little_memory_and_few_reads_of_the_log() {
         // dominate.
         if key >= 100_000 && key % 1000 == 0 {
             let bytes = table.memory_bytes();
-            // The second chunk is taken at about 200,000 keys. The unused rest of the first one weighs more.
-            let reserve = if key < 200_000 { 1 << 20 } else { 0 };
+            // The unused rest of a chunk matters only while the table has two of them at most.
+            let reserve = if key < 250_000 { 1 << 20 } else { 0 };
             assert!((10 * key..26 * key + reserve).contains(&bytes), "{bytes} bytes for {key} keys");
         }
     }
