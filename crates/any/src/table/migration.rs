@@ -123,6 +123,9 @@ impl Store {
     /// - After a kill or an outage, the tables stay refused until the next call finishes the work. `convert` may
     ///   get a row several times, so it must always give the same result.
     ///
+    /// A store keeps the earlier state for a day, as before a range delete, unless the commits of the migration exceed its
+    /// retention. After a restart, automatic compaction may wait for that.
+    ///
     /// # Programs with the old types
     ///
     /// Stop them. The store does not record the type of the values, so it refuses such a program afterwards only if

@@ -127,7 +127,7 @@ impl Step<'_> {
     }
 
     /// Makes the batch a range delete, of a row that it puts itself. A store keeps the state before such a commit for
-    /// a day, also across restarts, so `copy --at` can take the migration back.
+    /// a day, also across restarts, unless later commits exceed its retention. So `copy --at` can take the migration back.
     fn keep_earlier_state(&self, batch: &mut Batch) {
         let start = self.plan.staged_start();
         batch.put(&start, "");
