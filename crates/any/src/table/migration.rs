@@ -123,8 +123,8 @@ impl Store {
     /// - After a kill or an outage, the tables stay refused until the next call finishes the work. `convert` may
     ///   get a row several times, so it must always give the same result.
     ///
-    /// A store keeps the earlier state for a day, as before a range delete, unless the commits of the migration exceed its
-    /// retention. After a restart, automatic compaction may wait for that.
+    /// Except in a bucket, the earlier state is kept for a day, as before a range delete, unless the commits of the migration
+    /// exceed the retention. After a restart, automatic compaction may wait for that.
     ///
     /// # Programs with the old types
     ///
