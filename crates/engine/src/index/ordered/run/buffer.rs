@@ -98,13 +98,13 @@ impl WriteBuffer {
         prefetch_lines::<2, _>(self.keys.spare_capacity_mut());
     }
 
-    /// Makes room for more records. A buffer that has reached [`Self::LOADING_RECORDS`] gets its full size, which
-    /// saves the copies of several doublings. Its unused pages take no memory.
+    /// Makes room for more records. A buffer that has reached [`Self::LOADING_RECORDS`] grows eightfold, which
+    /// saves the copies of several doublings.
     #[cold]
     fn grow(&mut self) {
         let BufferSize { records, key_bytes } = self.size();
         if records >= Self::LOADING_RECORDS {
-            let capacity = BufferSize::MAX.records;
+            let capacity = BufferSize::MAX.records.min(8 * records);
             let expected_key_bytes = key_bytes.div_ceil(records) * capacity;
             self.keys.reserve(expected_key_bytes.min(BufferSize::MAX.key_bytes).saturating_sub(key_bytes));
             self.records.reserve(capacity.saturating_sub(records));
