@@ -24,7 +24,7 @@ pub(super) fn of_page(tree: &Tree) -> (Vec<Case>, Vec<Finding>) {
     let is_expected = |(number, case): (u32, &Case)| case.id == number;
     let found = if cases.is_empty() || !(1..).zip(&cases).all(is_expected) {
         let problem = "the cases are not numbered F01, F02, F03 … without a gap".to_owned();
-        let remedy = "write them as rows `| F01 | fault | expected | not tested |`";
+        let remedy = "write them as rows `| F01 | fault | not tested |`";
         vec![Finding::new("cases", PAGE, cases.first().map_or(1, |case| case.line), problem, remedy)]
     } else {
         Vec::new()
@@ -34,7 +34,7 @@ pub(super) fn of_page(tree: &Tree) -> (Vec<Case>, Vec<Finding>) {
 
 fn of_row(text: &str, line: usize) -> Option<Case> {
     let cells: Vec<&str> = text.strip_circumfix('|', '|')?.split('|').map(str::trim).collect();
-    let [id, fault, _, open] = cells[..] else { return None };
+    let [id, fault, open] = cells[..] else { return None };
     let id = id.strip_prefix('F')?.parse().ok()?;
     Some(Case { id, fault: fault.to_owned(), open: open.to_owned(), line })
 }
@@ -51,15 +51,14 @@ mod tests {
 
     #[test]
     fn rows_are_cases_and_other_tables_are_not() {
-        let (cases, found) =
-            read("| case | a | b | c |\n| --- | --- | --- | --- |\n| F01 | cut | ok | |\n| x | y |\n");
+        let (cases, found) = read("| case | a | b |\n| --- | --- | --- |\n| F01 | cut | |\n| x | y |\n");
         assert_eq!(cases, [Case { id: 1, fault: "cut".to_owned(), open: String::new(), line: 3 }]);
         assert_eq!(found, 0);
     }
 
     #[test]
     fn a_gap_or_an_empty_page_is_found() {
-        assert_eq!(read("| F01 | a | b | |\n| F03 | a | b | |\n").1, 1);
+        assert_eq!(read("| F01 | a | |\n| F03 | a | |\n").1, 1);
         assert_eq!(read("").1, 1);
     }
 }
