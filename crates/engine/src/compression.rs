@@ -9,6 +9,9 @@
 //!    the length of the original value.
 //! 2. One LZ4 block.
 //!
+//! Blocks of several values would shrink more. But addresses point to single entries, and each get would have to
+//! decompress a whole block.
+//!
 //! Invariant: the checksum in an entry covers the stored bytes, so recovery and `verify` expand nothing.
 
 mod encoder;

@@ -12,6 +12,9 @@
 //! The *host* is what every backend gets from its server: the runtime, the limits, and the connections to
 //! other nodes.
 //!
+//! By default a server has at least two workers. On two processors, a single worker would take more writes per second.
+//! But a client with thousands of calls would then delay all others four times as long.
+//!
 //! Invariant: a failed start releases the ports, so the caller can try again at once.
 
 use std::net::TcpListener;

@@ -21,6 +21,8 @@
 //! If a write still meets a disk without free blocks, nothing was written, and the node retries it until
 //! space is free.
 //!
+//! openraft stops the node on every storage error, so a node must refuse puts before its disk is full.
+//!
 //! Invariant: puts are refused before they use up the reserve. An admitted write counts before it is written,
 //! once for the Raft log and once for the store.
 

@@ -14,6 +14,9 @@
 //! When the stream of a client ends, a follower forwards the release of its turns. If the follower itself
 //! dies, the leader skips its waiting turns, and its running turns run out.
 //!
+//! A write whose call has timed out may still be in the Raft log. So the leader commits an empty entry before it grants
+//! a lock.
+//!
 //! Invariant: a write that relies on a lock enters the log in the term of that lock, or not at all. For any
 //! other write, a turn only delays the proposal, or fails the write before it is proposed.
 //!

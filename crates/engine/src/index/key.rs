@@ -4,6 +4,8 @@
 //! subject. A key stays as it is. A hash becomes its big-endian bytes, after the number of its namespace if
 //! it has one.
 //!
+//! The keys of a namespace begin with its number, which front coding stores once for each block.
+//!
 //! Invariant: the caller computes the hash of a key, and must always compute the same hash. The hash index
 //! copies only the keys in collision buckets.
 

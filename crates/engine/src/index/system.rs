@@ -3,6 +3,8 @@
 //! The name of a namespace and a range tombstone are system entries. The key of such an entry lies in a space
 //! of its own, apart from the keys of users.
 //!
+//! System entries have no older versions, because every commit of a replica replaces some.
+//!
 //! Invariant: reads see only the newest version of a system entry, regardless of views. That version is in
 //! the log, but may not be published yet.
 

@@ -15,6 +15,9 @@
 //! A reader that cannot trust a map of the head file *polls*: it looks for a writer, and relies on finding
 //! none for one `LEASE`. If the flags show such a reader, step 2 sleeps until its lease has ended.
 //!
+//! The writer still takes `flock`, which keeps version 0.1.0 out. A reader cannot hold that lock without keeping new
+//! writers out too. It detects a writer of 0.1.0 by an epoch in the catalog that the head file lacks.
+//!
 //! Invariants: after its open, the writer never waits for a reader. A frame is in the head file before its
 //! commit is acknowledged.
 

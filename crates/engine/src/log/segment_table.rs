@@ -8,6 +8,8 @@
 //!   atomically. So readers need no lock.
 //! - A `CachedTable` keeps one list for a series of reads, and tells when that list is out of date.
 //!
+//! If compaction has removed the segment of an address meanwhile, the read starts again at the index.
+//!
 //! Invariant: slots are assigned in a cycle, so a slot is reused only after 2^20 other segments. An address
 //! that was read a moment ago therefore never refers to a different segment.
 

@@ -16,6 +16,9 @@
 //! The segment after a full one gets all its blocks at once, if segments have at least 64 MiB and 32 more fit
 //! on the disk. Any other segment grows by a quarter each time, so that a small store stays small.
 //!
+//! A write through a map would save a system call, but its errors are signals. Reserved blocks do not prevent them: a
+//! copy-on-write file system, or XFS after a reflink, needs new blocks for a changed page.
+//!
 //! Invariants: both copies of the catalog list a segment before a frame in it counts as durable. A segment is
 //! sealed only after its sync. The durable watermark never passes a frame that was not synced.
 

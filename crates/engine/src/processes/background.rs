@@ -11,6 +11,9 @@
 //! last the task subscribes to changes of the directory and sleeps. So the writer makes no system call for
 //! its readers.
 //!
+//! A futex would cost the writer a system call for each commit, because a reader without the right to write cannot
+//! announce that it waits.
+//!
 //! Invariant: the poll task subscribes before its last check, and does not sleep while the writer is writing
 //! a group of commits.
 

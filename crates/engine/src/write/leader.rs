@@ -17,6 +17,12 @@
 //! The *purpose* of a job says how much it may use of the disk reserve: puts have the weakest claim, then
 //! deletes, then maintenance.
 //!
+//! On a full disk, the engine tries shorter segments. If none fits, the leader refuses the puts of the group, and
+//! retries its deletes with the reserve.
+//!
+//! If a condition fails because of an earlier commit in the group, the caller gets the error only when that commit is
+//! durable.
+//!
 //! Invariants: a commit becomes visible only when it has the requested durability. Sequences are published in
 //! order and without a hole. If a write or sync fails, every job of the group fails and the store accepts no
 //! later commit.

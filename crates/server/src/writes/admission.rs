@@ -7,6 +7,9 @@
 //! A write needs one or more *slots*, according to its size. It takes them twice: first from the share of its
 //! client, then from the pool of the whole server. It holds them until it has its result.
 //!
+//! Batches and messages without a turn wait for a slot. Redis, etcd and the embedding program count as one client.
+//! Drafts need no slot, because a queue of Redis has few commits in flight.
+//!
 //! Invariant: one client takes at most a sixteenth of the server's slots, so the writes of other clients pass
 //! its backlog.
 

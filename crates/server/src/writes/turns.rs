@@ -32,6 +32,10 @@
 //! all turns, or only for exclusive ones if it has a turn itself. If it commits an exclusive transaction, it
 //! counts as a write of that transaction's namespaces.
 //!
+//! This queue keeps a client's position between calls, and lets a waiting write go first before its call times out. A
+//! write holds no slot of admission while it waits here. The store's queue also sees the writes of callers that gave
+//! up.
+//!
 //! Invariant: a lock is valid only in the epoch of its grant. All writes of an epoch pass this queue.
 
 use std::collections::BTreeMap;

@@ -11,6 +11,10 @@
 //!   reached. The leader writes it through the log, so that a later leader knows the level of a member that
 //!   is down. In a cluster that was upgraded, it stays below `LEVEL_MIN` until every member has reported.
 //!
+//! Below level 4, a moved value counts towards the limit of a commit unless it is a stream, and the keys of overlapping
+//! ranges count again. Stored logs must replay with the same results. So while the log records a lower level, replicas
+//! count in that way, and keep the file of each long stream.
+//!
 //! Invariants: a report outweighs the recorded level, which covers no member that joined after it. A cluster
 //! can go back to older nodes until it uses a higher level.
 

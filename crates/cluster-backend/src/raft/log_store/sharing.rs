@@ -12,6 +12,9 @@
 //! garbage for a compaction, which copies them after all. A node also copies if it compresses, if its store
 //! aligns values to 64 bytes, or if the file system has no hard links. The status page shows a refused link.
 //!
+//! The log never points into the store: each append would need a sync of both, and a snapshot from another node
+//! replaces the store.
+//!
 //! Invariant: an entry means the same with and without its record. So each node decides alone, and copies a
 //! value whenever it cannot share it.
 

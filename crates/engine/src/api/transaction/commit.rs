@@ -28,6 +28,9 @@
 //! - A batch with a `Validation` sets `are_reads_locked` if the lock covers all reads. The store then drops
 //!   the check for expired deletes if the lock is intact.
 //!
+//! The check for expired deletes exists because the delete of an expired key writes nothing, so two transactions could
+//! take one row.
+//!
 //! Invariant: the snapshots stay pinned until the commit is decided.
 
 use std::sync::Arc;

@@ -9,6 +9,22 @@
 //! longest arrays go to files, and short-lived arrays find free memory. If the disk gives no file, the array
 //! gets memory beyond the limit, and [`Scratch::failure`] says why.
 //!
+//! # Parts outside the budget
+//!
+//! The runs, the deadlines, the garbage queue, the lists of an open and the list of moved entries can go into files.
+//! The hash index of a writer always stays in memory, and so do these parts:
+//!
+//! | part | size |
+//! | --- | --- |
+//! | positions of lines in a mapped hash index | less than a byte for each key |
+//! | pages of that index | those in use that a delta has changed |
+//! | separators of the runs | one byte for each key |
+//! | checksums of pages | 1/1024 of the segments |
+//! | bits for verified values | 1/1024 of the segments that were read; 1/128 for entries below 128 bytes |
+//! | tombstones of the history | 16 bytes each, during a checkpoint |
+//! | older versions of the history | 40 bytes each, during an open without a checkpoint |
+//! | the newest deadlines, and the tail of the garbage queue | a few megabytes, and a bit for each other deadline |
+//!
 //! # The files
 //!
 //! No crash leaves these files behind and no open reads them, so they need no format and no sync. Their

@@ -19,6 +19,9 @@
 //! over the whole queue. So compaction prepares it in short steps: `new_address_index`, `list` until it is
 //! done, `sort`, and `adopt`. At the end, `moves_are_done` frees it.
 //!
+//! The record of a replaced version stays in the runs until a merge, even after it has left this queue. So a record
+//! that points into a removed segment belongs to a dead version.
+//!
 //! Invariants: a version is queued once, when a newer version replaces it. A tombstone is queued when it is
 //! applied. So the oldest snapshot alone determines which versions are free. A collection takes all of them;
 //! no version blocks another.

@@ -19,6 +19,8 @@
 //!
 //! A range delete also lowers the count of live keys. `DeletedTotals` collects those changes.
 //!
+//! An empty list costs a read one load.
+//!
 //! Invariants: a tombstone hides the earlier versions in its range from every view that includes its commit.
 //! It hides no write of that commit or a later one. It stays in the list until the index holds no version
 //! that it hides. So a reader takes the list first, and looks up versions afterwards. A key whose newest

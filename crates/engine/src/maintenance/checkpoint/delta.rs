@@ -12,6 +12,12 @@
 //!
 //! When the deltas together exceed a sixteenth of their base, the store writes a whole checkpoint.
 //!
+//! An open store writes no deltas, although they would shorten the replay after a kill. To keep that replay short at
+//! all times, it would have to rewrite the base four times as often.
+//!
+//! No delta is possible with many deadlines, or if the second invariant below does not hold. A close then waits for
+//! 1/64 of the checkpoint's size in log, and each open replays that log.
+//!
 //! Invariants:
 //! - A delta with its ancestors holds the same indexes as a whole checkpoint would.
 //! - Since the open, no compaction has moved an entry, no merge has taken a run of the ancestors, and no part of the

@@ -1,5 +1,8 @@
 //! Decides when a checkpoint is due: in a busy store, in an idle one, and at a close.
 //!
+//! The history keeps the keys of a deleted range in the index for an undo. If they are many and the store fits into
+//! memory, the close sweeps them and writes a checkpoint, so that later processes do not walk over them.
+//!
 //! Invariant: in a busy store, checkpoints write no more than the log does, unless compactions wait for them.
 
 use std::sync::atomic::Ordering;

@@ -3,6 +3,9 @@
 //! [`StoreState::retained_load`](crate::state::store_state::StoreState::retained_load) decides which commits the
 //! retention may give up. A requested compaction takes them at once. The idle sort waits for [`LOAD_AGE_MIN`].
 //!
+//! Sorted copies beside the retained commits would need a new format: an entry would have two addresses, and `verify`,
+//! the rebuild of an index and every older version would have to prefer the same one.
+//!
 //! Invariant: a load stays in the batch log if its rows are in order or long, or if sorting is turned off. It ends
 //! before the first commit that replaces or deletes a row, so such a mistake can still be taken back.
 

@@ -15,6 +15,10 @@
 //!
 //! `likely_some!` and `likely_ok!` act like `?`, and mark the early return as rare.
 //!
+//! The first blocks are short, so a short list decodes few rows in vain. An idle iterator keeps no file that compaction
+//! has removed, and a close or a compaction takes effect at the next row. With `VerifyReads::Always` each value has its
+//! own block, because the check belongs to the moment of the read.
+//!
 //! Invariants:
 //! - The blocks have the same rows as `Index::scan`, and stop before the first key that they cannot decide.
 //! - A block verifies no long value before the caller asks for its row. With [`VerifyReads::Always`], that

@@ -5,6 +5,8 @@
 //!    ticket. After it has stepped down, it clears the group.
 //! 3. The ticket and the group return to the [`Spares`], so that later commits allocate nothing.
 //!
+//! A caller that needs no sync spins briefly for its result before it sleeps, which is cheaper than a wakeup.
+//!
 //! Invariant: a spare ticket or group is empty, so the queue may drop it under its lock.
 
 use std::collections::VecDeque;

@@ -16,6 +16,8 @@
 //! The other rules merge earlier: [`within_budget`] for scans, [`next_stage`] on the way to a single run, and
 //! [`forced`] for a list that is too long.
 //!
+//! A range seeks in every run, so small merges go first: they remove the most runs for their work.
+//!
 //! Invariant: only adjacent runs are merged, and a record is merged about once each time its run grows
 //! fourfold.
 
