@@ -28,6 +28,8 @@ pub struct Feed(Reader);
 pub struct AsyncFeed(Reader);
 
 /// The next changes of a feed: at most 10,000, and about 4 MiB. A commit within these limits is never divided.
+///
+/// A key that one commit writes twice is two changes. A consumer that has caught up gets at most 50 batches a second.
 #[derive(Clone, Debug)]
 pub struct FeedBatch<C = Change> {
     /// The changes in their order. A row of the first listing is a change without a previous value.
@@ -110,6 +112,10 @@ impl Store {
     /// A new feed reports the present rows, and then every later change with its previous value. The store keeps the
     /// position, and the log from there on. Like a plain prefix, a feed leaves out the rows of tables. An expiry is no
     /// change, so give derived rows the deadline of their change.
+    ///
+    /// After a restart, the previous values of earlier commits are only in the log. A feed that needs them replays the
+    /// whole log once, into a second index, and `next_timeout` waits for that. Compaction waits until the feed has
+    /// passed those commits.
     ///
     /// ```
     /// let store = pentad_any::Store::in_memory()?;

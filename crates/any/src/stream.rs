@@ -28,6 +28,24 @@ const PIECE_BYTES: usize = 1 << 20;
 const SHORT_PIECE_BYTES: usize = 64 << 10;
 
 /// Writes a value piece by piece. A dropped writer leaves nothing behind. After an error, every call fails.
+///
+/// # Files and memory
+///
+/// `docs/reference/storage.md` says where a directory keeps streams of up to 1 MiB, of up to 32 MiB, and longer ones.
+/// The two limits are at most a quarter and a half of `segment_bytes`. A shorter stream also keeps a file of its own
+/// on a nearly full disk, if its commit has already copied a whole segment, or beside a replica of 0.1.2.
+///
+/// Short streams that wait in temporary files need no file descriptor each. An unfinished stream has up to 16 KiB of
+/// memory of its own, and an `AsyncStreamWriter` 128 KiB more.
+///
+/// A client, or a program with a node inside, sends a stream of more than 2 MiB in advance, and a shorter one with its
+/// commit. Its unsent streams share 64 MiB, and further ones wait in one file in `TMPDIR`. They do not count towards
+/// the bytes of a commit. For a server of 0.1.3, the client reads them all back into memory. A commit of thousands of
+/// streams syncs many files, and may need a longer deadline.
+///
+/// In a bucket, the streams of a store share 32 MiB, besides the 16 KiB of each unfinished one. Further streams go to
+/// the bucket in small parts, which the store reads back and joins, so their bytes are written twice. The store's own
+/// buffers and its cache come on top.
 pub struct StreamWriter(
     /// The upload, or the error of the write that has ended it.
     pub(crate) Result<Box<dyn Upload>>,

@@ -67,6 +67,7 @@ use crate::{AsyncRange, AsyncStore, Range, Store};
 /// | several turns (`docs/guide/transactions.md`) are queued for a key | A plain write waits for one. A transaction waits for all of them. |
 /// | one handle starts many transactions on a key | They ask for turns one by one, and each request has the whole deadline. |
 /// | a client pauses or disconnects | A pause usually delays other writers for two turns. A disconnect ends its turns. |
+/// | a transaction outlasts four turns | It gets no more. |
 /// | a woken `transact` is not polled for 50 ms, as under `buffer_unordered` | It loses its turn, and may run again. Awaiting a slow call is fine. |
 /// | several conflicts, or thousands of keys | The turn also covers keys nearby (`docs/internals/transactions.md`). |
 /// | `transact` conflicts a hundred times | Each run outlasts its turn, clients with short deadlines go first, or the function writes through the store. |
@@ -77,6 +78,16 @@ use crate::{AsyncRange, AsyncStore, Range, Store};
 /// | the server restarts | Reads and the commit may fail with `NotRetained`. |
 /// | `set_expiry` in `begin_write`, on a key that expires or is evicted meanwhile | A conflict if the value exceeds 1 MiB. A shorter one is put again, which `Outcome::renewed` does not count. |
 /// | a `commit` of `pentad-keyspace` fails or is dropped | All later calls of that attempt fail. |
+/// | a row has the wrong type | That is no failed read. The transaction may replace the row, and a pop deletes it. |
+///
+/// These cases concern locks:
+///
+/// - A commit of over 63 MiB on a server waits for the locks of all namespaces, unless it is that of a `begin_write`.
+/// - Writes of other protocols or of clients before 0.1.1 wait for `begin_write` in the server. It keeps 32 MiB of
+///   them for up to 9 s, and as much again for Redis, and refuses the rest.
+/// - If the holder is a client from before 0.1.1, the lock ends 7 s or 60 s after it began, and only the commit
+///   reports a conflict.
+/// - A holder loses its lock if it is paused for 5 s while the leader of its shared directory exits.
 #[derive(Debug)]
 pub struct Transaction {
     inner: AsyncTransaction,

@@ -57,6 +57,20 @@ class Cache:
     ``expire`` is a number of seconds. A ``tag`` groups entries for ``evict``.
     ``retry`` has no effect, because every call waits for other writers.
 
+    A plain class in ``types`` needs an ``__init__``, whose parameters count as its fields. The cache calls its
+    ``__new__`` without arguments, ``__getstate__`` and ``__setstate__``. It refuses ``__reduce__``, ``__getnewargs__``
+    and built-in bases other than ``list``.
+
+    The columns and labels of a ``pandas.DataFrame`` or ``pandas.Series`` have NumPy's dtypes, strings, or objects of
+    the supported types. Categories, nullable numbers, time zones and a ``MultiIndex`` are refused.
+
+    The cache replaces a store that no longer opens. But it raises the error if ``cache.pentad`` is a link, a mount
+    point, or of a newer version. If only the file ``socket`` is gone, a write restores it after about a second, or
+    raises LockedError if the leading process stays busy for five seconds.
+
+    An open cache needs six file descriptors. When those become scarce, the process closes the caches that it has used
+    longest ago. Their next call opens them again, which takes some milliseconds.
+
     Args:
         directory: Created if it is missing, and may hold other files. By default, a new temporary directory.
         timeout: How many seconds an open waits for a program that has locked the cache.
@@ -67,7 +81,8 @@ class Cache:
             parts of a key that have other types. Those must come back from ``loads`` with their type.
         durability: With "disk", every write waits for the disk, and so survives a power cut.
         types: The dataclasses, named tuples, enums, pydantic models, pandas tables and plain classes in entries.
-        eviction_policy: With "none", the cache has no limit and evicts nothing.
+        eviction_policy: With "none", the cache has no limit and evicts nothing. That raises LockedError while a cache
+            with a limit has the directory open. A later open with a ``size_limit`` sets a limit again.
         statistics: Turns the counting of ``stats`` on or off. By default, the directory keeps its setting.
         **settings: The keywords of diskcache that only tune SQLite. ``sqlite_synchronous=2`` means
             ``durability="disk"``, and the others have no effect.
@@ -281,6 +296,18 @@ class Cache:
         ignore: Container[int | str] = (),
     ) -> Callable[[Callable[_P, _T]], Memoized[_P, _T]]:
         """A decorator that caches the results of a function or a coroutine function.
+
+        An argument of an unsupported type raises TypeError. If a result is damaged or cannot be stored, the call
+        computes and returns it, with a RuntimeWarning. A coroutine function uses the cache on the thread of its loop.
+
+        A ``name`` helps in these cases:
+
+        - An inner function compares its captured values at every call, which is slow for a large dictionary or array.
+          Of objects of unsupported types, it compares the attributes of the first 64. If the values change during a
+          call, the result is not stored, unless the program has only one thread and one task.
+        - A top-level function of your own files includes the state of the objects in its defaults and decorators, as
+          ``copy.copy`` finds it. No other process reuses the results if that state differs in each run. Nor does it if
+          the state is hidden, as in an open file, or has over 1,000 objects; the logger ``pentad`` warns of that.
 
         Args:
             name: Functions with the same name share their results. By default, no two functions do.

@@ -115,6 +115,10 @@ impl Backups {
     /// A token stays revoked if a later backup of the same store has its revocation. The restore deletes such
     /// tokens in one further commit.
     ///
+    /// For a directory or a cluster with tokens, the restore of an earlier state therefore takes up to three times as
+    /// long, and needs the space of the newest backup if that is larger. If that backup is damaged, the restore uses
+    /// its sound parts or the backup before it, and warns.
+    ///
     /// # Errors
     ///
     /// [`ErrorKind::NotRetained`] if no backup has that state, and [`ErrorKind::Damaged`] if its backup is

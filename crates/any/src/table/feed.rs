@@ -17,6 +17,9 @@ use crate::{AsyncFeed, AsyncStore, Feed, FeedBatch, Store};
 ///
 /// After a migration, or at a row of another type, its calls fail with [`ErrorKind::WrongType`]. Drop the feed then, and
 /// begin anew.
+///
+/// A feed does not follow a table to another name. Under the old name it fails likewise, or reports the rows as
+/// deleted. Under the new one, its open fails with `InvalidInput` until you drop it.
 #[derive(Debug)]
 pub struct TableFeed<F, K, V> {
     plain: F,

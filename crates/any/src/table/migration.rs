@@ -126,6 +126,12 @@ impl Store {
     /// Except in a bucket, the earlier state is kept for a day, as before a range delete, unless the commits of the migration
     /// exceed the retention. After a restart, automatic compaction may wait for that.
     ///
+    /// # The record
+    ///
+    /// `pentad tables` shows the record as `NAME (migrated: …)`, and the work of an unfinished migration as
+    /// `NAME (migration)`. Copies and exports take the record along, and refuse to mix rows from before and after a
+    /// migration.
+    ///
     /// # Programs with the old types
     ///
     /// Stop them. The store does not record the type of the values, so it refuses such a program afterwards only if

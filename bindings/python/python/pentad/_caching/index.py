@@ -73,6 +73,10 @@ class Index(MutableMapping[Any, Any]):
 
     It raises an error for a key that it cannot read, and after the removal of its store.
 
+    It does not open beside a cache with a limit. It marks its directory with the file ``cache.pentad.index``, so a
+    plain ``Cache`` there has no limit and keeps a damaged store too. After such a cache has written, or after a delete
+    on a full disk, the next iteration of the index reads all keys once.
+
     Args:
         directory: As for ``Cache``.
         items: Entries to store now.
