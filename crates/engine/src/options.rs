@@ -423,7 +423,7 @@ impl Options {
     ///
     /// The limit does not cover the hash index (10 to 25 bytes per key), which lets a `get` go straight to
     /// its entry. Nor does it cover arrays below 1 MiB, some megabytes for the newest deadlines and older
-    /// versions, and one bit per 8 bytes of the segments that were read.
+    /// versions, and up to one bit per 16 bytes of the segments that were read.
     ///
     /// A reader shares the hash index of the checkpoint with other processes. If this option is set and that
     /// index is no larger, the reader makes a private copy, which is faster.
