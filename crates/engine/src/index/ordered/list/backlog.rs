@@ -39,6 +39,8 @@ pub(super) struct Backlog {
     sorting: usize,
     /// Whether a reader has needed the backlog since an append last found the buffer full.
     is_read: bool,
+    /// The most records that one flush has taken. A later buffer will probably need as many.
+    longest: usize,
 }
 
 impl Backlog {
@@ -88,7 +90,8 @@ impl RunList {
             self.flush_and_merge(keys, filter);
             backlog = self.backlog();
         }
-        Arc::make_mut(&mut backlog.buffer).extend(records);
+        let longest = backlog.longest;
+        Arc::make_mut(&mut backlog.buffer).extend(records, longest);
         self.buffered.store(backlog.len(), Ordering::Release);
         !backlog.buffer.size().is_within(BufferSize::DUE)
     }
@@ -155,6 +158,7 @@ impl RunList {
         std::mem::swap(&mut backlog.buffer, &mut writer.spare_buffer);
         let taken = &mut writer.spare_buffer;
         backlog.sorting = taken.len();
+        backlog.longest = backlog.longest.max(taken.len());
 
         // A short buffer is sorted under the lock `backlog`. A reader that found a sort in progress would
         // wait for the lock `writer` instead, and so also for the small merges after this flush.

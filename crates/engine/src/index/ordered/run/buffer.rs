@@ -82,12 +82,12 @@ impl WriteBuffer {
         BufferSize { records: self.len(), key_bytes: self.keys.len() }
     }
 
-    /// Adds records, oldest first.
+    /// Adds records, oldest first. `longest` is the length of the longest earlier buffer of this index.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn extend<'k>(&mut self, records: impl Iterator<Item = Record<&'k [u8]>>) {
+    pub(crate) fn extend<'k>(&mut self, records: impl Iterator<Item = Record<&'k [u8]>>, longest: usize) {
         for (key, address, kind) in records {
             while self.records.len() == self.records.capacity() {
-                self.grow();
+                self.grow(longest);
             }
             let start = self.keys.len();
             self.records.push((start..start + key.len(), address, kind));
@@ -98,13 +98,13 @@ impl WriteBuffer {
         prefetch_lines::<2, _>(self.keys.spare_capacity_mut());
     }
 
-    /// Makes room for more records. A buffer that has reached [`Self::LOADING_RECORDS`] grows eightfold, which
-    /// saves the copies of several doublings.
+    /// Makes room for more records. A buffer that has reached [`Self::LOADING_RECORDS`] grows to eight
+    /// times the longest buffer so far, which saves the copies of several doublings.
     #[cold]
-    fn grow(&mut self) {
+    fn grow(&mut self, longest: usize) {
         let BufferSize { records, key_bytes } = self.size();
         if records >= Self::LOADING_RECORDS {
-            let capacity = BufferSize::MAX.records.min(8 * records);
+            let capacity = BufferSize::MAX.records.min(8 * records.max(longest));
             let expected_key_bytes = key_bytes.div_ceil(records) * capacity;
             self.keys.reserve(expected_key_bytes.min(BufferSize::MAX.key_bytes).saturating_sub(key_bytes));
             self.records.reserve(capacity.saturating_sub(records));
