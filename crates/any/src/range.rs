@@ -126,7 +126,7 @@ impl AsyncRange {
     ) -> Poll<Option<Result<T>>> {
         #[cfg(feature = "directory")]
         if let Source::Engine(rows) = &mut self.source {
-            let row = rows.next_with_value(end, |key, value| convert(key, value.into()));
+            let row = rows.next_with_value(end, convert);
             // The `?` returns the error of the engine, and leaves the result of `convert`.
             return Poll::Ready(row.map(|row| row.map_err(pentad_local_backend::keyspace_error)?));
         }

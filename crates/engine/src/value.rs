@@ -115,6 +115,38 @@ impl Value {
     }
 }
 
+/// A type in which a read returns values. Making [`Bytes`] by way of a [`Value`] would cost a scan a tenth of its time.
+pub(crate) trait FromMap: From<Value> {
+    fn from_map(map: &StoreMap, start: u64, length: u64) -> Self;
+
+    /// Adds the hash of the key, if the type keeps one.
+    fn with_hash(self, key_hash: impl FnOnce() -> u64) -> Self;
+}
+
+impl FromMap for Value {
+    #[cfg_attr(optimized, inline(always))]
+    fn from_map(map: &StoreMap, start: u64, length: u64) -> Self {
+        Self::new(map, start, length)
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn with_hash(self, key_hash: impl FnOnce() -> u64) -> Self {
+        self.with_key_hash(key_hash())
+    }
+}
+
+impl FromMap for Bytes {
+    #[cfg_attr(optimized, inline(always))]
+    fn from_map(map: &StoreMap, start: u64, length: u64) -> Self {
+        map.share(start, length)
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn with_hash(self, _key_hash: impl FnOnce() -> u64) -> Self {
+        self
+    }
+}
+
 impl Deref for Value {
     type Target = [u8];
 

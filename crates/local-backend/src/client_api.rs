@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_engine::{Batch, Expect, Expiry};
+use pentad_keyspace::draft::End;
 use pentad_keyspace::limits::{self, clip_key};
 use pentad_traits::{
     BatchOp, ClientApi, ClientApiResult, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy, ScanResult,
@@ -25,7 +26,7 @@ const NODE_ID: u32 = 1;
 impl LocalBackend {
     #[inline]
     fn latest_value(&self, key: &[u8]) -> ClientApiResult<Option<Bytes>> {
-        Ok(self.store.get(key).map_err(client_error)?.map(Bytes::from))
+        self.store.get_bytes(key, |result| result.map_err(client_error))
     }
 }
 
@@ -141,8 +142,7 @@ impl ClientApi for LocalBackend {
 
     async fn scan_prefix(&self, prefix: impl AsRef<[u8]> + Send) -> ClientApiResult<ScanResult> {
         let view = self.store.snapshot().map_err(client_error)?;
-        let rows = view.prefix(prefix).map(|row| row.map(|(key, value)| (key, value.into())));
-        let entries = rows.collect::<Result<_, _>>().map_err(client_error)?;
+        let entries = view.prefix(prefix).into_pairs(End::Front, usize::MAX).map_err(client_error)?;
         Ok(ScanResult { entries, revision: view.sequence().0 })
     }
 }

@@ -280,8 +280,7 @@ impl Keyspace for Directory {
     }
 
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
-        let pairs = self.present()?.batch(Sequence(sequence)).map_err(keyspace_error)?;
-        Ok(pairs.map(|pairs| pairs.into_iter().map(|(key, value)| (key, value.into())).collect()))
+        self.present()?.batch_bytes(Sequence(sequence)).map_err(keyspace_error)
     }
 
     async fn prune(&self, before: u64) -> Result<u64> {

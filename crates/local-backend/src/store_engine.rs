@@ -64,8 +64,7 @@ impl StoreEngine for LocalBackend {
     }
 
     fn get_batch(&self, sequence_number: u64) -> Result<Option<Vec<(Bytes, Bytes)>>, String> {
-        let pairs = self.store.batch(Sequence(sequence_number)).map_err(text)?;
-        Ok(pairs.map(|pairs| pairs.into_iter().map(|(key, value)| (key, value.into())).collect()))
+        self.store.batch_bytes(Sequence(sequence_number)).map_err(text)
     }
 
     #[inline]

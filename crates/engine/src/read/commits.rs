@@ -25,7 +25,7 @@ use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 use crate::state::log_entries::plain_parts;
 use crate::state::store_state::StoreState;
-use crate::value::Value;
+use crate::value::{FromMap, Value};
 
 /// A retained commit.
 #[derive(Clone, Debug)]
@@ -52,25 +52,26 @@ struct ChangeFilter {
 type PositionHint = (SegmentId, u64);
 
 impl StoreState {
-    /// Reads a retained commit; `None` if it is not retained or does not exist yet. Unlike `Commits`, this
-    /// omits the keys that range tombstones deleted, because its caller, `Store::batch`, returns only puts.
-    pub(crate) fn commit_record(
+    /// The puts of a retained commit; `None` if it is not retained or does not exist yet.
+    pub(crate) fn puts_of<V: FromMap>(
         &self,
         keyspace: Keyspace,
         sequence: Sequence,
-    ) -> Result<Option<CommitRecord>> {
+    ) -> Result<Option<Vec<(Bytes, V)>>> {
         let filter = ChangeFilter { keyspace, with_range_deletes: false };
-        let found = self.commit_record_with_hint(filter, sequence, None)?;
-        Ok(found.map(|(commit, _end)| commit))
+        let found = self.find_changes(filter, sequence, None, |key, value| Some((key, value?)))?;
+        Ok(found.map(|(puts, _location)| puts))
     }
 
-    /// Reads a retained commit, and returns it with its end. `hint` is the end of the previous commit.
-    fn commit_record_with_hint(
+    /// Reads a retained commit, and returns its changes with its location. `hint` is the end of the previous commit.
+    /// `convert` makes the caller's form of a change, or leaves it out.
+    fn find_changes<V: FromMap, T>(
         &self,
         filter: ChangeFilter,
         sequence: Sequence,
         hint: Option<PositionHint>,
-    ) -> Result<Option<(CommitRecord, PositionHint)>> {
+        convert: impl Fn(Bytes, Option<V>) -> Option<T>,
+    ) -> Result<Option<(Vec<T>, CommitLocation)>> {
         self.lifecycle.check_open()?;
         if sequence > self.published.sequence() {
             return Ok(None);
@@ -80,42 +81,33 @@ impl StoreState {
             // The commit was pruned and compacted since it was found.
             return Ok(None);
         };
-        let commit = self.read_retained(filter, &segment, &location)?;
-        Ok(commit.map(|commit| (commit, (location.segment, location.end()))))
-    }
-
-    /// Reads a commit from its segment; `None` if the commit was pruned and compacted meanwhile.
-    fn read_retained(
-        &self,
-        filter: ChangeFilter,
-        segment: &Arc<Segment>,
-        location: &CommitLocation,
-    ) -> Result<Option<CommitRecord>> {
-        match self.read_commit(filter, segment, location) {
+        match self.read_changes(filter, &segment, &location, convert) {
             // Holding `segment` does not keep the separate files of its streamed values. Compaction removes
             // such a file together with the last segment that refers to it, so the error is not damage.
             Err(_) if self.log.segments.get(segment.id).is_none() => Ok(None),
-            read => read.map(Some),
+            changes => Ok(Some((changes?, location))),
         }
     }
 
     /// Checks the frame of a commit, and reads its changes by the fast path or else by the general path.
-    fn read_commit(
+    fn read_changes<V: FromMap, T>(
         &self,
         filter: ChangeFilter,
         segment: &Arc<Segment>,
         location: &CommitLocation,
-    ) -> Result<CommitRecord> {
+        convert: impl Fn(Bytes, Option<V>) -> Option<T>,
+    ) -> Result<Vec<T>> {
         let alignment = self.log.identity.alignment.bytes();
         let map = segment.map()?;
         let mut frames = FrameReader::up_to(segment, &map, alignment, segment.end());
         location.check(segment, alignment)?;
-        let plain = if filter.keyspace.is_own() { self.plain_changes(segment, location) } else { None };
-        let changes = match plain {
-            Some(changes) => changes,
-            None => self.decoded_changes(filter, segment, location, &mut frames)?,
-        };
-        Ok(CommitRecord { sequence: location.header.sequence, time: location.header.time, changes })
+        if filter.keyspace.is_own()
+            && let Some(changes) = self.plain_changes(segment, location, &convert)
+        {
+            return Ok(changes);
+        }
+        let changes = self.decoded_changes(filter, segment, location, &mut frames)?;
+        Ok(changes.into_iter().filter_map(|(key, value)| convert(key, value.map(V::from))).collect())
     }
 
     /// The general path: the changes of a frame with entries of any kind.
@@ -165,11 +157,12 @@ impl StoreState {
 
     /// The fast path: the keys and values in place. `None` unless every entry is a plain value in the store's
     /// own keyspace, has no deadline, and passes its checksum.
-    fn plain_changes(
+    fn plain_changes<V: FromMap, T>(
         &self,
         segment: &Segment,
         location: &CommitLocation,
-    ) -> Option<Vec<(Bytes, Option<Value>)>> {
+        convert: impl Fn(Bytes, Option<V>) -> Option<T>,
+    ) -> Option<Vec<T>> {
         let entries = usize::try_from(location.header.entries).ok()?;
         // The first entry follows the header of the frame.
         let mut offset = location.offset + frame::LENGTH;
@@ -183,8 +176,10 @@ impl StoreState {
             let mapped = entry.value?;
             mapped.verified(self.options.verify_reads.get())?;
             let key = mapped.map.share(plain.key, plain.key_length);
-            let value = Value::new(mapped.map, mapped.start, mapped.length).with_key_hash(key_hash(&key));
-            changes.push((key, Some(value)));
+            let value = V::from_map(mapped.map, mapped.start, mapped.length).with_hash(|| key_hash(&key));
+            if let Some(change) = convert(key, Some(value)) {
+                changes.push(change);
+            }
             offset = plain.end();
         }
         Some(changes)
@@ -211,14 +206,15 @@ impl Commits {
     /// Reads a commit that existed when the iterator was made. If it is missing, it must have been pruned.
     fn read(&mut self, sequence: Sequence) -> Result<CommitRecord> {
         let filter = ChangeFilter { keyspace: self.keyspace, with_range_deletes: true };
-        let Some((commit, hint)) = self.state.commit_record_with_hint(filter, sequence, self.hint.take())?
-        else {
+        let found =
+            self.state.find_changes(filter, sequence, self.hint.take(), |key, value| Some((key, value)))?;
+        let Some((changes, location)) = found else {
             let oldest = self.state.batches.oldest_or_next();
             let text = format!("commit {sequence} was pruned; the oldest is {oldest}");
             return Err(Error::new(ErrorKind::NotRetained, text));
         };
-        self.hint = Some(hint);
-        Ok(commit)
+        self.hint = Some((location.segment, location.end()));
+        Ok(CommitRecord { sequence: location.header.sequence, time: location.header.time, changes })
     }
 }
 
@@ -240,7 +236,7 @@ mod tests {
     use std::io::Write as _;
 
     use super::ChangeFilter;
-    use crate::format::keyspace::Keyspace;
+    use crate::format::keyspace::{Keyspace, key_hash};
     use crate::numbers::Sequence;
     use crate::options::{Options, Retention};
 

@@ -93,9 +93,14 @@ impl<'a> PointReader<'a> {
             Need::Value,
             #[inline(always)]
             move |answer| match answer {
-                Answer::Live(found) => finish(Ok(Some(
-                    Value::held(found.map, found.start, found.length).with_key_hash(key_hash),
-                ))),
+                Answer::Live(found) => {
+                    let value = match self.source {
+                        // The misses overlap already, and a held value would convert slowly to `Bytes`.
+                        Source::Prefetched(_) => Value::new(found.map, found.start, found.length),
+                        _ => Value::held(found.map, found.start, found.length),
+                    };
+                    finish(Ok(Some(value.with_key_hash(key_hash))))
+                }
                 Answer::Absent => finish(Ok(None)),
                 Answer::Unsure => self.cold_call(target, move |reader, target| finish(reader.value(target))),
             },

@@ -36,7 +36,7 @@ use crate::log::segment_table::Table;
 use crate::options::VerifyReads;
 use crate::read::snapshot::PinnedView;
 use crate::state::log_entries::{any_header, fetch_in, plain_header};
-use crate::value::Value;
+use crate::value::FromMap;
 
 /// After this many dead keys in a row the general path continues, because it records an empty span, which
 /// later ranges can then skip.
@@ -95,8 +95,8 @@ impl<'t> MappedRow<'t> {
 
     /// The value, which keeps its map alive.
     #[cfg_attr(optimized, inline(always))]
-    pub(super) fn owned_value(self) -> Value {
-        Value::new(self.map, self.place.value_start, self.place.value_length)
+    pub(super) fn owned_value<V: FromMap>(self) -> V {
+        V::from_map(self.map, self.place.value_start, self.place.value_length)
     }
 }
 

@@ -25,7 +25,6 @@ use super::{Range, shared_key};
 use crate::error::Result;
 use crate::index::Direction;
 use crate::likely::likely_some;
-use crate::value::Value;
 
 /// [`Range::into_pairs`] reserves memory for at most this many rows, because a limit may be far above their
 /// number.
@@ -88,7 +87,7 @@ impl Range {
             if let Some(location) = self.next_to_lend(direction) {
                 let row = self.rest.lend(location, direction);
                 let key = shared_key(&mut self.keys, self.pinned.keyspace.strip(row.full_key()));
-                pairs.push((key, row.owned_value().into()));
+                pairs.push((key, row.owned_value()));
             } else {
                 let Some((key, value)) = self.general_row(direction).transpose()? else { break };
                 pairs.push((key, value.into()));
@@ -116,7 +115,7 @@ impl Range {
     pub fn next_with_value<T>(
         &mut self,
         end: End,
-        convert: impl FnOnce(&[u8], Value) -> T,
+        convert: impl FnOnce(&[u8], Bytes) -> T,
     ) -> Option<Result<T>> {
         let direction = Direction::from(end);
         if self.prepare_fast_path(direction) {
@@ -125,7 +124,7 @@ impl Range {
                 return Some(Ok(convert(key, row.owned_value())));
             }
         }
-        Some(self.general_row(direction)?.map(|(key, value)| convert(&key, value)))
+        Some(self.general_row(direction)?.map(|(key, value)| convert(&key, value.into())))
     }
 
     /// Calls `visit` with each remaining row, in place and in ascending order, until it breaks; returns the
