@@ -124,6 +124,9 @@ pub trait StoreEngine: Send + Sync + 'static {
     /// The pairs of the commit `sequence_number`, in the order given by its caller; an empty list if it wrote
     /// none.
     ///
+    /// These are the puts into this keyspace, without the deletes. So they include a pair that has expired, or that
+    /// the same commit has replaced or deleted.
+    ///
     /// The pairs stay readable while the commit is retained, even if their keys are overwritten, deleted or
     /// compacted. The result is `None` for 0, for a future number, and for a commit that is no longer
     /// retained; [`oldest_retained_batch`](Self::oldest_retained_batch) then tells where to continue.

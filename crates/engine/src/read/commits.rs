@@ -81,11 +81,23 @@ impl StoreState {
             // The commit was pruned and compacted since it was found.
             return Ok(None);
         };
-        match self.read_changes(filter, &segment, &location, convert) {
+        let changes = self.read_retained(filter, &segment, &location, convert)?;
+        Ok(changes.map(|changes| (changes, location)))
+    }
+
+    /// Reads a commit from its segment; `None` if the commit was pruned and compacted meanwhile.
+    fn read_retained<V: FromMap, T>(
+        &self,
+        filter: ChangeFilter,
+        segment: &Arc<Segment>,
+        location: &CommitLocation,
+        convert: impl Fn(Bytes, Option<V>) -> Option<T>,
+    ) -> Result<Option<Vec<T>>> {
+        match self.read_changes(filter, segment, location, convert) {
             // Holding `segment` does not keep the separate files of its streamed values. Compaction removes
             // such a file together with the last segment that refers to it, so the error is not damage.
             Err(_) if self.log.segments.get(segment.id).is_none() => Ok(None),
-            changes => Ok(Some((changes?, location))),
+            read => read.map(Some),
         }
     }
 
@@ -236,7 +248,7 @@ mod tests {
     use std::io::Write as _;
 
     use super::ChangeFilter;
-    use crate::format::keyspace::{Keyspace, key_hash};
+    use crate::format::keyspace::Keyspace;
     use crate::numbers::Sequence;
     use crate::options::{Options, Retention};
 
@@ -258,12 +270,14 @@ mod tests {
         let location = state.find_commit(Sequence(1), None).unwrap().unwrap();
         let segment = state.log.segments.get(location.segment).unwrap();
         let filter = ChangeFilter { keyspace: Keyspace::OWN, with_range_deletes: true };
-        assert!(state.read_retained(filter, &segment, &location).unwrap().is_some());
+        let read =
+            || state.read_retained(filter, &segment, &location, |_, value: Option<bytes::Bytes>| value);
+        assert!(read().unwrap().is_some());
 
         // Both commits are pruned, and their files are removed.
         store.prune(Sequence(3)).unwrap();
         store.compact().unwrap();
-        assert!(state.read_retained(filter, &segment, &location).unwrap().is_none());
+        assert!(read().unwrap().is_none());
         assert!(state.find_commit(Sequence(1), None).unwrap().is_none());
     }
 }
