@@ -40,6 +40,8 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 const DUPLICABLE_METHODS: [&str; 4] = ["/Append", "/Vote", "/PreVote", "/TransferLeader"];
 /// A real connection notices a dead link within this time.
 const KEEPALIVE_NS: u64 = 5_000 * MS;
+/// How often a waiting message checks that its link is still narrow.
+const NARROW_STEP_NS: u64 = 1_000 * MS;
 
 /// The present faults of the network.
 #[derive(Default)]
@@ -233,14 +235,19 @@ impl Sender {
     /// Waits until a narrow link has carried some bytes, as flow control makes a real sender do.
     async fn carry(&self, bytes: u64) {
         let (_, receiver) = self.link;
-        let duration_ns = match cluster().links.borrow_mut().narrow.get_mut(&receiver) {
+        let mut left_ns = match cluster().links.borrow_mut().narrow.get_mut(&receiver) {
             Some(link) => {
                 link.carried_bytes += bytes;
                 bytes * MS / link.bytes_per_ms
             }
             None => return,
         };
-        pass(duration_ns).await;
+        // A long message must not stay slow after the fault has ended.
+        while left_ns > 0 && cluster().links.borrow().narrow.contains_key(&receiver) {
+            let step_ns = left_ns.min(NARROW_STEP_NS);
+            pass(step_ns).await;
+            left_ns -= step_ns;
+        }
     }
 }
 
