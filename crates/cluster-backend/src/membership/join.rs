@@ -129,8 +129,11 @@ impl Membership {
             let mut why = "--join names no other node".to_owned();
             for address in seeds.addresses.iter().filter(|address| **address != own_address) {
                 let answer = self.ask_to_join(address, seeds).await;
-                // An invitation has overtaken the request. If the node was removed since, the answer has another id.
+                // An invitation has overtaken the request.
                 if self.node.me.now().stage != Stage::Waiting {
+                    if let Ok(answer) = answer {
+                        self.return_unused_id(address, &answer).await;
+                    }
                     return Ok(());
                 }
                 match answer {
@@ -191,6 +194,27 @@ impl Membership {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(crate::error::error_of(&status)),
             Err(_) => Err(Error::new(ErrorKind::Unavailable, format!("{address} gave no answer"))),
+        }
+    }
+
+    /// Removes the learner that a late `answer` from `address` names, unless it is this node. The answer has another
+    /// id if the node was invited and removed in the meantime, and that learner would never catch up.
+    async fn return_unused_id(&self, address: &str, answer: &wire::JoinResponse) {
+        let me = self.node.me.now();
+        let id = answer.node_id;
+        if answer.cluster_id == me.cluster_id && id == me.node_id {
+            return;
+        }
+        let remove = async {
+            let mut client = peers::cluster_client(self.node.channel(address)?);
+            match env::timeout(GREETING_MAX * 2, client.remove(wire::RemoveRequest { id })).await {
+                Ok(Ok(_)) => Ok(()),
+                Ok(Err(status)) => Err(crate::error::error_of(&status)),
+                Err(_) => Err(no_answer(address, "no answer in time")),
+            }
+        };
+        if let Err(why) = remove.await {
+            tracing::warn!(%why, "the cluster lists an unused learner; run `pentad cluster remove {id}`");
         }
     }
 

@@ -56,7 +56,7 @@ async fn f23_a_node_that_was_stopped_amid_a_bootstrap_goes_on_with_the_same_memb
 }
 
 /// Regression: a founder was invited and removed while its request to join was on its way. The late answer had another id,
-/// and made the node fail.
+/// and made the node fail. Later it left a learner with that id behind.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f23_an_invited_node_ignores_the_late_answer_to_its_own_request() {
     let dir = tempfile::tempdir().unwrap();
@@ -80,6 +80,7 @@ async fn f23_an_invited_node_ignores_the_late_answer_to_its_own_request() {
     let (joined, ()) = env::timeout(PATIENCE, async { tokio::join!(join, overtake) }).await.unwrap();
     joined.unwrap();
     assert_eq!(joiner.node.me.now().node_id, 7);
+    assert_eq!(nodes[0].list_members().await.unwrap().len(), 1);
     drop((leader, joiner));
     for node in &nodes {
         node.shutdown().await;
