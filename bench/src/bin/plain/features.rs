@@ -63,7 +63,7 @@ pub(crate) fn without_features(directory: &Path) -> Result {
 }
 
 fn open(directory: &Path, name: &str) -> Result<Store> {
-    Ok(Store::open_with(&directory.join(name), &Options::new().durability(Durability::Deferred))?)
+    Ok(Store::open_with(directory.join(name), &Options::new().durability(Durability::Deferred))?)
 }
 
 fn put(transaction: &mut Transaction, key: &Key) -> Result {
