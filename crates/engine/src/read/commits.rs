@@ -19,11 +19,12 @@ use super::deleted_keys::{DeletedKeyLists, ListSource, MergedChange};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::frame;
 use crate::format::keyspace::{Keyspace, key_hash};
+use crate::likely::{likely_some, require};
 use crate::log::commit_search::CommitLocation;
 use crate::log::frame_reader::{FrameReader, MapSource};
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
-use crate::state::log_entries::plain_parts;
+use crate::state::log_entries::plain_header;
 use crate::state::store_state::StoreState;
 use crate::value::{FromMap, Value};
 
@@ -179,14 +180,13 @@ impl StoreState {
         // The first entry follows the header of the frame.
         let mut offset = location.offset + frame::LENGTH;
         let mut changes = Vec::with_capacity(entries);
+        let alignment = self.log.identity.alignment.bytes();
+        let policy = self.options.verify_reads.get();
         for _ in 0..entries {
-            let (plain, entry) = plain_parts(segment, offset, self.log.identity.alignment.bytes())?;
+            let (plain, mapped) = likely_some!(plain_header(segment, offset, alignment));
             let is_in_namespace = plain.is_named();
-            if is_in_namespace || plain.deadline.is_some() {
-                return None;
-            }
-            let mapped = entry.value?;
-            mapped.verified(self.options.verify_reads.get())?;
+            require!(!is_in_namespace && !plain.is_tombstone() && plain.deadline.is_none());
+            likely_some!(mapped.verified(policy));
             let key = mapped.map.share(plain.key, plain.key_length);
             let value = V::from_map(mapped.map, mapped.start, mapped.length).with_hash(|| key_hash(&key));
             if let Some(change) = convert(key, Some(value)) {
