@@ -206,6 +206,10 @@ impl Membership {
             return;
         }
         let remove = async {
+            // Another cluster may have taken over the address since, and there the id names another node.
+            if answer.cluster_id != me.cluster_id {
+                return Err(Error::new(ErrorKind::Mismatch, "this node has joined another cluster"));
+            }
             let mut client = peers::cluster_client(self.node.channel(address)?);
             match env::timeout(GREETING_MAX * 2, client.remove(wire::RemoveRequest { id })).await {
                 Ok(Ok(_)) => Ok(()),
@@ -214,7 +218,10 @@ impl Membership {
             }
         };
         if let Err(why) = remove.await {
-            tracing::warn!(%why, "the cluster lists an unused learner; run `pentad cluster remove {id}`");
+            tracing::warn!(
+                %why,
+                "if the cluster at {address} lists this node's address as learner {id}, run `pentad cluster remove {id}` there"
+            );
         }
     }
 

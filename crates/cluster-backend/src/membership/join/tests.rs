@@ -86,3 +86,25 @@ async fn f23_an_invited_node_ignores_the_late_answer_to_its_own_request() {
         node.shutdown().await;
     }
 }
+
+/// Ids are unique only within a cluster, and a rebuilt cluster may have the address of the old one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f23_a_late_answer_of_another_cluster_removes_no_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = |name: &str| Node::builder(dir.path().join(name)).listen(free_address());
+    let nodes = [builder("a").new_cluster(), builder("b").wait()].map(|builder| builder.start().unwrap());
+    nodes[0].ready(PATIENCE).await.unwrap();
+    let joiner = Arc::clone(&nodes[1].raft().unwrap().membership);
+    let seed = nodes[0].address().unwrap().to_string();
+    joiner.join(Seeds { addresses: vec![seed.clone()], becomes_voter: false }).await.unwrap();
+    nodes[1].ready(PATIENCE).await.unwrap();
+
+    let node_id = joiner.node.me.now().node_id;
+    let cluster_id = vec![0; CLUSTER_ID_BYTES].into();
+    joiner.return_unused_id(&seed, &wire::JoinResponse { cluster_id, node_id }).await;
+    assert_eq!(nodes[0].list_members().await.unwrap().len(), 2);
+    drop(joiner);
+    for node in &nodes {
+        node.shutdown().await;
+    }
+}
