@@ -59,6 +59,7 @@ pub(crate) struct Site {
     place: Place,
     pub(crate) setup: Setup,
     database: Option<Database>,
+    nodes: usize,
     cluster: Cluster,
     served: Option<(Server, pentad_engine::Store)>,
     listen: String,
@@ -73,19 +74,23 @@ impl Site {
     }
 
     pub(crate) fn with_setup(place: Place, setup: Setup) -> Self {
-        Self::with_timing(place, setup, TIMING)
+        Self::with_nodes(place, setup, place.nodes(), TIMING)
     }
 
-    /// Its nodes keep their leader even on a very busy machine.
+    /// Its nodes keep their leader even on a very busy machine. The writer of a bucket has no standby, which would
+    /// take over after a few seconds of silence.
     pub(crate) fn without_elections(place: Place) -> Self {
-        Self::with_timing(
-            place,
-            Setup::default(),
-            Timing { election_min: Duration::from_secs(10), election_max: Duration::from_secs(15), ..TIMING },
-        )
+        let nodes = match place {
+            #[cfg(feature = "object")]
+            Place::ServedBucket => 1,
+            _ => place.nodes(),
+        };
+        let timing =
+            Timing { election_min: Duration::from_secs(10), election_max: Duration::from_secs(15), ..TIMING };
+        Self::with_nodes(place, Setup::default(), nodes, timing)
     }
 
-    fn with_timing(place: Place, setup: Setup, timing: Timing) -> Self {
+    fn with_nodes(place: Place, setup: Setup, nodes: usize, timing: Timing) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let directory = tempfile::tempdir().unwrap();
         let options = |builder: NodeBuilder, _, address: &str| {
@@ -98,11 +103,12 @@ impl Site {
             }
             setup.node(builder, address).timing(timing)
         };
-        let cluster = runtime.block_on(Cluster::start(place.nodes(), &options));
+        let cluster = runtime.block_on(Cluster::start(nodes, &options));
         let mut site = Self {
             place,
             setup,
             database: None,
+            nodes,
             cluster,
             served: None,
             listen: free_address(),
@@ -120,7 +126,7 @@ impl Site {
 
     /// The files of the store, or of all its nodes.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
-        let nodes = (0..self.place.nodes()).map(|number| self.cluster.path(number));
+        let nodes = (0..self.nodes).map(|number| self.cluster.path(number));
         nodes.chain([self.directory.path().into()]).flat_map(|path| files_below(&path)).collect()
     }
 
@@ -195,18 +201,18 @@ impl Site {
             wait(server.shutdown());
             store.close().unwrap();
         }
-        (0..self.place.nodes()).for_each(|number| self.runtime.block_on(self.cluster.stop(number)));
+        (0..self.nodes).for_each(|number| self.runtime.block_on(self.cluster.stop(number)));
     }
 
     pub(crate) fn resume(&mut self) {
-        (0..self.place.nodes()).for_each(|number| self.runtime.block_on(self.cluster.restart(number)));
+        (0..self.nodes).for_each(|number| self.runtime.block_on(self.cluster.restart(number)));
         self.cluster.all().for_each(|node| self.runtime.block_on(node.ready(PATIENCE)).unwrap());
         self.open();
     }
 
     /// Drops a node without a shutdown, and starts it again.
     pub(crate) fn crash(&mut self, number: usize) {
-        let number = number % self.place.nodes();
+        let number = number % self.nodes;
         self.close();
         self.cluster.kill(number);
         self.runtime.block_on(self.cluster.restart(number));
