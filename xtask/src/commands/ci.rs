@@ -8,8 +8,8 @@
 //! - Every crate has one integration test program. A test gets a program of its own only if it changes the
 //!   whole process, for example its limit of file descriptors.
 //! - `SLOW` in `xtask/src/commands/test.rs` names the tests that plain `ci` leaves out of the programs that
-//!   it builds.
-//! - After the build, four checks run at a time. Their compilers have a low priority, and use the time in
+//!   it builds, and `LONG` those that `ci --all` leaves to `ci --slow`.
+//! - After the build, three checks run at a time. Their compilers have a low priority, and use the time in
 //!   which tests wait.
 //! - All workspaces share the target directory and the profiles of the main one. No check compiles RocksDB.
 //!
@@ -37,10 +37,10 @@ use crate::{compat, faults, layers, tidy};
 /// The options of `ci`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Run all tests and linters of the workspace and of Python, and on Linux fail if a test is skipped
+    /// Run the tests and linters of the workspace and of Python, and on Linux fail if a test is skipped
     #[arg(long)]
     all: bool,
-    /// Run the checks with other people's programs and for other systems, and allow no skipped test either
+    /// Run the long tests, and the checks with other people's programs and for other systems; allow no skipped test either
     #[arg(long, conflicts_with = "all")]
     slow: bool,
     /// Run only this check
@@ -109,7 +109,7 @@ const DENY: Step = Step {
 
 /// How many steps of a stage run at once. In the lists below, checks that wait alternate with checks that compile,
 /// so that no processor is idle.
-const STEPS_AT_ONCE: usize = 4;
+const STEPS_AT_ONCE: usize = 3;
 
 /// The checks of one run, after [`FIRST`].
 struct Suite {
@@ -123,7 +123,7 @@ const QUICK: Suite = Suite {
     stages: &[
         &[BUILD],
         &[
-            Step { name: "test", remedy: TESTS, check: |workspace| test::check(workspace, Scope::Quick) },
+            Step { name: "test", remedy: TESTS, check: test::check_quickly },
             Step { name: "loom-quick", check: loom::check_quickly, ..LOOM },
         ],
     ],
@@ -141,28 +141,28 @@ const ALL: Suite = Suite {
         &[BUILD_ALL, LOOM, CARGO_ADD],
         OWN_PROGRAMS,
     ],
-    duration: "about an hour",
+    duration: "30 to 70 minutes",
 };
 
-const SLOW: Suite =
-    Suite { stages: &[&[FETCH], &[DENY], &[BUILD_ALL], OTHER_PROGRAMS], duration: "about an hour" };
+const SLOW: Suite = Suite {
+    stages: &[&[FETCH], &[DENY], &[BUILD_ALL], LONG_CHECKS, OTHER_PROGRAMS],
+    duration: "one to two hours",
+};
 
+const TEST_ALL: Step = Step { name: "test-all", remedy: TESTS, check: test::check };
+const SOAK: Step = Step {
+    name: "soak",
+    remedy: "the output names each measure that grew; `cargo xtask stress soak --place P` repeats one place",
+    check: soak::check,
+};
+
+/// `python` comes first, because it is long and uses one processor. `test-all` comes last, because its many threads
+/// would leave too little time to the nodes of `chaos`.
 const OWN_PROGRAMS: &[Step] = &[
-    Step { name: "test-all", remedy: TESTS, check: |workspace| test::check(workspace, Scope::All) },
     Step {
         name: "python",
         remedy: "`cargo xtask python -- -k NAME` repeats a test; ruff and mypy are in target/python/environment/bin",
         check: python::check,
-    },
-    Step {
-        name: "packages",
-        remedy: "a file is outside its crate, only tests use some code, or a new release of a dependency needs a pin",
-        check: packages::check,
-    },
-    Step {
-        name: "crash",
-        remedy: "the seed is printed above, and `cargo xtask stress crash --quick --seed S PART` repeats the run",
-        check: crash::check,
     },
     Step {
         name: "chaos",
@@ -170,24 +170,36 @@ const OWN_PROGRAMS: &[Step] = &[
         check: chaos::check,
     },
     Step {
-        name: "soak",
-        remedy: "the output names each measure that grew; `cargo xtask stress soak --place P` repeats one place",
-        check: soak::check,
-    },
-    Step {
         name: "compat",
         remedy: "keep the released item, or see \"Compatibility\" in CONTRIBUTING.md; `cargo xtask compat` repeats this check",
         check: compat::check,
     },
     Step {
-        name: "protobuf",
-        remedy: "`cargo xtask protobuf` generates the code again",
-        check: protobuf::check,
+        name: "crash",
+        remedy: "the seed is printed above, and `cargo xtask stress crash --quick --seed S PART` repeats the run",
+        check: crash::check,
     },
     Step {
         name: "examples",
         remedy: "run it by hand: `cargo run --package CRATE --example NAME`",
         check: examples::check,
+    },
+    SOAK,
+    TEST_ALL,
+];
+
+const LONG_CHECKS: &[Step] = &[
+    Step { name: "test-long", check: test::check_long, ..TEST_ALL },
+    Step {
+        name: "packages",
+        remedy: "a file is outside its crate, only tests use some code, or a new release of a dependency needs a pin",
+        check: packages::check,
+    },
+    Step { name: "soak-all", check: soak::check_all, ..SOAK },
+    Step {
+        name: "protobuf",
+        remedy: "`cargo xtask protobuf` generates the code again",
+        check: protobuf::check,
     },
 ];
 
@@ -216,8 +228,8 @@ fn check_workflows(workspace: &Workspace) -> Result<String> {
 }
 
 /// The checks that need `/proc`, namespaces, or other tools of Linux.
-const NEED_LINUX: [&str; 8] =
-    ["crash", "chaos", "soak", "bench", "interop", "fuzz", "platforms", "file-systems"];
+const NEED_LINUX: [&str; 9] =
+    ["crash", "chaos", "soak", "soak-all", "bench", "interop", "fuzz", "platforms", "file-systems"];
 
 /// The note of a check that cannot run on `system`.
 fn skipped_on(system: &str, step: &Step) -> Option<String> {

@@ -16,6 +16,40 @@ use crate::workspace::Workspace;
 /// How many test programs run at the same time.
 const PROGRAMS_AT_ONCE: usize = 4;
 
+/// Parts of the names of the tests that `ci --all` leaves to `ci --slow`. These few take half of the processor time.
+const LONG: &[&str] = &[
+    // Suites that also run in other places.
+    "_conforms_on_a_follower",
+    "_conforms_over_the_network",
+    "kv_backend_conforms_on_three_nodes",
+    "all_five_interfaces_conform_in_a_bucket",
+    "a_client_of_three_nodes_behaves_like_every_place",
+    "a_served_bucket_behaves_like_every_place",
+    "applications_run_on_a_client",
+    "applications_run_on_a_served_bucket",
+    "tables_migrate_in_a_bucket",
+    "tables_migrate_in_a_cluster",
+    // Large inputs.
+    "short_streams::f14_",
+    "f14_short_streams_of_a_bucket",
+    "f24_an_answer_that_is_too_long",
+    "f24_short_values_that_no_message_holds",
+    "a_million_lines_go_in",
+    "an_endless_row_is_refused",
+    // Long programs and scenarios.
+    "_suite_catches_every_defect",
+    "answers_are_those_of_etcd",
+    "three_nodes_agree_through_outages",
+    "three_nodes_reply_like_one_redis",
+    "store::tests::model::reads_",
+    "scripted_tests::catch_up::",
+    "scripted_tests::slow::",
+    "f25_entries_and_backups_come_back",
+    "f30_servers_of_a_bucket_lose",
+    "f37_the_recipes_undo",
+    "f47_an_export_and_its_import",
+];
+
 /// Parts of the names of the tests that [`Scope::Quick`] leaves out, by the directory of their crate. They take
 /// too long with an unoptimised engine.
 const SLOW: &[(&str, &str)] = &[
@@ -54,14 +88,30 @@ pub(crate) struct Arguments {
     names: Vec<String>,
 }
 
-/// Runs all tests of `scope`.
-pub(crate) fn check(workspace: &Workspace, scope: Scope) -> Result<String> {
-    perform(workspace, &Arguments { all: scope == Scope::All, names: Vec::new() })
+/// Runs the tests of [`Scope::Quick`].
+pub(crate) fn check_quickly(workspace: &Workspace) -> Result<String> {
+    run_selected(workspace, Scope::Quick, &[], &[])
+}
+
+/// Runs all tests except the [`LONG`] ones.
+pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+    run_selected(workspace, Scope::All, &[], LONG)
+}
+
+/// Runs the [`LONG`] tests.
+pub(crate) fn check_long(workspace: &Workspace) -> Result<String> {
+    run_selected(workspace, Scope::All, LONG, &[])
 }
 
 /// Builds and runs the selected tests.
 pub(crate) fn perform(workspace: &Workspace, Arguments { all, names }: &Arguments) -> Result<String> {
     let scope = if *all { Scope::All } else { Scope::Quick };
+    run_selected(workspace, scope, &Vec::from_iter(names.iter().map(String::as_str)), &[])
+}
+
+/// Runs the tests whose names contain one of `names`, or all if that is empty, but none with one of `left_out`.
+fn run_selected(workspace: &Workspace, scope: Scope, names: &[&str], left_out: &[&str]) -> Result<String> {
+    let all = scope == Scope::All;
     let mut built = scope.programs(workspace)?;
     built.retain(|program| program.kind == Kind::Test && !APART.contains(&&*program.name));
     let is_quick = !all && names.is_empty();
@@ -69,7 +119,7 @@ pub(crate) fn perform(workspace: &Workspace, Arguments { all, names }: &Argument
     // The longest ones first.
     built.sort_by_key(|it| (!matches!(&*it.name, "integration" | "places"), it.directory.clone()));
     let task = |program: &Program| {
-        let mut arguments = Vec::from_iter(names.iter().map(String::as_str));
+        let mut arguments = names.to_vec();
         if is_quick {
             let slow = SLOW.iter().filter(|(directory, _)| program.directory.ends_with(directory));
             arguments.extend(slow.flat_map(|(_, names)| names.split(' ')).flat_map(|name| ["--skip", name]));
@@ -77,6 +127,7 @@ pub(crate) fn perform(workspace: &Workspace, Arguments { all, names }: &Argument
                 arguments.extend(QUICK_PLACES);
             }
         }
+        arguments.extend(left_out.iter().flat_map(|name| ["--skip", name]));
         program
             .test(&arguments)
             .variable("PENTAD_WITHOUT_BUCKETS", &build::without_buckets(workspace).to_string_lossy())
@@ -84,8 +135,7 @@ pub(crate) fn perform(workspace: &Workspace, Arguments { all, names }: &Argument
             // nothing.
             .variable("INSTA_UPDATE", env::var("INSTA_UPDATE").as_deref().unwrap_or("no"))
     };
-    let doc =
-        (*all && names.is_empty()).then(|| scope.cargo(workspace, &["test", "--doc", "--no-fail-fast"]));
+    let doc = (all && names.is_empty()).then(|| scope.cargo(workspace, &["test", "--doc", "--no-fail-fast"]));
     let power_cuts = built
         .iter()
         .find(|program| is_quick && program.name == "integration" && program.directory.ends_with("engine"))

@@ -16,7 +16,7 @@ const PLACES: [&str; 4] = ["directory", "server", "cluster", "bucket"];
 /// The length and the places of a run.
 #[derive(Debug, Default, Args)]
 pub(crate) struct Arguments {
-    /// Spread more rounds over this time; without it, run the short form of `ci --all`
+    /// Spread more rounds over this time; without it, run the short form of `ci --slow`
     #[arg(long, value_name = "N")]
     minutes: Option<u16>,
     /// Only this place
@@ -27,8 +27,13 @@ pub(crate) struct Arguments {
     pile: Option<u32>,
 }
 
-/// The short form.
+/// The short form in a directory.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+    perform(workspace, &Arguments { place: Some(PLACES[0].to_owned()), ..Arguments::default() })
+}
+
+/// The short form in every place.
+pub(crate) fn check_all(workspace: &Workspace) -> Result<String> {
     perform(workspace, &Arguments::default())
 }
 
