@@ -91,6 +91,7 @@ const LOOM: Step = Step {
     remedy: "docs/internals/fault-injection.md#loom explains how to replay a model",
     check: loom::check,
 };
+const LOOM_QUICK: Step = Step { name: "loom-quick", check: loom::check_quickly, ..LOOM };
 
 const CARGO_ADD: Step = Step {
     name: "cargo-add",
@@ -120,13 +121,7 @@ struct Suite {
 }
 
 const QUICK: Suite = Suite {
-    stages: &[
-        &[BUILD],
-        &[
-            Step { name: "test", remedy: TESTS, check: test::check_quickly },
-            Step { name: "loom-quick", check: loom::check_quickly, ..LOOM },
-        ],
-    ],
+    stages: &[&[BUILD], &[Step { name: "test", remedy: TESTS, check: test::check_quickly }, LOOM_QUICK]],
     duration: "10 to 15 minutes",
 };
 
@@ -137,15 +132,15 @@ const ALL: Suite = Suite {
             Step { name: "links", remedy: INSTALL, check: tidy::check_links },
             Step { name: "workflows", remedy: INSTALL, check: check_workflows },
         ],
-        // The other two need no program of the build, and use the processor that it leaves idle.
-        &[BUILD_ALL, LOOM, CARGO_ADD],
+        // Loom needs no program of the build, and uses the processor that it leaves idle.
+        &[BUILD_ALL, LOOM_QUICK],
         OWN_PROGRAMS,
     ],
     duration: "30 to 70 minutes",
 };
 
 const SLOW: Suite = Suite {
-    stages: &[&[FETCH], &[DENY], &[BUILD_ALL], LONG_CHECKS, OTHER_PROGRAMS],
+    stages: &[&[FETCH], &[DENY], &[BUILD_ALL, LOOM, CARGO_ADD], LONG_CHECKS, OTHER_PROGRAMS],
     duration: "one to two hours",
 };
 
